@@ -101,7 +101,8 @@ class Dataset:
         schema = pa.schema([whole.field(name) for name in dict.fromkeys(columns)], whole.metadata)
         file = pq.ParquetFile(arrow_file(self.storage.read(name)))
         there = set(file.schema_arrow.names)  # once: every call converts the whole schema
-        table = file.read([name for name in schema.names if name in there])
+        many = file.metadata.num_rows > 1000  # for a few, handing a hundred columns to threads doubles the time
+        table = file.read([name for name in schema.names if name in there], use_threads=many)
         rows = table.num_rows
         arrays = [
             table[field.name].cast(field.type) if field.name in there else pa.nulls(rows, field.type)

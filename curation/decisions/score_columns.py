@@ -85,9 +85,11 @@ def read_files(files: Sequence[str], known: Sequence[schema.Score]) -> Columns:
 
 def read_table(path: str, columns: Sequence[str]) -> pa.Table:
     """Columns of one Parquet file, those that it lacks as null, in the types of the schema."""
-    present = set(pq.read_schema(path).names)
+    metadata = pq.read_metadata(path)
+    present = set(metadata.schema.to_arrow_schema().names)
     texts = [name for name in columns if name in present and name.endswith(("_error", "_model", "gate"))]
-    table = pq.read_table(path, columns=[n for n in columns if n in present], read_dictionary=texts, use_threads=False)
+    with pq.ParquetFile(path, metadata=metadata, read_dictionary=texts) as file:
+        table = file.read([name for name in columns if name in present], use_threads=False)
     for name in columns:
         if name not in present:
             table = table.append_column(name, pa.nulls(table.num_rows, schema.CLIPS.field(name).type))

@@ -39,13 +39,14 @@ def load_lpips(backbone: Path, device: str = "cpu") -> Metric:
     """
     from curation.weights.compat import ensure_torchvision
     from curation.weights.packaged import WeightsUnavailable, read_state
+    from curation.weights.unfilled import Unfilled
 
     ensure_torchvision()
     try:
         import lpips
     except ImportError as error:
         raise EvaluationError("LPIPS needs its package: pip install --no-deps lpips==0.1.4") from error
-    with warnings.catch_warnings():
+    with warnings.catch_warnings(), Unfilled():
         warnings.simplefilter("ignore")  # torchvision on how weights were asked for in 2018
         network = lpips.LPIPS(net="alex", pnet_rand=True, verbose=False)
     try:

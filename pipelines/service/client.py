@@ -1,6 +1,7 @@
 """What the command line says to a running `clipmill serve`."""
 
 import os
+import ssl
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -39,7 +40,9 @@ class Client:
         if not (token.isascii() and token.isprintable()):
             raise ServiceError("CLIPMILL_TOKEN: not a token; set it to what `clipmill token make` printed")
         headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self._http = http or httpx.Client(base_url=self.address, timeout=60.0)
+        # Reading the trusted certificates takes longer than an answer: for plain HTTP nobody is trusted.
+        verify = self.address.startswith("https://") or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._http = http or httpx.Client(base_url=self.address, timeout=60.0, verify=verify)
         self._http.headers.update(headers)
 
     def submit(self, spec: Spec) -> str:
