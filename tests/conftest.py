@@ -1,4 +1,4 @@
-"""How the tests share two processes: files stay whole, as their fixtures do, and some stay together.
+"""How the tests share their processes: files stay whole, as their fixtures do, and some stay together.
 
 These say so themselves: `pytestmark = pytest.mark.xdist_group("ray")` is for those on the shared Ray, "ranks" for those
 whose processes are forked from one that has everything imported, "dashboard" for those that share a server of pages.
@@ -6,7 +6,6 @@ whose processes are forked from one that has everything imported, "dashboard" fo
 
 import gc
 import logging
-import os
 import shutil
 import signal
 import socket
@@ -18,15 +17,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import settings
 from playwright.sync_api import Browser
 
 from tests.browser import chromium
+from tests.examples import load_profile
 
-# The same examples each time, and no deadline: a busy machine may take a second for what takes a millisecond.
-settings.register_profile("quick", deadline=None, max_examples=30, derandomize=True)
-settings.register_profile("long", deadline=None, max_examples=3000)
-settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "quick"))
+load_profile()
 
 
 @pytest.fixture(scope="session")
@@ -87,7 +83,6 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     """A million objects of imported modules stay to the end: looking through them again and again costs minutes."""
     gc.enable()
     if hasattr(session.config, "workerinput"):  # else duckdb complains at the end that they are left
-        gc.collect()
         gc.freeze()
 
 

@@ -14,10 +14,8 @@ from typing import Any
 
 import pytest
 
+from tests.forking.ray_workers import forked_workers
 from tests.pipelines.service.service_rig import free_port
-
-# Not 60 s, which a busy machine can exceed. Ray reads it when it is imported, as tests do when they are collected.
-os.environ["RAY_DASHBOARD_STARTUP_TIMEOUT_S"] = "300"
 
 
 @dataclass(frozen=True)
@@ -49,15 +47,17 @@ def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     os.environ.setdefault("RAY_AUTH_MODE", "disabled")
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")
-    os.environ |= {"RAY_metrics_report_interval_ms": "1000"}  # not 10 s, for which the tests of metrics would wait
+    os.environ |= {"RAY_metrics_report_interval_ms": "3000"}  # not 10 s, for which the tests of metrics would wait
     import ray
 
     from pipelines.job.cluster import end, start
 
+    ray._private.ray_constants.RAY_DASHBOARD_STARTUP_TIMEOUT_S = 300  # not 60, which a busy machine can exceed
     for attempt in range(5):  # with a port of its own each time: a dashboard that came up late keeps the one before
         dashboard_port = free_port()
         try:
-            start(2, 1, object_store_memory=512 << 20, include_dashboard=True, dashboard_port=dashboard_port)
+            with forked_workers():
+                start(2, 1, object_store_memory=512 << 20, include_dashboard=True, dashboard_port=dashboard_port)
             break
         except Exception as error:  # Ray raises plain Exception
             if attempt == 4 or "timed out during startup" not in str(error):

@@ -52,10 +52,10 @@ def _all_shown(clips: Sequence[Clip], info: VideoInfo, folder: Path) -> Iterator
         with av.open(str(path)) as container:
             bases.append(container.streams.video[0].time_base)
         inputs += f" -threads 1 -noautorotate -i {path.name}"
-        every_frame = f"-map {number}:v:0 -fps_mode passthrough"
+        every_frame = f"-map {number}:v:0 -fps_mode passthrough -threads 1"
         outputs += f" {every_frame} -f rawvideo -y {number}.raw"
-        outputs += f" {every_frame} -enc_time_base {bases[-1]} -f framehash -y {number}.txt"
-    command = f"ffmpeg -nostdin -v error -xerror{inputs}{outputs}"
+        outputs += f" {every_frame} -enc_time_base {bases[-1]} -f framecrc -y {number}.txt"
+    command = f"ffmpeg -nostdin -v error -xerror -filter_threads 1{inputs}{outputs}"
     run = subprocess.run(command.split(), capture_output=True, check=False, cwd=folder)
     assert run.returncode == 0, f"ffmpeg stopped at an error: {run.stderr.decode()}"
     assert not run.stderr, f"ffmpeg complained: {run.stderr.decode()}"

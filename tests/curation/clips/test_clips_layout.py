@@ -3,13 +3,14 @@
 import dataclasses
 
 import numpy as np
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.clips.clip import ClipSpan
 from curation.clips.layout import copied_end, smart_layout
 from curation.clips.mux import decoding_times
 from tests.curation.clips.test_clips_plan import film
+from tests.examples import examples
 
 
 @st.composite
@@ -32,7 +33,7 @@ def gops(draw: st.DrawFn) -> tuple[list[int], list[int]]:
     return keys, rank
 
 
-@settings(max_examples=200, deadline=None)
+@examples(200)
 @given(gops(), st.data())
 def test_copied_packets_are_the_longest_whole_run(made: tuple[list[int], list[int]], data: st.DataObject) -> None:
     keys, rank = made
@@ -51,7 +52,7 @@ def test_copied_packets_are_the_longest_whole_run(made: tuple[list[int], list[in
     assert copied_end(info, key, end) == best
 
 
-@settings(max_examples=200, deadline=None)
+@examples(200)
 @given(gops(), st.data())
 def test_a_smart_clip_is_its_span_and_nothing_else(made: tuple[list[int], list[int]], data: st.DataObject) -> None:
     keys, rank = made
@@ -67,7 +68,7 @@ def test_a_smart_clip_is_its_span_and_nothing_else(made: tuple[list[int], list[i
         assert layout.copy_start == min(key for key in keys if key >= start), "the first key frame is used"
 
 
-@settings(max_examples=100, deadline=None)
+@examples(100)
 @given(gops())
 def test_decoding_times_rise_and_never_come_after_showing(made: tuple[list[int], list[int]]) -> None:
     pts = np.argsort(made[1]) * 40

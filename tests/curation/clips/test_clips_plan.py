@@ -4,12 +4,13 @@ from fractions import Fraction
 
 import numpy as np
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.clips import plan
 from curation.cuts.cut import Cut
 from curation.film.probe import VideoInfo
+from tests.examples import examples
 
 
 def film(steps: list[int], keys: list[int], *, rank: list[int] | None = None, start: int = 0) -> VideoInfo:
@@ -63,7 +64,7 @@ def films_and_cuts(draw: st.DrawFn) -> tuple[VideoInfo, list[Cut]]:
     return film(steps, keys, start=draw(st.integers(-500, 500))), cuts
 
 
-@settings(max_examples=150, deadline=None)
+@examples(150)
 @given(films_and_cuts(), st.sampled_from(["smart", "keyframe", "exact"]), st.floats(0, 3), st.floats(0.05, 6))
 def test_seconds_add_up_and_no_span_crosses_a_cut(
     made: tuple[VideoInfo, list[Cut]], mode: str, min_s: float, longer_s: float

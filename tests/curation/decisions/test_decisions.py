@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset import schema
@@ -16,6 +16,7 @@ from curation.decisions.decide import TABLE, decided, outcome, resolve, summary
 from curation.decisions.rules import RulesError, parse_rules, read_share, write_share
 from curation.decisions.score_table import SchemaError, ScoreTable
 from curation.decisions.statistics import funnel
+from tests.examples import examples
 
 
 def table(rows: list[dict[str, Any]]) -> pa.Table:
@@ -67,7 +68,7 @@ def test_clips_tied_at_the_threshold_are_all_kept() -> None:
     assert kept(motion(1, 1, 1, 0), {"motion.coarse": {"drop_highest": "50%"}}) == [0, 1, 2, 3]
 
 
-@settings(max_examples=20, deadline=None)
+@examples(20)
 @given(
     values=st.lists(st.integers(0, 12), min_size=1, max_size=60),
     permille=st.integers(0, 999),

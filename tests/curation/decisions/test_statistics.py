@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset import schema
@@ -19,6 +19,7 @@ from curation.decisions.rules import parse_rules
 from curation.decisions.score_table import ScoreTable, connect
 from curation.decisions.statistics import PER_SOURCE, open_sources, per_source, statistics
 from curation.source import failed_row
+from tests.examples import examples
 from tests.synthetic import make_dataset
 
 RULES: dict[str, Any] = {
@@ -229,7 +230,7 @@ def test_degenerate_columns_give_statistics(values: list[float | None]) -> None:
     assert sum(found["scores"]["motion.coarse"].get("histogram", {}).get("clips", [])) == len(scored)
 
 
-@settings(max_examples=15, deadline=None)
+@examples(15)
 @given(
     clips=st.lists(
         st.tuples(

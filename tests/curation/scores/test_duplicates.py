@@ -3,11 +3,12 @@
 
 import numpy as np
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.scores import duplicates
 from curation.scores.duplicates import Neighbour, near_duplicates
+from tests.examples import examples
 
 
 def test_the_longer_clip_is_kept_and_ties_go_by_id() -> None:
@@ -35,7 +36,7 @@ def made_of_groups(seed: int) -> tuple[np.ndarray, list[str], list[float]]:
     return vectors.astype(np.float32), [f"clip{k:02d}" for k in range(60)], durations
 
 
-@settings(max_examples=20, deadline=None)
+@examples(20)
 @given(st.integers(0, 10**6))
 def test_every_duplicate_is_close_to_what_is_kept_and_the_kept_are_far_apart(seed: int) -> None:
     vectors, ids, durations = made_of_groups(seed)

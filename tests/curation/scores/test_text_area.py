@@ -3,13 +3,14 @@
 import cv2
 import numpy as np
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from PIL import Image, ImageDraw, ImageFont
 
 from curation.errors import CannotScore
 from curation.scores.text_area import CraftTextArea, PPOCRTextArea, union_ratio
 from tests.curation.scores.camera_moves import film_frames
+from tests.examples import examples
 
 LINE = "CLIPMILL 2026 sample"
 
@@ -130,7 +131,7 @@ def test_a_box_that_leaves_the_frame_counts_only_inside() -> None:
     assert union_ratio([box], 50, 200) == 1.0
 
 
-@settings(max_examples=50, deadline=None)
+@examples(50)
 @given(st.lists(st.tuples(*[st.integers(0, 60)] * 4), max_size=6))
 def test_union_is_at_least_the_largest_and_at_most_the_sum(rectangles: list[tuple[int, int, int, int]]) -> None:
     polygons = [np.array([[x, y], [x + w, y], [x + w, y + h], [x, y + h]], np.float32) for x, y, w, h in rectangles]

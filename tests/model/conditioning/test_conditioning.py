@@ -5,7 +5,7 @@ import warnings
 
 import pytest
 import torch
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from torch import Tensor, nn
 
@@ -18,6 +18,7 @@ from model.conditioning.open_clip_weights import EncoderError, load_tower, open_
 from model.conditioning.resize import clip_pixels, resize_antialiased
 from model.conditioning.text import OpenClipTextEncoder, TransformersTextEncoder, tokenize, warn_of_cut_prompts
 from model.conditioning.vector import vector_ids
+from tests.examples import examples
 
 OPEN_CLIP = {
     "embed_dim": 24,
@@ -34,7 +35,7 @@ def smooth_image(*shape: int, seed: int = 0) -> Tensor:
 # ---- Haar ----------------------------------------------------------------------------------------------------------
 
 
-@settings(max_examples=15, deadline=None)
+@examples(15)
 @given(st.integers(1, 3), st.integers(1, 4), st.integers(1, 4), st.integers(0, 99))
 def test_haar_comes_back_exactly(levels, h, w, seed):
     autoencoder = HaarAutoencoder(levels)

@@ -21,7 +21,7 @@ import fsspec
 import numpy as np
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from PIL import Image
 
@@ -35,6 +35,7 @@ from model.data.randomness import Purpose, Streams
 from model.data.selection import SampleTable, Wanted, select
 from model.data.shards import DataError, SampleError, ShardError, find_shards, open_shard, read_member, reindex
 from model.video_io import read_image, to_bytes
+from tests.examples import examples
 from tests.media import Shot, make_film
 from tests.model.training.training_shards import clip, encode, make_shards, moving_square, write_shard
 
@@ -56,7 +57,7 @@ def _dataset(shards: Path, seed: int = 0, batch: int = 4, **options: object) -> 
 # ---- order ---------------------------------------------------------------------------------------------------------
 
 
-@settings(max_examples=40, deadline=None)
+@examples(40)
 @given(st.lists(st.integers(1, 9), min_size=1, max_size=12), st.integers(1, 5), st.integers(0, 2**31))
 def test_an_epoch_visits_every_sample_once(counts: list[int], window: int, seed: int) -> None:
     shards = np.repeat(np.arange(len(counts)), counts)
@@ -74,7 +75,7 @@ def test_order_differs_between_epochs_and_seeds_and_stays_in_windows() -> None:
     assert all(len(set(shards[first[i : i + 40]])) == 4 for i in range(0, 200, 40)), "40 samples come from 4 shards"
 
 
-@settings(max_examples=25, deadline=None)
+@examples(25)
 @given(st.lists(st.integers(1, 50), min_size=1, max_size=5), st.integers(1, 7), st.integers(0, 99))
 def test_every_bucket_gives_its_stream_in_order_and_its_share(sizes_: list[int], batch: int, seed: int) -> None:
     streams = Streams(seed)
@@ -185,7 +186,7 @@ def test_decoded_frames_are_those_at_the_chosen_times() -> None:
         assert taken.fps == pytest.approx(12 / stride)
 
 
-@settings(max_examples=60, deadline=None)
+@examples(60)
 @given(st.integers(2, 60), st.integers(2, 12), st.floats(5, 60), st.integers(0, 10**6))
 def test_picked_frames_lie_in_the_clip_at_the_rate_that_is_reported(
     n: int, frames: int, rate: float, seed: int

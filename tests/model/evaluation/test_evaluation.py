@@ -191,6 +191,7 @@ def test_lpips_has_the_packages_numbers_and_the_given_backbone(tmp_path: Path) -
 
     torch.manual_seed(0)
     backbone = alexnet(weights=None)
+    del backbone.classifier[:-1]  # 220 MB that LPIPS does not read
     torch.save(backbone.state_dict(), tmp_path / "alexnet.pth")
     theirs = lpips.LPIPS(net="alex", pnet_rand=True, verbose=False)
     for number, layer in enumerate(backbone.features[:12]):

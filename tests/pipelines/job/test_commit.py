@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset.schema import CLIPS, SOURCES
@@ -20,6 +20,7 @@ from curation.source import failed_row
 from pipelines.dataset import Dataset
 from pipelines.job import commit, small_sources
 from pipelines.job.commit import Committer, compact, finish_compaction
+from tests.examples import examples
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -152,7 +153,7 @@ def _announced(original: Callable[..., Any], act: Callable[[], object]) -> Calla
     return operation
 
 
-@settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@examples(20)
 @given(
     kills=st.lists(st.tuples(st.integers(1, 45), st.booleans()), max_size=4),
     orders=st.lists(st.permutations(list(SOURCES_MADE)), min_size=5, max_size=5),

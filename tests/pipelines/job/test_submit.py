@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 from click.testing import CliRunner, Result
-from hypothesis import example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pipelines.commands.main import main
@@ -21,6 +21,8 @@ from pipelines.dataset import Dataset
 from pipelines.job.changes import Scoring
 from pipelines.job.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.spec import Spec, parse_spec
+from tests.examples import examples
+from tests.forking.ray_workers import ordinary_workers
 from tests.media import film
 from tests.pipelines.conftest import Cluster
 
@@ -39,7 +41,8 @@ def test_a_job_is_submitted_followed_and_done(
     spec = tmp_path / "job.yaml"
     spec.write_text("input: {uris: films}\noutput: out\nclips: {min: 1 s, max: 4 s}\nscores: {text: off}\n")
     monkeypatch.chdir(tmp_path)
-    done = clipmill("submit", str(spec), "--ray", "--address", ray_cluster.dashboard, "--wait")
+    with ordinary_workers():
+        done = clipmill("submit", str(spec), "--ray", "--address", ray_cluster.dashboard, "--wait")
     assert done.exit_code == 0, done.output
     job, *log = done.output.splitlines()
     assert any("1/1 videos" in line for line in log)
@@ -158,7 +161,7 @@ def submitted(spec: Spec, installed: bool) -> dict[str, Any]:
 
 @given(name=st.text(), output=st.text())
 @example(name="a\x85b", output="END\nEND\n")
-@settings(max_examples=50, deadline=None)
+@examples(50)
 def test_where_clipmill_is_installed_the_command_carries_the_spec(name: str, output: str) -> None:
     """Whatever its texts hold: nothing of it is a command to the shell, and no node has anything to unpack."""
     spec = parse_spec({"input": {"uris": [f"s3://{name}", "s3://a\nEND\necho $HOME"]}, "output": f"s3://{output}"}, "x")

@@ -8,7 +8,7 @@ from typing import Any
 import duckdb
 import pyarrow as pa
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 import curation.dataset.lists
@@ -25,6 +25,7 @@ from pipelines.job.inputs import FOUND, find_sources
 from pipelines.job.preflight import Refused
 from pipelines.job.spec import parse_spec
 from pipelines.job.survey import Named, gather, survey
+from tests.examples import examples
 
 
 def store(dataset: Dataset, *rows: dict[str, Any], name: str = "part-00000") -> None:
@@ -65,7 +66,7 @@ def test_sources_come_in_order_with_names_that_are_not_unicode(tmp_path: Path) -
 SOME = st.lists(st.tuples(st.sampled_from("abcdef"), st.none() | st.integers(1, 3)), max_size=12)
 
 
-@settings(deadline=None, max_examples=40)
+@examples(40)
 @given(SOME, SOME)
 def test_it_is_what_dictionaries_would_say(sources: list[Any], rows: list[Any]) -> None:
     with TemporaryDirectory() as folder:

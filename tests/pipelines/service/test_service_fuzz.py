@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, given
 from hypothesis.errors import Unsatisfiable
 
 from curation.film.input_policy import InputPolicy
@@ -18,6 +18,7 @@ from pipelines.service import auth
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
+from tests.examples import examples
 from tests.pipelines.fake_ray import FakeRay
 
 if TYPE_CHECKING:
@@ -65,7 +66,7 @@ def test_the_interface_keeps_to_its_description(
 
     # schemathesis' own pytest plugin does not run under pytest 9.
     @given(operation.as_strategy(generation_mode=GenerationMode(mode)))
-    @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True)
+    @examples(EXAMPLES, suppress_health_check=list(HealthCheck))
     def fuzz(case: schemathesis.Case) -> None:
         # A spec may be of the right form and still name what is not there or not allowed: 403 and 422 are right then.
         case.call_and_validate(excluded_checks=[positive_data_acceptance])
