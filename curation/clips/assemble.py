@@ -234,12 +234,12 @@ class Job:
         """Make copied samples and pieces of H.264 or HEVC agree; gives extradata and sample entry."""
         codec, extradata = self.codec, self.stream.codec_context.extradata
         size = bitstream.length_size(codec, extradata)
-        film_sets = bitstream.parameter_sets(codec, extradata)
-        our_sets: list[bytes] = []
         if not any(pieces):
             if codec == "hevc":
                 return None, "hvc1" if size and self.stream.codec_context.codec_tag == "hvc1" else "hev1"
             return None, "avc1" if size else "avc3"
+        film_sets = bitstream.parameter_sets(codec, extradata)
+        our_sets: list[bytes] = []
         in_band = codec == "hevc" or size is None
         for piece in pieces:
             for index, each in enumerate(piece):

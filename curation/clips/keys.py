@@ -53,14 +53,14 @@ def _idr_frames(info: VideoInfo) -> np.ndarray:
     with container:
         if lacks_presentation_times(info, stream):
             return np.empty(0, dtype=np.int64)
-        size = bitstream.length_size("h264", stream.codec_context.extradata)
         try:
+            size = bitstream.length_size("h264", stream.codec_context.extradata)
             for packet in packets_of(container, stream):
                 if packet.is_keyframe and packet.size:
                     at = packet.pts if packet.pts is not None else packet.dts
                     number = number_of.get(at) if at is not None else None
                     if number is not None and bitstream.is_idr(bitstream.split(bytes(packet), size)):
                         found.append(number)
-        except av.error.FFmpegError:
-            pass  # a broken tail; the clips in it fail later, by name
+        except (av.error.FFmpegError, ValueError):
+            pass  # a broken header or tail; the clips that need it fail later, by name
     return np.array(sorted(found), dtype=np.int64)

@@ -1,6 +1,7 @@
 """H.264 and HEVC bitstreams as lists of NAL units: framing, parameter sets, key-frame kinds.
 
 References are to ITU-T H.264 and H.265 (NAL unit types: table 7-1 of each) and ISO/IEC 14496-15 (avcC, hvcC).
+What is too damaged to be read raises ValueError.
 """
 
 from collections.abc import Iterable, Iterator
@@ -32,7 +33,7 @@ def length_size(codec: str, extradata: bytes | None) -> int | None:
     """Bytes of the length field before each NAL unit, from avcC or hvcC; None for Annex B (start codes)."""
     if not extradata or extradata[0] != 1:
         return None
-    return extradata[4 if codec == "h264" else 21] % 4 + 1
+    return _part(extradata, 4 if codec == "h264" else 21)[0] % 4 + 1
 
 
 def split(data: bytes, size: int | None) -> list[bytes]:
@@ -42,7 +43,7 @@ def split(data: bytes, size: int | None) -> list[bytes]:
 
 def _split_lengths(data: bytes, size: int) -> Iterator[bytes]:
     at = 0
-    while at + size <= len(data):
+    while at + size < len(data):
         length = int.from_bytes(data[at : at + size], "big")
         at += size
         if length:
@@ -74,11 +75,11 @@ def parameter_sets(codec: str, extradata: bytes | None) -> list[bytes]:
     if extradata[0] != 1:
         return [nal for nal in split(extradata, None) if nal_type(codec, nal) in PARAMETER_SETS[codec]]
     if codec == "h264":
-        sets, at = _sized(extradata, 6, extradata[5] & 0x1F)
-        return sets + _sized(extradata, at + 1, extradata[at])[0]
+        sets, at = _sized(extradata, 6, _part(extradata, 5)[0] & 0x1F)
+        return sets + _sized(extradata, at + 1, _part(extradata, at)[0])[0]
     sets, at = [], 23
-    for _ in range(extradata[22]):
-        count = int.from_bytes(extradata[at + 1 : at + 3], "big")
+    for _ in range(_part(extradata, 22)[0]):
+        count = int.from_bytes(_part(extradata, at + 1, 2), "big")
         found, at = _sized(extradata, at + 3, count)
         sets += found
     return [nal for nal in sets if nal_type(codec, nal) in PARAMETER_SETS[codec]]
@@ -88,10 +89,17 @@ def _sized(data: bytes, at: int, count: int) -> tuple[list[bytes], int]:
     """`count` NAL units with 16-bit lengths from offset `at`, and the offset after them."""
     nals = []
     for _ in range(count):
-        length = int.from_bytes(data[at : at + 2], "big")
-        nals.append(data[at + 2 : at + 2 + length])
+        length = int.from_bytes(_part(data, at, 2), "big")
+        if length:
+            nals.append(_part(data, at + 2, length))
         at += 2 + length
     return nals, at
+
+
+def _part(extradata: bytes, at: int, length: int = 1) -> bytes:
+    if at + length > len(extradata):
+        raise ValueError("the stream's header ends early")
+    return extradata[at : at + length]
 
 
 def avcc(sets: list[bytes], size: int) -> bytes:
@@ -101,6 +109,8 @@ def avcc(sets: list[bytes], size: int) -> bytes:
     """
     sps = [nal for nal in sets if nal_type("h264", nal) == H264_SPS]
     pps = [nal for nal in sets if nal_type("h264", nal) == H264_PPS]
+    if not sps or min(map(len, sps)) < 4:
+        raise ValueError("a sequence parameter set is missing, or ends early")
     compatible = sps[0][2]
     for nal in sps:
         compatible &= nal[2]

@@ -74,7 +74,7 @@ def _unpacked(packets: Iterable[av.Packet], stream: VideoStream) -> Iterator[av.
 def _kind(packet: av.Packet) -> int | None:
     """The type of the packet's frame; None where there is none, or an empty one."""
     data = bytes(packet)
-    at = data.find(_VOP)
+    at = data.find(_VOP, 0, -1)  # its type is in the byte behind
     return None if at < 0 or len(data) <= _EMPTY_BYTES else data[at + 4] >> 6
 
 

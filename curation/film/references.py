@@ -37,7 +37,7 @@ class BFrameReferences:
         try:
             self._length_size = length_size("h264", extradata)
             self._read(parameter_sets("h264", extradata))
-        except LookupError:
+        except ValueError:
             self.optional = False  # damaged extradata
 
     def see(self, packet: bytes) -> bool:

@@ -77,7 +77,9 @@ def _level_at(header: bytes) -> int | None:
         if not bits.u(1):  # is_filter_switchable
             bits.u(2)
     bits.u(2 if is_resilient else 4)  # refresh_frame_context, frame_parallel_decoding_mode, frame_context_idx
-    return 8 * len(header) - bits.left
+    at = 8 * len(header) - bits.left
+    bits.u(_LEVEL_BITS + 3)  # with loop_filter_sharpness: both bytes that are written are there
+    return at
 
 
 def _skip_colours(bits: Bits, profile: int) -> None:

@@ -29,6 +29,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
+from model.data.strict_tar import strict_tar
 
 MEDIA = {
     "mp4": "video", "webm": "video", "mkv": "video", "mov": "video",
@@ -186,11 +187,11 @@ def scan_tar(url: str) -> pa.Table:
     """Index a tar by reading it once, front to back.
 
     Raises:
-        ShardError: not a tar, truncated, or a sample without video.
+        ShardError: not a tar, truncated, damaged, or a sample without video.
     """
     samples: dict[str, dict[str, Any]] = {}
     try:
-        with fsspec.open(url, "rb") as file, tarfile.open(fileobj=file, mode="r|") as tar:
+        with fsspec.open(url, "rb") as file, strict_tar(file) as tar:
             for member in tar:
                 if not member.isfile():
                     continue
@@ -198,10 +199,10 @@ def scan_tar(url: str) -> pa.Table:
                 kind = "media" if extension in MEDIA else extension
                 if kind not in ("media", "json", "txt"):
                     continue
+                if key.encode(errors="replace").decode() != key:
+                    raise ShardError(f"{url}: the name {member.name!r} is not UTF-8: rename it, and pack the tar again")
                 content = tar.extractfile(member)
                 data = content.read() if content is not None else b""
-                if len(data) != member.size:
-                    raise ShardError(f"{url}: truncated inside {member.name}")
                 row = samples.setdefault(key, {"key": key, "captions": []})
                 row |= {f"{kind}_offset": member.offset_data, f"{kind}_size": member.size}
                 row[f"{kind}_crc32"] = zlib.crc32(data)

@@ -10,7 +10,7 @@ from hypothesis import given
 
 from curation.dataset.lists import ListError, read_list
 from tests.curation.dataset.test_lists import CSV, workbook
-from tests.damage import DAMAGE, ENDS, damaged
+from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
 
 
 def parquet() -> bytes:
@@ -30,12 +30,18 @@ LISTS = {
 }
 
 
+def read(name: str, data: bytes) -> list[dict[str, object]]:
+    tables = read_list(io.BytesIO(data), name, ["uri"], optional=["caption"])
+    return [row for table in tables for row in table.to_pylist()]
+
+
 @pytest.mark.parametrize("name", LISTS)
 @given(damage=DAMAGE, end=ENDS)
-def test_it_is_read_or_refused_by_name(name: str, damage: list[tuple[float, int]], end: float) -> None:
-    data = io.BytesIO(damaged(LISTS[name], damage, end))
+def test_it_is_read_or_refused_by_name(name: str, damage: Damage, end: float) -> None:
+    assert read(name, LISTS[name])
     try:
-        rows = [row for table in read_list(data, name, ["uri"], optional=["caption"]) for row in table.to_pylist()]
+        with bounded():
+            rows = read(name, damaged(LISTS[name], damage, end))
     except ListError as error:
         assert name in str(error)  # noqa: PT017  # most are read
     else:

@@ -1,32 +1,70 @@
 """A tar that was damaged is indexed, or refused by name."""
 
-import functools
-import tempfile
+import tarfile
+import zlib
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from model.data.shards import ShardError, scan_tar
-from tests.damage import DAMAGE, ENDS, damaged
+from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
+from tests.examples import examples
 from tests.model.training.training_shards import clip, write_shard
 
 
-@functools.cache
-def shard() -> bytes:
-    with tempfile.TemporaryDirectory() as folder:
-        return write_shard(Path(folder, "a.tar"), [clip(number, frames=4) for number in range(3)]).read_bytes()
+@pytest.fixture(scope="module")
+def shard(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = write_shard(tmp_path_factory.mktemp("shard") / "whole.tar", [clip(number, frames=4) for number in range(2)])
+    assert scan_tar(str(path)).num_rows == 2
+    return path
 
 
-@given(DAMAGE, ENDS, st.sampled_from([0, 512, 1024]))
-def test_a_damaged_tar_is_read_or_refused(damage: list[tuple[float, int]], end: float, header: int) -> None:
-    data = shard()
-    # Damage among a megabyte of film would hardly ever meet a header.
-    data = damaged(data[: header + 512], damage, 1.0) + data[header + 512 :]
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder, "a.tar")
-        path.write_bytes(data[: round(end * len(data))])
-        try:
-            assert scan_tar(str(path)).num_rows > 0
-        except ShardError as error:
-            assert "a.tar" in str(error)  # noqa: PT017  # most are read
+@examples(100)
+@given(DAMAGE, ENDS, st.integers(0, 5), st.sampled_from([(0, 16), (124, 136), (0, 512), (512, 700)]), st.booleans())
+def test_a_damaged_tar_is_read_or_refused(
+    shard: Path, damage: Damage, end: float, member: int, field: tuple[int, int], summed: bool
+) -> None:
+    """In a member's name, size, header or content; also with the right checksum, as a faulty writer leaves it."""
+    data, path = bytearray(shard.read_bytes()), shard.with_name("a.tar")
+    with tarfile.open(shard) as tar:
+        at = tar.getmembers()[member].offset
+    where = slice(at + field[0], at + field[1])
+    data[where] = damaged(data[where], damage, 1.0)
+    if summed:
+        data[at + 148 : at + 156] = b"%06o\0 " % tarfile.calc_chksums(data[at : at + 512])[0]
+    path.write_bytes(data[: round(end * len(data))])
+    try:
+        with bounded():
+            rows = scan_tar(str(path)).to_pylist()
+    except ShardError as error:
+        assert "a.tar" in str(error)  # noqa: PT017  # many are read
+        return
+    assert rows
+    assert "clip0001" in {row["key"] for row in rows} or summed or end < 1, "samples are lost without a word"
+    for row in rows:
+        assert zlib.crc32(data[row["media_offset"] :][: row["media_size"]]) == row["media_crc32"]
+
+
+@pytest.mark.parametrize("size", [1 << 60, -512])
+@pytest.mark.parametrize(("name", "kind"), [("a.mp4", b"0"), ("a.other", b"0"), ("pax", b"x")])
+def test_a_size_that_the_tar_cannot_hold_is_refused(shard: Path, name: str, kind: bytes, size: int) -> None:
+    member, path = tarfile.TarInfo(name), shard.with_name("a.tar")
+    member.size, member.type = size, kind
+    path.write_bytes(member.tobuf(tarfile.GNU_FORMAT) + shard.read_bytes())
+    with pytest.raises(ShardError, match=r"a\.tar: "), bounded():
+        scan_tar(str(path))
+
+
+def test_a_name_that_is_not_unicode_is_refused(tmp_path: Path) -> None:
+    path = write_shard(tmp_path / "a.tar", [("caf\udce9", b"film", {}, "")])
+    with pytest.raises(ShardError, match=r"a\.tar: .*caf.* is not UTF-8"):
+        scan_tar(str(path))
+
+
+def test_a_damaged_header_is_not_taken_for_the_end(shard: Path) -> None:
+    path = shard.with_name("a.tar")
+    path.write_bytes(shard.read_bytes().replace(b"clip0001.mp4", b"clip0002.mp4"))
+    with pytest.raises(ShardError, match=r"a\.tar: not a whole tar file \(bad checksum"):
+        scan_tar(str(path))
