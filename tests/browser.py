@@ -12,6 +12,8 @@ _NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chr
 _FLAGS = ["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--disable-background-networking"]
 # While a page of a server is open, the next one finds its scripts compiled.
 _FLAGS += ["--process-per-site"]
+# No page lives long enough to gain from optimised code.
+_FLAGS += ["--js-flags=--max-optimized-bytecode-size=0 --no-maglev --single-threaded-gc --min-semi-space-size=64"]
 
 
 @contextmanager

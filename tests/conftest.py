@@ -102,11 +102,13 @@ def _sendable(value: Any) -> Any:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     if item.get_closest_marker("xdist_group") is None:
-        item.add_marker(pytest.mark.xdist_group(item.path.stem))
+        folder = item.path.parent.name
+        item.add_marker(pytest.mark.xdist_group(folder if folder in _TOGETHER else item.path.stem))
 
 
-_FIRST = ("ray", "dashboard", "ranks", "test_training_recovery", "test_bad_clips")
-_LONG = tuple(group for group in _FIRST if group != "dashboard")  # what `--fast` leaves out
+_TOGETHER = ("scores", "cuts", "clips", "training")  # folders whose files share models, films or shards
+_FIRST = ("ray", "dashboard", "ranks", *_TOGETHER)
+_LONG = ("ray", "ranks")  # what `--fast` leaves out
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

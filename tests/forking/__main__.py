@@ -17,6 +17,7 @@ from importlib import import_module
 from pathlib import Path
 
 from tests.forking.server import serve
+from tests.forking.time_slice import take_longer_turns
 
 # Nothing of the project, which Ray's workers have to find themselves, and no torchvision, which they have to mend.
 # Nothing that starts threads (DuckDB), of which a fork has none.
@@ -29,6 +30,7 @@ _FOR_TESTS = """
     open_clip peft transformers.models.clip.modeling_clip diffusers.models.autoencoders.autoencoder_kl
     diffusers.pipelines.stable_video_diffusion.pipeline_stable_video_diffusion
     playwright.sync_api moto.moto_server.werkzeug_app moto.s3.responses s3fs
+    fastapi httpx uvicorn scipy.stats
 """
 
 
@@ -51,6 +53,7 @@ def _servers(for_ray: socket.socket, for_tests: socket.socket, lifeline: int) ->
 
 def main() -> int:
     """The exit code of the command."""
+    take_longer_turns()
     signal.signal(signal.SIGINT, lambda *_: None)  # it is the command's to answer
     folder = tempfile.mkdtemp(prefix="forks-")
     listeners = [socket.create_server(f"{folder}/{name}", family=socket.AF_UNIX) for name in ("ray", "tests")]

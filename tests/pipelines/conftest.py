@@ -48,6 +48,9 @@ def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")
     os.environ |= {"RAY_metrics_report_interval_ms": "3000"}  # not 10 s, for which the tests of metrics would wait
+    # Ray's records of itself, which no test reads.
+    os.environ |= {"RAY_event_stats": "0", "RAY_task_events_report_interval_ms": "0"}
+    os.environ |= {"RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "1", "LOG_NAME_UPDATE_INTERVAL_S": "3"}
     import ray
 
     from pipelines.job.cluster import end, start

@@ -9,19 +9,19 @@ from curation.cuts import detector
 from curation.cuts.pairs import bgr, content_scores, thumb
 from curation.film.frames import FilmFrames
 from curation.film.probe import probe
-from tests.media import film
+from tests.media import small_bikes
 
 
 @pytest.mark.parametrize(("name", "kind"), [("adaptive", AdaptiveDetector), ("content", ContentDetector)])
 def test_pyscenedetects_detectors_find_what_they_find_by_themselves(name: str, kind: type) -> None:
-    path = film("bikes.mp4")
+    path = small_bikes()
     theirs = [int(start.frame_num) for start, _ in scenedetect.detect(str(path), kind())][1:]
     assert [cut.frame for cut in detector(name).detect(probe(path))] == theirs
 
 
 @pytest.mark.parametrize("luma_only", [False, True])
 def test_the_passes_score_frames_as_pyscenedetects_content_detector(luma_only: bool) -> None:
-    thumbs = np.stack([thumb(frame) for _, frame in FilmFrames(probe(film("bikes.mp4"))).exact(np.arange(0, 250, 25))])
+    thumbs = np.stack([thumb(frame) for _, frame in FilmFrames(probe(small_bikes())).exact(np.arange(0, 250, 25))])
     stats = scenedetect.StatsManager()
     theirs = ContentDetector(luma_only=luma_only)
     theirs.stats_manager = stats

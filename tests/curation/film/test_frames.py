@@ -44,14 +44,14 @@ def by_ffmpeg(path: Path, number: int, like: Sequence[np.ndarray]) -> list[np.nd
 )
 def test_small_and_full_pictures_look_as_ffmpeg_shows_them(tmp_path: Path, encoding: dict[str, object]) -> None:
     name = "film.webm" if encoding.get("codec") == "libvpx-vp9" else "film.mp4"
-    path = make_film(tmp_path / name, SHOTS, [Join()], **encoding).path  # type: ignore[arg-type]
+    path = make_film(tmp_path / name, [Shot("bikes.1", 6), Shot("bunny", 8)], **encoding).path  # type: ignore[arg-type]
     info = probe(path)
     frames = FilmFrames(info)
-    _, (small,) = frames.small(info.pts[[50]])
-    ((_, full),) = frames.full([int(info.pts[50])])
+    _, (small,) = frames.small(info.pts[[10]])
+    ((_, full),) = frames.full([int(info.pts[10])])
     assert full.shape[1::-1] == info.display_size
     assert min(small.shape[:2]) == 90
-    for picture, expected in zip((small, full), by_ffmpeg(path, 50, (small, full)), strict=True):
+    for picture, expected in zip((small, full), by_ffmpeg(path, 10, (small, full)), strict=True):
         assert np.abs(picture.astype(int) - expected).mean() < 4
         assert np.abs(picture.astype(int) - expected[::-1, ::-1]).mean() > 20  # the measure can tell
 

@@ -15,7 +15,7 @@ from curation.film.decode import decode
 from curation.film.frames import FilmFrames
 from curation.film.probe import VideoInfo, packets_of, probe
 from curation.film.references import BFrameReferences
-from tests.media import film
+from tests.media import small_bikes
 
 ONE = "ref=1:bframes=3"
 
@@ -33,7 +33,7 @@ def ffmpeg(source: Path, path: Path, *options: str) -> Path:
 def encoded(tmp_path_factory: pytest.TempPathFactory) -> Encoded:
     """Gives three seconds of the bikes film, small, as x264 makes them with some parameters."""
     folder = tmp_path_factory.mktemp("films")
-    small = ffmpeg(film("bikes.mp4"), folder / "small.mkv", "-t", "3.2", "-vf", "scale=160:-2", "-c:v", "ffv1")
+    small = ffmpeg(small_bikes(), folder / "small.mkv", "-t", "3.2", "-vf", "scale=160:-2", "-c:v", "ffv1")
 
     @functools.cache
     def as_made_with(params: str, suffix: str = ".mp4") -> VideoInfo:
@@ -67,7 +67,13 @@ def without_b_frames(info: VideoInfo) -> dict[int, np.ndarray]:
 )
 def test_optional_b_frames_can_be_left_out(encoded: Encoded, tmp_path: Path, params: str) -> None:
     made = encoded(params)
-    for info in (made, probe(ffmpeg(Path(made.path), tmp_path / "film.ts", "-c", "copy"))):
+    with av.open(made.path) as source, av.open(str(tmp_path / "film.ts"), "w") as copy:
+        stream = copy.add_stream_from_template(source.streams.video[0])
+        for packet in source.demux():
+            if packet.size:
+                packet.stream = stream
+                copy.mux(packet)
+    for info in (made, probe(tmp_path / "film.ts")):
         assert info.b_frames_optional
         kept = without_b_frames(info)
         assert set(info.anchors.tolist()) <= set(kept)

@@ -17,7 +17,7 @@ FRAMES = 30
 def encoded(path: Path, pixel_format: str, *options: str) -> VideoInfo:
     """By ffmpeg, in two passes: only then libvpx makes frames that are not shown, in one packet with others."""
     asked = ["-frames:v", str(FRAMES), "-pix_fmt", pixel_format, "-c:v", "libvpx-vp9", "-crf", "40", "-b:v", "0"]
-    asked += ["-g", "20", "-s", "320x136", "-cpu-used", "8", *options, "-an", "-passlogfile", str(path), "-y"]
+    asked += ["-g", "20", "-s", "192x80", "-cpu-used", "8", *options, "-an", "-passlogfile", str(path), "-y"]
     for number in ("1", "2"):
         command = ["ffmpeg", "-v", "error", "-i", str(film("bikes.mp4"))]
         subprocess.run([*command, *asked, "-pass", number, str(path)], check=True)

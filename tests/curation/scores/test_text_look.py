@@ -18,6 +18,8 @@ from curation.scores.text_stage import TextStage
 from tests.curation.scores.camera_moves import film_frames
 from tests.curation.scores.test_text_area import with_text
 
+pytestmark = pytest.mark.usefixtures("each_frame_once")
+
 
 @pytest.fixture(scope="module")
 def look() -> TextLook:

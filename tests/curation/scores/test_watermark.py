@@ -12,6 +12,8 @@ from curation.scores.text_area import PPOCRTextArea
 from curation.scores.watermark import watermark_ratio
 from tests.curation.scores.camera_moves import camera_move, film_frames, shifts
 
+pytestmark = pytest.mark.usefixtures("each_frame_once")
+
 
 @pytest.fixture(scope="module")
 def film() -> np.ndarray:

@@ -17,6 +17,7 @@ import torch
 from click.testing import CliRunner, Result
 
 from curation.weights.compat import ensure_torchvision
+from curation.weights.unfilled import Unfilled
 from model.commands.evaluate import evaluate
 from model.evaluation import i3d as i3d_module
 from model.evaluation.errors import EvaluationError
@@ -94,8 +95,13 @@ def test_cropping_keeps_the_aspect_ratio() -> None:
     assert to_input(picture[:, :100, :37], "crop").shape == (3, 1, 224, 224)
 
 
-def test_a_set_has_no_distance_to_itself_and_as_many_videos_as_asked_are_usable_ones(tmp_path: Path) -> None:
-    """Shards are read as files are."""
+def test_a_set_has_no_distance_to_itself_and_as_many_videos_as_asked_are_usable_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Shards are read as files are, which the mean colours of 400 parts of a video tell as well as the network."""
+    monkeypatch.setattr(
+        I3D, "forward", lambda _, videos: 10 * videos.flatten(1)[:, 80:].unflatten(1, (400, -1)).mean(2)
+    )
     real = videos(tmp_path / "real", range(4))
     (real / "0.mp4").write_bytes(encode(moving_square(0, 4)))  # too short
     (tmp_path / "shards").mkdir()
@@ -190,10 +196,12 @@ def test_lpips_has_the_packages_numbers_and_the_given_backbone(tmp_path: Path) -
     from torchvision.models import alexnet
 
     torch.manual_seed(0)
-    backbone = alexnet(weights=None)
+    with Unfilled():
+        backbone, theirs = alexnet(weights=None), lpips.LPIPS(net="alex", pnet_rand=True, verbose=False)
     del backbone.classifier[:-1]  # 220 MB that LPIPS does not read
+    for weights in backbone.features.parameters():
+        torch.nn.init.normal_(weights, std=0.05)
     torch.save(backbone.state_dict(), tmp_path / "alexnet.pth")
-    theirs = lpips.LPIPS(net="alex", pnet_rand=True, verbose=False)
     for number, layer in enumerate(backbone.features[:12]):
         for part in (theirs.net.slice1, theirs.net.slice2, theirs.net.slice3, theirs.net.slice4, theirs.net.slice5):
             if str(number) in dict(part.named_children()):

@@ -36,7 +36,7 @@ def randomised(config: UNetConfig, seed: int = 0, dtype: torch.dtype = torch.flo
     return unet.to(dtype).eval()
 
 
-def inputs(config: UNetConfig, *, tokens: int, batch: int = 2, frames: int = 5, size: tuple[int, int] = (8, 16)):
+def inputs(config: UNetConfig, *, tokens: int, batch: int = 2, frames: int = 5, size: tuple[int, int] = (4, 8)):
     generator = torch.Generator().manual_seed(1)
     sample = torch.randn(batch, frames, config.in_channels, *size, generator=generator)
     context = torch.randn(batch, tokens, config.cross_attention_dim, generator=generator)

@@ -168,7 +168,7 @@ def test_prepared_for_sampling_gives_the_same_result(unet, tokens):
     assert all(torch.equal(v, state[k]) for k, v in unet.state_dict().items())
     for twin in (copy.deepcopy(unet), pickle.loads(pickle.dumps(unet))):
         assert relative_difference(twin(*args), expected) < 1e-5
-    other = inputs(SMALL, tokens=tokens, batch=1, frames=3, size=(4, 8))
+    other = inputs(SMALL, tokens=tokens, batch=1, frames=3, size=(8, 16))
     result = unet(*other)
     onednn.disable(unet)
     assert relative_difference(result, unet(*other)) < 1e-5

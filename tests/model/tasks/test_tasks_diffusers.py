@@ -206,15 +206,15 @@ def test_missing_and_surplus_keys_are_listed(published, tmp_path):
         ("image_encoder", "model.safetensors", "pytorch_model.bin"),
     ],
 )
-def test_no_library_makes_up_the_weights_that_a_part_lacks(published, tmp_path, part, file, pickled):
+def test_no_library_makes_up_the_weights_that_a_part_lacks(tiny, tmp_path, part, file, pickled):
     """diffusers and transformers draw missing weights at random, with a warning; here it is an error."""
     import shutil
 
     from safetensors.torch import load_file, save_file
 
     broken = tmp_path / "broken"
-    shutil.copytree(published, broken)
-    state = load_file(published / part / file)
+    shutil.copytree(tiny, broken)
+    state = load_file(tiny / part / file)
     first, *_, last = sorted(state)
 
     def refused(message: str, changed: dict[str, Tensor]) -> None:

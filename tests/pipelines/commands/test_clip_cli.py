@@ -10,11 +10,11 @@ from click.testing import CliRunner, Result
 from curation.film.probe import probe
 from pipelines.commands.main import main
 from tests.bad_media import damage
-from tests.media import Shot, film, make_film
+from tests.media import Shot, film, make_film, small_bikes
 
 
 def test_it_writes_clips_and_prints_a_yield_that_closes(tmp_path: Path) -> None:
-    result = CliRunner().invoke(main, ["clip", str(film("bikes.mp4")), "-o", str(tmp_path / "out"), "--min", "1 s"])
+    result = CliRunner().invoke(main, ["clip", str(small_bikes()), "-o", str(tmp_path / "out"), "--min", "1 s"])
     assert result.exit_code == 0, result.output
     written = sorted((tmp_path / "out").iterdir())
     assert [each.name for each in written] == [f"bikes_{number:04d}.mp4" for number in range(len(written))]
@@ -52,16 +52,16 @@ def test_impossible_lengths_are_refused_before_work(tmp_path: Path) -> None:
 def test_films_of_one_name_do_not_overwrite_each_other(tmp_path: Path) -> None:
     (tmp_path / "b").mkdir()
     other = tmp_path / "b" / "bikes.mp4"
-    other.write_bytes(film("bikes.mp4").read_bytes())
+    other.write_bytes(small_bikes().read_bytes())
     out = tmp_path / "out"
-    run = CliRunner().invoke(main, ["clip", str(film("bikes.mp4")), str(other), "-o", str(out), "--min", "1 s"])
+    run = CliRunner().invoke(main, ["clip", str(small_bikes()), str(other), "-o", str(out), "--min", "1 s"])
     assert run.exit_code == 0, run.output
     names = {path.name.rsplit("_", 1)[0] for path in out.iterdir()}
     assert names == {"bikes", "bikes-2"}
 
 
 def test_a_folder_that_cannot_be_made_is_refused_before_work() -> None:
-    run = CliRunner().invoke(main, ["clip", str(film("bikes.mp4")), "-o", "/proc/clips"])
+    run = CliRunner().invoke(main, ["clip", str(small_bikes()), "-o", "/proc/clips"])
     assert run.exit_code == 2
     assert "--output /proc/clips" in run.output
 
@@ -102,11 +102,11 @@ def test_a_clip_whose_pictures_are_damaged_is_not_written(tmp_path: Path) -> Non
 def test_no_film_is_replaced(tmp_path: Path, given: bool) -> None:
     path, other = tmp_path / "t.mp4", tmp_path / "t_0000.mp4"
     shutil.copy(film("carphone_pristine.mp4"), path)
-    shutil.copy(film("bikes.mp4"), other)
+    shutil.copy(small_bikes(), other)
     run = _clip(path, *([other] if given else []), "-o", tmp_path)
     assert run.exit_code == 2
     assert f"a clip could replace {'the film ' if given else ''}{other}" in run.output
-    assert other.read_bytes() == film("bikes.mp4").read_bytes()
+    assert other.read_bytes() == small_bikes().read_bytes()
     assert len(list(tmp_path.iterdir())) == 2
 
 

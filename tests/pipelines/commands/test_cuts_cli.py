@@ -10,12 +10,12 @@ from curation.cuts.cut import Cut
 from curation.film.probe import probe
 from pipelines.commands.cuts import cuts as cuts_command
 from pipelines.commands.cuts_lines import _as_table
-from tests.media import BIKES_CUTS, film
+from tests.media import BIKES_CUTS, film, small_bikes
 
 
 @pytest.mark.parametrize("jobs", ["1", "2"])
 def test_the_command_prints_json_per_file_and_fails_only_for_bad_files(tmp_path: Path, jobs: str) -> None:
-    good, bad = str(film("bikes.mp4")), str(tmp_path / "none.mp4")
+    good, bad = str(small_bikes()), str(tmp_path / "none.mp4")
     run = CliRunner().invoke(cuts_command, ["--json", bad, good, str(film("carphone_pristine.mp4")), "--jobs", jobs])
     assert run.exit_code == 1
     assert "none.mp4: no such file" in run.stderr
@@ -30,7 +30,7 @@ def test_the_command_prints_json_per_file_and_fails_only_for_bad_files(tmp_path:
 
 
 def test_the_command_prints_a_table_and_refuses_wrong_use() -> None:
-    run = CliRunner().invoke(cuts_command, [str(film("bikes.mp4"))])
+    run = CliRunner().invoke(cuts_command, [str(small_bikes())])
     assert run.exit_code == 0
     assert "250 frames, 25 fps, 10.00 s, 5 cuts" in run.stdout
     assert "0:05.480" in run.stdout
@@ -39,5 +39,5 @@ def test_the_command_prints_a_table_and_refuses_wrong_use() -> None:
 
 
 def test_a_cut_just_before_a_full_minute_is_shown_at_it() -> None:
-    info = probe(film("bikes.mp4"))
+    info = probe(small_bikes())
     assert "  1:00.000  " in _as_table("x.mp4", info, [Cut(1500, 59.9996, "hard", 1500, 1500, 30.0, 1.0)])

@@ -22,7 +22,9 @@ def short(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("name", DETECTORS)
-def test_a_detector_tells_how_far_it_is(name: str, short: Path) -> None:
+def test_a_detector_tells_how_far_it_is(name: str, short: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Seconds for each window of frames. What it sees in them: tests/curation/cuts/test_transnetv2.py.
+    monkeypatch.setattr("curation.cuts.transnetv2.TransNetV2.forward", lambda _, x: (x[..., 0, 0, 0] - 300.0,) * 2)
     shares: list[float] = []
     detector(name).detect(probe(short), seen=shares.append)
     assert shares == sorted(shares)

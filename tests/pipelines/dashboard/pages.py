@@ -91,13 +91,13 @@ def low_in_link(page: Page) -> float:
 
 def settled(page: Page) -> None:
     """Wait until the page has answered the last change: the link holds what it shows."""
-    expect(page.locator(".clips .clip, .clips-none").first).to_be_visible(timeout=WAIT_MS)
+    page.locator(".clips .clip, .clips-none").first.wait_for(timeout=WAIT_MS)
     page.wait_for_function("() => location.search.includes('show=')", timeout=WAIT_MS)
 
 
 def opened(page: Page, address: str, query: str = "") -> None:
     page.goto(f"{address}/d/films{query}")
-    expect(page.locator('[data-test="kept-clips"]')).to_be_visible(timeout=WAIT_MS)
+    page.locator('[data-test="kept-clips"]').wait_for(timeout=WAIT_MS)  # `expect` describes the page at each try
     settled(page)
 
 

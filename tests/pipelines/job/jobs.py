@@ -13,7 +13,7 @@ def write_short_films(folder: Path, number: int) -> Path:
     """Short films of one shot, each of another length, so that they are not duplicates."""
     folder.mkdir(parents=True)
     for k in range(number):
-        make_film(folder / f"{k:03d}.mp4", [Shot("bikes.1", 30 + k)])
+        make_film(folder / f"{k:03d}.mp4", [Shot("bikes.1", 30 + k)], size=(128, 72))
     return folder
 
 

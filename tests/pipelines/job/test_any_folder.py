@@ -1,6 +1,7 @@
 """Commands work in a folder that holds a `workers/`, `curation/`, `model.py` and `pipelines.py` of somebody else's."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -12,9 +13,11 @@ import pytest
 from model.training.config_file import parse_config
 from model.training.run import run
 from model.training.stage import NonFiniteLoss
+from model.training.starting_point import starting_point
 from pipelines.dataset import Dataset
 from pipelines.service.client import Client, Unreachable
-from tests.media import film
+from tests.media import small_bikes
+from tests.model.smallest_network import smallest_network
 from tests.model.training.training_runs import result, same_bits, write_config
 from tests.model.training.training_shards import make_shards
 from tests.pipelines.conftest import Cluster
@@ -31,7 +34,7 @@ def folder(tmp_path: Path) -> Path:
     for name in ("workers/__init__.py", "curation/__init__.py", "model.py", "pipelines.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("import os\nos._exit(99)\n")
-    shutil.copy(film("bikes.mp4"), tmp_path / "film.mp4")
+    shutil.copy(small_bikes(), tmp_path / "film.mp4")
     (tmp_path / "job.yaml").write_text(JOB)
     return tmp_path
 
@@ -87,10 +90,14 @@ def test_two_ray_workers_train_to_the_same_bits_as_one_process_and_say_what_went
 ) -> None:
     """The second stage learns so fast that it breaks."""
     shards = make_shards(folder / "shards", shards=1, clips=3, size=(32, 48))
+    with smallest_network():
+        first = parse_config(write_config(folder / "start.yaml", folder, shards).read_text())
+        starting_point(first, first.stages[0], None).save(folder / "start")
     for name, output in (("run", Path("run")), ("alone", folder / "alone")):
         config = write_config(folder / f"{name}.yaml", output, shards, steps=2)
-        stage = config.read_text().partition("stages:\n")[2]
-        config.write_text(config.read_text() + stage.replace("name: stage", "name: fast, learning_rate: 1.0e+30"))
+        text = re.sub("model: .*", f"model: {{start: {folder / 'start'}}}", config.read_text())
+        stage = text.partition("stages:\n")[2]
+        config.write_text(text + stage.replace("name: stage", "name: fast, learning_rate: 1.0e+30"))
     asked = ["run.yaml", "--ray", "--workers", "2", "--retries", "0", "--address", ray_cluster.address]
     monkeypatch.setenv("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")  # a process more, and nobody takes nodes away here
     on_ray = started(folder, "train", *asked)

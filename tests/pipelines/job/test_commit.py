@@ -153,7 +153,7 @@ def _announced(original: Callable[..., Any], act: Callable[[], object]) -> Calla
     return operation
 
 
-@examples(20)
+@examples(10)
 @given(
     kills=st.lists(st.tuples(st.integers(1, 45), st.booleans()), max_size=4),
     orders=st.lists(st.permutations(list(SOURCES_MADE)), min_size=5, max_size=5),

@@ -76,7 +76,7 @@ def test_sources_that_kill_or_hang_their_process_cost_only_themselves(
     names = ["a-kills-always", "b-good", "c-hangs", "d-kills-once", "e-good"]
     for path, name in zip(sorted(films.iterdir()), names, strict=True):
         path.rename(films / f"{name}.mp4")
-    resources = {"source_actors": 1, "attempts": 2, "timeout": "20 s"}
+    resources = {"source_actors": 1, "attempts": 2, "timeout": "12 s"}
     dataset = curate(job(films, tmp_path / "out", resources=resources))
     outcomes = {name: (row["status"], row["reason"]) for name, row in rows(dataset).items()}
     assert outcomes == {

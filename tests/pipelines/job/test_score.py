@@ -27,7 +27,7 @@ from pipelines.job.preflight import Refused, locked
 from pipelines.job.score import score
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.results.decide import bounds_of, decide, open_scores, outdated, read_decision
-from tests.media import film
+from tests.media import Shot, film, make_film, small_bikes
 from tests.pipelines.job.in_process import InProcess, in_process
 from tests.pipelines.job.jobs import content
 from tests.pipelines.job.test_commit import before_each_change
@@ -38,7 +38,7 @@ ON = MOTION | {"models": {"roles": {"similarity": "conse", "aesthetic": "niqe"}}
 
 
 def job(out: Path, **changes: Any) -> Spec:
-    data = {"input": {"uris": [str(film("bikes.mp4")), str(film("carphone_pristine.mp4"))]}, "output": str(out)}
+    data = {"input": {"uris": [str(small_bikes()), str(film("carphone_pristine.mp4"))]}, "output": str(out)}
     return parse_spec(data | {"clips": {"min": "1 s", "max": "4 s"}} | changes, "test")
 
 
@@ -72,12 +72,15 @@ def rows(dataset: Dataset) -> dict[str, dict[str, Any]]:
 
 
 def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
-    dataset: Dataset, here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With real models."""
-    spec, before = job(dataset.storage.local(), **ON), rows(dataset)
+    """With real models, on a film that is large enough for them: one shot is copied, and one split."""
+    made = make_film(tmp_path / "a.mp4", [Shot("bikes.1", 30), Shot("bikes.2", 60)], size=(512, 216), crf=18)
+    large = {"input": {"uris": [str(made.path)]}, "clips": {"min": "1 s", "max": "2 s"}}
+    dataset = curate(job(tmp_path / "out", **OFF, **large))
+    spec, before = job(dataset.storage.local(), **ON, **large), rows(dataset)
     score(spec)
-    whole = rows(curate(job(tmp_path / "whole", **ON)))
+    whole = rows(curate(job(tmp_path / "whole", **ON, **large)))
     after = rows(dataset)
     assert after.keys() == whole.keys()
     from_2_fps = {"motion_coarse", *(name for name in schema.CLIPS.names if name.startswith("flow_"))}

@@ -23,7 +23,7 @@ from pipelines.job.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.spec import Spec, parse_spec
 from tests.examples import examples
 from tests.forking.ray_workers import ordinary_workers
-from tests.media import film
+from tests.media import small_bikes
 from tests.pipelines.conftest import Cluster
 
 pytestmark = [pytest.mark.xdist_group("ray"), pytest.mark.timeout(900)]  # wall seconds on a busy machine
@@ -37,7 +37,7 @@ def test_a_job_is_submitted_followed_and_done(
     ray_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "films").mkdir()
-    (tmp_path / "films" / "bikes.mp4").write_bytes(film("bikes.mp4").read_bytes())
+    (tmp_path / "films" / "bikes.mp4").write_bytes(small_bikes().read_bytes())
     spec = tmp_path / "job.yaml"
     spec.write_text("input: {uris: films}\noutput: out\nclips: {min: 1 s, max: 4 s}\nscores: {text: off}\n")
     monkeypatch.chdir(tmp_path)
@@ -60,7 +60,7 @@ def test_a_job_is_submitted_followed_and_done(
 
 
 def test_a_job_is_stopped_and_says_so(ray_cluster: Cluster, tmp_path: Path) -> None:
-    (tmp_path / "bikes.mp4").write_bytes(film("bikes.mp4").read_bytes())
+    (tmp_path / "bikes.mp4").write_bytes(small_bikes().read_bytes())
     spec = tmp_path / "job.yaml"
     spec.write_text(f"input: {{uris: {tmp_path}}}\noutput: {tmp_path / 'out'}\nscores: {{text: off}}\n")
     submitted = clipmill("submit", str(spec), "--ray", "--installed", "--address", ray_cluster.dashboard)

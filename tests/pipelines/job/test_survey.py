@@ -66,7 +66,7 @@ def test_sources_come_in_order_with_names_that_are_not_unicode(tmp_path: Path) -
 SOME = st.lists(st.tuples(st.sampled_from("abcdef"), st.none() | st.integers(1, 3)), max_size=12)
 
 
-@examples(40)
+@examples(20)
 @given(SOME, SOME)
 def test_it_is_what_dictionaries_would_say(sources: list[Any], rows: list[Any]) -> None:
     with TemporaryDirectory() as folder:

@@ -34,7 +34,7 @@ compute: {{precision: fp32, checkpointing: none, micro_batch: 2, threads: 1}}
 saving: {{every: 100, validation_steps: 2}}
 stages:
   - {{preset: image-to-video-320, tiny: true, height: 32, width: 32, frames: 4, steps: 2, global_batch: {batch},
-     drop_context: 0, drop_concat: 0, crop: center}}
+     drop_context: 0, drop_concat: 0, crop: center, trainable: conv_out.*}}
 """
 
 
