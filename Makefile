@@ -2,8 +2,9 @@
 #
 #   make demo          curate real films into training clips, with a report (demo-out/report.html)
 #   make test          lint, types and tests: what CI runs
-#   make test FAST=1   the same for the tests of what has changed since main, in about a minute
-#   make test-long     two nodes on which every kind of process is killed; thousands of examples a property;
+#   make test FAST=1   the same for the tests of what has changed since main, as far as a minute reaches
+#   make properties    twenty times as many examples of each property (or TIMES=…), and new ones
+#   make test-long     these; two nodes on which every kind of process is killed;
 #                      captions by a real model, which comes from the Hugging Face hub (half a gigabyte, once)
 #   make format        apply the code style
 #   TORCH=cuda make …  set up with the CUDA build of torch instead of the CPU build
@@ -22,13 +23,13 @@ CONSTRAINTS := $(if $(filter cuda,$(TORCH)),,-c deploy/constraints-cpu.txt)
 TESTING := PYTHONDONTWRITEBYTECODE= RAY_AUTH_MODE=disabled RAY_USAGE_STATS_ENABLED=0 HF_HUB_OFFLINE=1 \
 	OMP_NUM_THREADS=1 OPENCV_FOR_THREADS_NUM=1
 # A test process that dies is a failure with a name; where it is replaced, pytest-xdist 3.8 waits for ever.
-PYTEST := $(BIN)/python -m pytest -n 3 --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
+PYTEST := $(BIN)/python -m pytest --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
 FORKING := $(TESTING) $(BIN)/python -m tests.forking
 STARTED := $(shell date +%s)
 READY := .venv/.ready-$(TORCH)
 MODELS := .venv/.models
 
-.PHONY: demo test test-long system models lint types tests fast format setup clean
+.PHONY: demo test test-long properties system models lint types tests fast format setup clean
 
 setup: $(READY) ; @:
 
@@ -50,7 +51,7 @@ ifdef FAST
 	@$(MAKE) --no-print-directory -j 2 lint types fast
 else
 	@$(FORKING) sh -c 'HF_HUB_OFFLINE=$(HF_HUB_OFFLINE) $(MAKE) --no-print-directory -j 2 lint system models types && \
-	exec $(PYTEST) --durations 40'
+	exec $(PYTEST) -n 3 --durations 40'
 endif
 	@took=$$(($$(date +%s) - $(STARTED))); echo "make test took $$((took / 60)) min $$((took % 60)) s, set-up included"
 
@@ -73,15 +74,18 @@ types: setup
 	@$(BIN)/mypy
 
 tests: setup
-	@$(FORKING) $(PYTEST) --durations 40
+	@$(FORKING) $(PYTEST) -n 3 --durations 40
 
-# Without Ray, ranks and whatever else takes long by itself.
 fast: setup system models
-	@changed=$$($(BIN)/python -m tests.changed); test -z "$$changed" || $(TESTING) $(PYTEST) --fast $$changed
+	@changed=$$($(BIN)/python -m tests.changed); \
+	if test -z "$$changed"; then echo "no change since main has tests"; else $(TESTING) $(PYTEST) -n 2 --fast $$changed; fi
 
 test-long: setup models
 	@RAY_USAGE_STATS_ENABLED=0 HF_HUB_OFFLINE=1 OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n 0 -m long
-	@HYPOTHESIS_PROFILE=long OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n 2 --timeout 3600 $$(grep -rl "^from hypothesis" tests --include=test_*.py)
+	@$(MAKE) --no-print-directory properties
+
+properties: setup system
+	@HYPOTHESIS_PROFILE=long $(TESTING) $(BIN)/python -m pytest -n 2 --dist worksteal --timeout 3600 -m hypothesis
 
 format: setup
 	@$(BIN)/ruff check --fix .

@@ -1,4 +1,4 @@
-"""The tests of what has changed since main: test files that are new or changed, or import a module that is.
+"""The tests of what has changed since main.
 
     python -m tests.changed
 
@@ -32,14 +32,25 @@ def imported(source: str) -> set[str]:
 
 
 def touched(files: set[str], root: Path) -> list[str]:
-    """Test files below the root that are among these files, or import one of them."""
-    modules = {name.removesuffix(".py").removesuffix("/__init__").replace("/", ".") for name in files}
-    found = []
-    for path in sorted(root.glob("tests/**/test_*.py")):
-        name = str(path.relative_to(root))
-        if name in files or imported(path.read_text()) & modules:
-            found.append(name)
-    return found
+    """Test files below the root, the nearest first.
+
+    These are the files themselves, and those that import one, its namesake before the others. Of a file that none
+    imports (a template, a conftest.py, an inner module), they are all in the folder that mirrors its own.
+    """
+    tests = {path.relative_to(root): imported(path.read_text()) for path in root.glob("tests/**/test_*.py")}
+    ranked = []
+    for file in map(Path, files):
+        if file in tests:
+            ranked.append((False, False, False, file))
+        elif file.parent.name and file.suffix != ".md":
+            module = ".".join(file.with_suffix("").parts).removesuffix(".__init__")
+            mirror = file.parent if file.is_relative_to("tests") else "tests" / file.parent
+            while not (root / mirror).exists() and len(mirror.parts) > 2:
+                mirror = mirror.parent
+            found = [test for test, names in tests.items() if module in names]
+            for test in found or [test for test in tests if test.is_relative_to(mirror)]:
+                ranked.append((True, test.parent != mirror, file.stem not in test.stem, test))
+    return list(dict.fromkeys(str(test) for *_, test in sorted(ranked)))
 
 
 if __name__ == "__main__":

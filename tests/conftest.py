@@ -1,8 +1,4 @@
-"""How the tests share their processes: files stay whole, as their fixtures do, and some stay together.
-
-These say so themselves: `pytestmark = pytest.mark.xdist_group("ray")` is for those on the shared Ray, "ranks" for those
-whose processes are forked from one that has everything imported, "dashboard" for those that share a server of pages.
-"""
+"""Fixtures that several folders share, and what every process of a run needs. A folder's own are in its conftest.py."""
 
 import gc
 import logging
@@ -22,6 +18,7 @@ from playwright.sync_api import Browser
 from tests.browser import chromium
 from tests.examples import load_profile
 
+pytest_plugins = ["tests.scheduling"]
 load_profile()
 
 
@@ -98,33 +95,3 @@ def _sendable(value: Any) -> Any:
     if isinstance(value, dict):
         return {_sendable(key): _sendable(each) for key, each in value.items()}
     return type(value)(map(_sendable, value)) if type(value) in (list, tuple) else value
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    if item.get_closest_marker("xdist_group") is None:
-        folder = item.path.parent.name
-        item.add_marker(pytest.mark.xdist_group(folder if folder in _TOGETHER else item.path.stem))
-
-
-_TOGETHER = ("scores", "cuts", "clips", "training")  # folders whose files share models, films or shards
-_FIRST = ("ray", "dashboard", "ranks", *_TOGETHER)
-_LONG = ("ray", "ranks")  # what `--fast` leaves out
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--fast", action="store_true", help="leave out the groups that take minutes")
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Groups that take minutes start first, so that no process waits for the other at the end."""
-
-    def group(item: pytest.Item) -> str:
-        return str(item.get_closest_marker("xdist_group").args[0])
-
-    def place(item: pytest.Item) -> int:
-        return _FIRST.index(group(item)) if group(item) in _FIRST else len(_FIRST)
-
-    items.sort(key=place)
-    if config.getoption("--fast"):
-        config.hook.pytest_deselected(items=[item for item in items if group(item) in _LONG])
-        items[:] = [item for item in items if group(item) not in _LONG]

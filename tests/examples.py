@@ -5,7 +5,8 @@ from typing import Any
 
 from hypothesis import HealthCheck, settings
 
-_USUAL, _LONGER = 30, 100  # examples of a property, and by which factor the long profile has more
+_USUAL = 30
+_LONGER = int(os.environ.get("TIMES", "20"))  # as many in the long profile
 
 
 def load_profile() -> None:

@@ -20,3 +20,13 @@ def test_a_module_brings_the_tests_that_import_it(tmp_path: Path) -> None:
         "tests/a/test_four.py",
         "tests/a/test_two.py",
     ]
+
+
+def test_the_nearest_come_first_and_what_nobody_imports_brings_its_folder(tmp_path: Path) -> None:
+    names = ["tests/pack/test_part.py", "tests/pack/test_beside.py", "tests/far/test_away.py"]
+    for name in names:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text("import pack.part\n")
+    assert touched({"pack/part.py"}, tmp_path) == names
+    assert touched({"pack/inner/page.html.j2"}, tmp_path) == sorted(names[:2])
+    assert touched({"tests/far/conftest.py", "pack/README.md"}, tmp_path) == names[2:]

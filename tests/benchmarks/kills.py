@@ -19,8 +19,8 @@ from pathlib import Path
 
 from pipelines.dataset import Dataset
 from tests.pipelines.job.jobs import content
+from tests.pipelines.service.service_films import write_films
 from tests.pipelines.service.service_rig import Rig
-from tests.pipelines.service.test_service_jobs import write_films
 
 KINDS = {"worker": 5, "driver": 3, "service": 3, "raylet": 1, "node": 1}
 """What is killed, and how often in proportion: a node takes half a minute to come back."""

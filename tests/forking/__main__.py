@@ -15,6 +15,7 @@ import sys
 import tempfile
 from importlib import import_module
 from pathlib import Path
+from unittest.mock import patch
 
 from tests.forking.server import serve
 from tests.forking.time_slice import take_longer_turns
@@ -39,8 +40,11 @@ def _servers(for_ray: socket.socket, for_tests: socket.socket, lifeline: int) ->
     # What Ray tells a worker, and reads only when it is imported: no job, as for the workers that it starts in advance,
     # and the process with which to end.
     os.environ |= {"RAY_JOB_ID": "ffffffff", "RAY_RAYLET_PID": str(os.getpid())}
-    for name in _FOR_RAY.split():
-        import_module(name)
+    # Ray seeds its random ids when it draws the first, as for each class of actors: that is left to each fork.
+    ids = import_module("ray").ActorClassID
+    with patch("ray.actor.ActorClassID", from_random=lambda: ids(os.urandom(ids.size()))):
+        for name in _FOR_RAY.split():
+            import_module(name)
     if os.fork() == 0:
         for_tests.close()
         serve(for_ray, lifeline)

@@ -1,5 +1,6 @@
 """Runs the programs that `path/sitecustomize.py` hands over in forks of this process, with all that it has imported."""
 
+import atexit
 import fcntl
 import gc
 import importlib
@@ -47,7 +48,10 @@ def serve(listener: socket.socket, lifeline: int) -> NoReturn:
                 for file in (lifeline, *(ended for _, ended in running.values())):
                     os.close(file)
                 _take(dict(zip(files, received, strict=True)))
-                _run(*program)
+                try:
+                    _run(*program)
+                except SystemExit as end:
+                    _leave(end)
             running[client] = pid, os.pidfd_open(pid)
             _tell(client, pid)
         for file in received:
@@ -92,3 +96,14 @@ def _run(
         sys.argv, sys.path[:] = command[1:], [os.path.dirname(command[1]), *path]
         runpy.run_path(command[1], run_name="__main__")
     sys.exit()
+
+
+def _leave(end: SystemExit) -> NoReturn:
+    """Without taking thousands of modules apart, each page of which would have to be copied first."""
+    if not isinstance(end.code, int | None):
+        raise end
+    atexit._run_exitfuncs()
+    with suppress(OSError, ValueError):
+        sys.stdout.flush()
+        sys.stderr.flush()
+    os._exit(end.code or 0)

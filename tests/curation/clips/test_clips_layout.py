@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from curation.clips.clip import ClipSpan
 from curation.clips.layout import copied_end, smart_layout
 from curation.clips.mux import decoding_times
-from tests.curation.clips.test_clips_plan import film
+from tests.curation.clips.film_info import film
 from tests.examples import examples
 
 

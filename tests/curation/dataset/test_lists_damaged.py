@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 
 from curation.dataset.lists import ListError, read_list
-from tests.curation.dataset.test_lists import CSV, workbook
+from tests.curation.dataset.saved_lists import CSV, workbook
 from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
 
 

@@ -12,7 +12,7 @@ from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import CRAFT, read_state
 from curation.weights.unfilled import Unfilled
 from tests.curation.scores.camera_moves import film_frames
-from tests.curation.scores.test_text_area import with_text
+from tests.curation.scores.drawn_text import with_text
 
 
 def test_the_maps_are_those_of_the_torch_module() -> None:

@@ -1,10 +1,8 @@
 """Model stages: columns for good clips, a reason for each bad one, and models wired with real packaged weights."""
 
-import io
 from pathlib import Path
 from typing import Any
 
-import av
 import numpy as np
 import pyarrow as pa
 import pytest
@@ -23,18 +21,8 @@ from curation.scores.rife import RifeMotion
 from curation.scores.stages import run
 from curation.scores.watermark import watermark_columns
 from tests.curation import tiny_open_clip
+from tests.curation.clip_bytes import mp4
 from tests.curation.scores.camera_moves import film_frames
-
-
-def mp4(frames: np.ndarray, rate: int = 25) -> bytes:
-    buffer = io.BytesIO()
-    with av.open(buffer, "w", format="mp4") as out:
-        stream = out.add_stream("libx264", rate=rate, options={"preset": "veryfast"})
-        stream.width, stream.height, stream.pix_fmt = frames.shape[2], frames.shape[1], "yuv420p"
-        for frame in frames:
-            out.mux(stream.encode(av.VideoFrame.from_ndarray(frame, format="rgb24")))
-        out.mux(stream.encode())
-    return buffer.getvalue()
 
 
 @pytest.fixture(scope="module")

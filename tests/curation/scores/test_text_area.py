@@ -5,14 +5,12 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from PIL import Image, ImageDraw, ImageFont
 
 from curation.errors import CannotScore
 from curation.scores.text_area import CraftTextArea, PPOCRTextArea, union_ratio
 from tests.curation.scores.camera_moves import film_frames
+from tests.curation.scores.drawn_text import with_text
 from tests.examples import examples
-
-LINE = "CLIPMILL 2026 sample"
 
 
 @pytest.fixture(scope="module")
@@ -23,18 +21,6 @@ def craft() -> CraftTextArea:
 @pytest.fixture(scope="module")
 def pp_ocr() -> PPOCRTextArea:
     return PPOCRTextArea()
-
-
-def with_text(frame: np.ndarray, height_share: float, at: tuple[float, float] = (0.1, 0.4)) -> tuple[np.ndarray, float]:
-    """The frame with a line of text drawn on it, and the share of the frame that the line's bounding box covers."""
-    height, width = frame.shape[:2]
-    picture = Image.fromarray(frame)
-    draw = ImageDraw.Draw(picture)
-    font = ImageFont.load_default(size=int(height * height_share))
-    corner = (at[0] * width, at[1] * height)
-    draw.text(corner, LINE, fill=(255, 255, 255), font=font)
-    left, top, right, bottom = draw.textbbox(corner, LINE, font=font)
-    return np.array(picture), (right - left) * (bottom - top) / (height * width)
 
 
 def plain(height: int, grey: int = 60) -> np.ndarray:

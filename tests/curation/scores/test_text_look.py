@@ -16,7 +16,7 @@ from curation.scores.text_area import Polygon, PPOCRTextArea
 from curation.scores.text_look import SURELY, TextLook
 from curation.scores.text_stage import TextStage
 from tests.curation.scores.camera_moves import film_frames
-from tests.curation.scores.test_text_area import with_text
+from tests.curation.scores.drawn_text import with_text
 
 pytestmark = pytest.mark.usefixtures("each_frame_once")
 

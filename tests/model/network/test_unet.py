@@ -35,7 +35,7 @@ def test_a_fresh_network_starts_as_published():
 
 @torch.no_grad()
 def test_the_number_of_frames_is_not_baked_in(unet):
-    assert unet(*inputs(SMALL, tokens=1, frames=1)).shape == (2, 1, 4, 8, 16)
+    assert unet(*inputs(SMALL, tokens=1, frames=1)).shape == (2, 1, 4, 4, 8)
     assert unet(*inputs(SMALL, tokens=1, frames=25, batch=1, size=(4, 4))).shape == (1, 25, 4, 4, 4)
 
 

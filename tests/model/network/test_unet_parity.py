@@ -57,7 +57,7 @@ def test_same_gradients_as_diffusers():
     unet = randomised(TINY, dtype=torch.float64)
     twin = diffusers_twin(unet)
     args = [x.double() for x in inputs(TINY, tokens=3)]
-    weight = torch.randn(2, 5, 4, 8, 16, generator=torch.Generator().manual_seed(2))
+    weight = torch.randn(2, 5, 4, 4, 8, generator=torch.Generator().manual_seed(2))
     weight = weight.double()
     (unet(*args) * weight).sum().backward()
     (twin(*args).sample * weight).sum().backward()

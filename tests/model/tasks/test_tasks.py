@@ -1,73 +1,24 @@
 """Every task end to end from a tiny model's directory, and what each puts in front of the network."""
 
-import json
 import warnings
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 import torch
-from safetensors import SafetensorError
 from torch import Tensor, nn
 
 from model.conditioning import ConditioningError
-from model.conditioning.haar import HaarAutoencoder
-from model.conditioning.motion import MotionBuckets
-from model.diffusion import LearnedInputScale, LinearPredictionGuider, TrianglePredictionGuider, VanillaCFG
-from model.network.weight_files import CheckpointError
+from model.diffusion import TrianglePredictionGuider
 from model.tasks import (
     FrameCountWarning,
-    ImageToVideo,
     Interpolation,
-    ModelDescription,
-    ModelDirectoryError,
-    Orbit,
     OutOfMemory,
-    SamplingOptions,
-    TextToVideo,
     VideoModel,
-    model_directory,
-    tiny_random_model,
 )
 from model.tasks import interpolation as interpolation_module
-from model.tasks.description import published_image_to_video
 from model.tasks.interpolation_mask import MaskEmbedding, ends_given
 from model.tasks.orbit import azimuths
-
-FRAMES = {"text_to_video": 4, "image_to_video": 4, "interpolation": 5, "orbit": 4}
-QUICK = {"steps": 2}
-
-
-def image(seed: int = 0, size: tuple[int, int] = (32, 48)) -> Tensor:
-    noise = torch.randn(1, 3, *size, generator=torch.Generator().manual_seed(seed))
-    return nn.functional.avg_pool2d(noise, 9, 1, 4).mul(4).clamp(-1, 1)
-
-
-@pytest.fixture(scope="module")
-def directories(tmp_path_factory) -> dict[str, Path]:
-    made = {}
-    for task, frames in FRAMES.items():
-        model = tiny_random_model(task, frames=frames)
-        model.description = replace(model.description, width=48, height=32)
-        made[task] = tmp_path_factory.mktemp("models") / task
-        model.save(made[task])
-    return made
-
-
-@pytest.fixture(scope="module")
-def models(directories) -> dict[str, VideoModel]:
-    return {task: VideoModel.load(directory) for task, directory in directories.items()}
-
-
-def run(model: VideoModel, options: SamplingOptions | None = None, **arguments: object) -> Tensor:
-    options = options or model.options(**QUICK)
-    task = model.description.task
-    if task == "text_to_video":
-        return TextToVideo(model)(**({"prompts": "a dog", "options": options} | arguments))
-    if task == "interpolation":
-        return Interpolation(model)(**({"start": image(0), "end": image(1), "options": options} | arguments))
-    maker = {"image_to_video": ImageToVideo, "orbit": Orbit}[task]
-    return maker(model)(**({"images": image(), "options": options} | arguments))
+from tests.model.tasks.any_task import FRAMES, QUICK, image, run
 
 
 class Recorder(nn.Module):
@@ -324,130 +275,3 @@ def test_progress_is_called_once_a_step(models):
     options = model.options(steps=3, sampler="heun")
     run(model, options, progress=lambda step, steps, denoised: seen.append((step, steps, tuple(denoised.shape))))
     assert seen == [(i, 3, (1, 4, 48, 8, 12)) for i in (1, 2, 3)]
-
-
-# ---- directories ---------------------------------------------------------------------------------------------------
-
-
-def test_the_motion_map_travels_with_the_model(tmp_path):
-    model = tiny_random_model("image_to_video", frames=4)
-    fitted = MotionBuckets.fit([0.1, 0.2, 0.4, 0.8, 1.6, 3.2])
-    model.description = replace(model.description, motion=fitted)
-    model.save(tmp_path / "m")
-    stored = json.loads((tmp_path / "m" / "clipmill.json").read_text())["motion"]
-    assert stored["fitted_on"] == 6
-    assert VideoModel.load(tmp_path / "m").description.motion == fitted
-
-
-@pytest.mark.parametrize("kind", ["scale", "function"])
-def test_a_learned_c_in_travels_with_the_model(tmp_path, kind):
-    model = tiny_random_model("image_to_video", frames=4)
-    model.input_scale = LearnedInputScale(kind)
-    with torch.no_grad():
-        for p in model.input_scale.parameters():
-            p.add_(0.2)
-    model.description = replace(model.description, input_scale=kind, width=48, height=32)
-    model.save(tmp_path / "m")
-    loaded = VideoModel.load(tmp_path / "m")
-    assert torch.equal(run(loaded), run(VideoModel.load(tmp_path / "m")))
-    # Close, not equal: rounding follows where weights lie in memory, and a file's are not aligned as made ones are.
-    torch.testing.assert_close(run(loaded), run(model), rtol=0, atol=1e-4)
-    assert (run(loaded) - run(replace(model, input_scale=None))).abs().max() > 1e-2
-    index = json.loads((tmp_path / "m" / "model_index.json").read_text())
-    assert index["_class_name"] != "StableVideoDiffusionPipeline"  # diffusers would compute something else
-
-
-def test_saving_is_complete_or_not_at_all(tmp_path, monkeypatch):
-    model = tiny_random_model("image_to_video", frames=4)
-    monkeypatch.setattr(ModelDescription, "save", lambda *_: (_ for _ in ()).throw(OSError("disk full")))
-    with pytest.raises(OSError, match="disk full"):
-        model.save(tmp_path / "m")
-    assert not list(tmp_path.iterdir())
-    monkeypatch.undo()
-    monkeypatch.setattr(
-        model_directory, "save_unet", lambda *_: (_ for _ in ()).throw(SafetensorError("No space left on device"))
-    )
-    with pytest.raises(CheckpointError, match=r"m: cannot be written \(No space left on device\); free space"):
-        model.save(tmp_path / "m")
-    assert not list(tmp_path.iterdir())
-    monkeypatch.undo()
-    (tmp_path / "full").mkdir()
-    (tmp_path / "full" / "notes.txt").write_text("mine")
-    with pytest.raises(FileExistsError, match="not empty"):
-        model.save(tmp_path / "full")
-
-
-def test_broken_directories_are_named(tmp_path, directories):
-    import shutil
-
-    with pytest.raises(ModelDirectoryError, match="is no directory"):
-        VideoModel.load(tmp_path / "nowhere")
-    with pytest.raises(ModelDirectoryError, match="unet/ and vae/ are needed"):
-        VideoModel.load(tmp_path)
-    copy = tmp_path / "copy"
-    shutil.copytree(directories["image_to_video"], copy)
-    data = json.loads((copy / "clipmill.json").read_text())
-    for change, message in (
-        ({"task": "poetry"}, "task 'poetry'"),
-        ({"format": 2}, "format 1"),
-        ({"colour": "red"}, "unknown keys colour"),
-        ({"motion": {"scores": [0, 1]}}, "motion map"),
-        ({"guider": "cubic"}, "guider 'cubic'"),
-    ):
-        (copy / "clipmill.json").write_text(json.dumps(data | change))
-        with pytest.raises(ModelDirectoryError, match=message):
-            VideoModel.load(copy)
-    (copy / "clipmill.json").write_text("{")
-    with pytest.raises(ModelDirectoryError, match=r"clipmill\.json"):
-        VideoModel.load(copy)
-    (copy / "clipmill.json").write_text(json.dumps(data))
-    (copy / "vae" / "config.json").write_text('{"_class_name": "AutoencoderOobleck"}')
-    with pytest.raises(ModelDirectoryError, match="unknown autoencoder 'AutoencoderOobleck'"):
-        VideoModel.load(copy)
-    (copy / "vae" / "config.json").write_text('{"_class_name": "HaarAutoencoder", "levels": null}')
-    with pytest.raises(ModelDirectoryError, match=r"vae.config\.json: levels None"):
-        VideoModel.load(copy)
-    (copy / "vae" / "config.json").write_text('{"_class_name": "HaarAutoencoder", "levels": 2}')
-    with pytest.raises(ModelDirectoryError, match=r"detail_gains None; they are \[4.0, 2.0\] in this version"):
-        VideoModel.load(copy)
-    shutil.copytree(directories["image_to_video"], copy, dirs_exist_ok=True)
-    for file, change, message in (
-        ("unet/config.json", {"layers_per_block": []}, r"unet.config\.json: config\.json: layers_per_block = \[\]"),
-        (
-            "image_encoder/config.json",
-            {"projection_dim": None},
-            r"image_encoder: config\.json and the weights",
-        ),
-        ("feature_extractor/preprocessor_config.json", {"image_std": [1]}, r"config\.json: image_std \[1\]; three"),
-    ):
-        before = (copy / file).read_text()
-        (copy / file).write_text(json.dumps(json.loads(before) | change))
-        with pytest.raises((ModelDirectoryError, CheckpointError), match=message):
-            VideoModel.load(copy)
-        (copy / file).write_text(before)
-
-
-def test_a_model_for_another_task_is_refused(models):
-    with pytest.raises(ModelDirectoryError, match="for image to video, not for text to video"):
-        TextToVideo(models["image_to_video"])
-    without = replace(models["image_to_video"], image_encoder=None)
-    with pytest.raises(ModelDirectoryError, match="needs an image encoder"):
-        ImageToVideo(without)
-    other = replace(models["image_to_video"], autoencoder=HaarAutoencoder(1))
-    with pytest.raises(ModelDirectoryError, match="out_channels 48, but the autoencoder has 12"):
-        ImageToVideo(other)
-    wrong = replace(models["text_to_video"], description=replace(models["text_to_video"].description, task="orbit"))
-    with pytest.raises(ModelDirectoryError, match="needs"):
-        Orbit(wrong)
-
-
-def test_guidance_defaults_come_with_the_model():
-    model = tiny_random_model("text_to_video", frames=4)
-    assert model.options().guider == VanillaCFG(7.0)
-    assert model.options(seed=9).seed == 9
-    with pytest.raises(ValueError, match="euler or heun"):
-        model.options(sampler="dpm")
-    longer = published_image_to_video(25)
-    assert longer.default_guider() == LinearPredictionGuider(3.0, 1.5)
-    assert longer.default_guider(max_scale=1.0).scales(25).tolist() == [1.0] * 25, "no guidance was asked for"
-    assert longer.default_guider(2.0, 1.0) == LinearPredictionGuider(1.0, 2.0)

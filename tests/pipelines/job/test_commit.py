@@ -1,9 +1,7 @@
 """Killing a job at any moment, as often as one likes, and running it again gives the same files."""
 
 import functools
-import hashlib
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +19,7 @@ from pipelines.dataset import Dataset
 from pipelines.job import commit, small_sources
 from pipelines.job.commit import Committer, compact, finish_compaction
 from tests.examples import examples
+from tests.pipelines.job.kill_points import files
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -78,12 +77,6 @@ def work(root: Path, order: list[str]) -> None:
     compact(dataset)
 
 
-def files(root: Path) -> dict[str, str]:
-    """Every file and a hash of its content."""
-    found = [path for path in sorted(root.rglob("*")) if path.is_file()]
-    return {str(path.relative_to(root)): hashlib.sha256(path.read_bytes()).hexdigest()[:12] for path in found}
-
-
 @pytest.fixture(scope="module")
 def undisturbed(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     root = tmp_path_factory.mktemp("undisturbed")
@@ -130,25 +123,6 @@ def mortal(original: Callable[..., Any], lives: list[int], *, after: bool) -> Ca
         if lives[0] == 0:
             raise Killed
         return result
-
-    return operation
-
-
-@contextmanager
-def before_each_change(act: Callable[[], object]) -> Iterator[None]:
-    """While the block runs, `act` is called before anything changes in a dataset: what is there then is what a process
-    leaves that is killed before this change, or right after the one before it."""
-    with pytest.MonkeyPatch.context() as patch:
-        for name in ("write", "rename", "remove"):
-            patch.setattr(Storage, name, _announced(getattr(Storage, name), act))
-        yield
-
-
-def _announced(original: Callable[..., Any], act: Callable[[], object]) -> Callable[..., Any]:
-    @functools.wraps(original)
-    def operation(*args: Any, **kwargs: Any) -> Any:
-        act()
-        return original(*args, **kwargs)
 
     return operation
 

@@ -12,7 +12,7 @@ import pytest
 from pipelines.dataset import Dataset
 from tests.pipelines.job.jobs import content
 from tests.pipelines.namespaces import TwoNodes, two_nodes
-from tests.pipelines.service.test_service_jobs import write_films
+from tests.pipelines.service.service_films import write_films
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]  # wall seconds on a busy machine
 

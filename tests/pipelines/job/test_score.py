@@ -2,6 +2,7 @@
 
 import shlex
 import shutil
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
@@ -27,10 +28,10 @@ from pipelines.job.preflight import Refused, locked
 from pipelines.job.score import score
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.results.decide import bounds_of, decide, open_scores, outdated, read_decision
-from tests.media import Shot, film, make_film, small_bikes
+from tests.media import film, small_bikes
 from tests.pipelines.job.in_process import InProcess, in_process
 from tests.pipelines.job.jobs import content
-from tests.pipelines.job.test_commit import before_each_change
+from tests.pipelines.job.kill_points import before_each_change
 
 OFF = {"scores": {"motion": "off", "text": "off"}}
 MOTION = {"scores": {"motion": "coarse", "text": "off"}}
@@ -74,9 +75,8 @@ def rows(dataset: Dataset) -> dict[str, dict[str, Any]]:
 def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
     here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With real models, on a film that is large enough for them: one shot is copied, and one split."""
-    made = make_film(tmp_path / "a.mp4", [Shot("bikes.1", 30), Shot("bikes.2", 60)], size=(512, 216), crf=18)
-    large = {"input": {"uris": [str(made.path)]}, "clips": {"min": "1 s", "max": "2 s"}}
+    """With real models, and a film that is large enough for them."""
+    large = {"input": {"uris": [str(film("bikes.mp4")), str(film("carphone_pristine.mp4"))]}}
     dataset = curate(job(tmp_path / "out", **OFF, **large))
     spec, before = job(dataset.storage.local(), **ON, **large), rows(dataset)
     score(spec)
@@ -198,7 +198,7 @@ def test_clips_that_cannot_be_scored_say_why_and_are_tried_again(
     monkeypatch.setattr(small_sources, "SMALL", 0)  # each film in a file of its own
     dataset = curate(job(tmp_path / "out", **OFF))
     spec = job(dataset.storage.local(), **MOTION, resources={"attempts": 2})
-    first, second = sorted(dataset.storage.list("media"))
+    (first, _), (second, _) = Counter(dataset.clips()["media_file"].to_pylist()).most_common()
     here.deadly = lambda name: first.split("-")[1] in name
     media = dataset.storage.local("media") / second
     media.rename(media.with_suffix(".kept"))

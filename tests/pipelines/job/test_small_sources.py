@@ -13,7 +13,7 @@ from curation.dataset.storage import Storage
 from pipelines.dataset import Dataset
 from pipelines.job import small_sources
 from pipelines.job.commit import Committer, compact, finish_compaction
-from tests.pipelines.job.test_commit import before_each_change, files
+from tests.pipelines.job.kill_points import before_each_change, files
 
 LARGE = 7  # the source whose clips are too many bytes
 

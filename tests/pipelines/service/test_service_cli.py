@@ -22,7 +22,7 @@ from pipelines.service.jobs import Jobs
 from pipelines.service.routes import progress_of
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.fake_ray import FakeRay
-from tests.pipelines.service.test_service_page import serving
+from tests.pipelines.service.service_thread import serving
 from tests.synthetic import make_dataset
 
 

@@ -54,6 +54,7 @@ OPERATIONS = [
 ]  # fmt: skip
 
 
+@pytest.mark.hypothesis
 @pytest.mark.parametrize("mode", ["positive", "negative"])
 @pytest.mark.parametrize(("method", "path"), OPERATIONS)
 def test_the_interface_keeps_to_its_description(

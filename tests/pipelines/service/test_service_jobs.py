@@ -8,19 +8,11 @@ import httpx
 import pytest
 
 from pipelines.dataset import Dataset
-from tests.media import film
 from tests.pipelines.job.jobs import content
+from tests.pipelines.service.service_films import write_films
 from tests.pipelines.service.service_rig import Rig
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]  # wall seconds on a busy machine
-
-
-def write_films(folder: Path, number: int) -> Path:
-    """Real films, each with a byte more than the one before it, so that they are not duplicates."""
-    folder.mkdir()
-    for k in range(number):
-        (folder / f"{k:03d}.mp4").write_bytes(film("bikes.mp4").read_bytes() + b"\0" * (8 + k))
-    return folder
 
 
 def test_jobs_survive_the_death_of_every_process(tmp_path: Path) -> None:

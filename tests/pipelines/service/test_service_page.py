@@ -2,39 +2,19 @@
 
 import re
 import shutil
-import threading
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-import uvicorn
 from playwright.sync_api import Browser, Page, expect
 
 from curation.film.input_policy import InputPolicy
-from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.fake_ray import FakeRay
-from tests.pipelines.service.service_rig import free_port
+from tests.pipelines.service.service_thread import serving
 from tests.synthetic import make_dataset
 
 pytestmark = pytest.mark.timeout(600)
-
-
-@contextmanager
-def serving(jobs: Jobs, tokens: TokenStore | None) -> Iterator[str]:
-    port = free_port()
-    app = create_app(jobs, tokens, dashboard=False)
-    server = uvicorn.Server(uvicorn.Config(app, host="127.0.0.1", port=port, log_level="error"))
-    thread = threading.Thread(target=server.run, daemon=True)
-    thread.start()
-    while not server.started:
-        time.sleep(0.05)
-    yield f"http://127.0.0.1:{port}"
-    server.should_exit = True
-    thread.join(20)
 
 
 def submit(page: Page, films: str, output: str) -> None:

@@ -1,0 +1,27 @@
+"""The service in a thread of the test's process."""
+
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import uvicorn
+
+from pipelines.service.app import create_app
+from pipelines.service.jobs import Jobs
+from pipelines.service.tokens import TokenStore
+from tests.pipelines.service.service_rig import free_port
+
+
+@contextmanager
+def serving(jobs: Jobs, tokens: TokenStore | None) -> Iterator[str]:
+    port = free_port()
+    app = create_app(jobs, tokens, dashboard=False)
+    server = uvicorn.Server(uvicorn.Config(app, host="127.0.0.1", port=port, log_level="error"))
+    thread = threading.Thread(target=server.run, daemon=True)
+    thread.start()
+    while not server.started:
+        time.sleep(0.05)
+    yield f"http://127.0.0.1:{port}"
+    server.should_exit = True
+    thread.join(20)
