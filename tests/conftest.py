@@ -1,5 +1,6 @@
 """Fixtures that several folders share, and what every process of a run needs. A folder's own are in its conftest.py."""
 
+import atexit
 import gc
 import logging
 import shutil
@@ -74,13 +75,14 @@ def pytest_configure() -> None:
     """What a shell starts in the background ignores Ctrl-C, and so would every command that the tests interrupt."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     gc.disable()  # until all tests are imported: hardly an object of theirs goes away
+    for undo in (gc.enable, gc.unfreeze):  # else DuckDB complains at the end that its objects are left
+        atexit.register(undo)
 
 
-def pytest_collection_finish(session: pytest.Session) -> None:
+def pytest_collection_finish() -> None:
     """A million objects of imported modules stay to the end: looking through them again and again costs minutes."""
     gc.enable()
-    if hasattr(session.config, "workerinput"):  # else duckdb complains at the end that they are left
-        gc.freeze()
+    gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True)

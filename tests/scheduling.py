@@ -13,7 +13,7 @@ _LONG = ("ray", "ranks")
 _FIRST = (*_LONG, "dashboard", *_TOGETHER)  # they take minutes: no process is to wait for them at the end
 _BEGAN = time.monotonic()
 _LAST_START = pytest.StashKey[float]()
-FAST_S = 40  # the rest of the minute is for starting, and for the last test
+FAST_S = 35  # the rest of the minute is for starting, and for the last test
 AT_LEAST_S = 15  # of tests, however long it has taken to import them
 
 

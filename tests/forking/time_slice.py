@@ -14,6 +14,6 @@ def take_longer_turns() -> None:
 
     Linux before 6.12 ignores it.
     """
-    if call := _SCHED_SETATTR.get(platform.machine()):
+    if platform.system() == "Linux" and (call := _SCHED_SETATTR.get(platform.machine())):
         attributes = struct.pack("IIQiIQQQ", 48, os.SCHED_OTHER, 0, os.nice(0), 0, _SLICE_NS, 0, 0)
         ctypes.CDLL(None).syscall(call, 0, attributes, 0)
