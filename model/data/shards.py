@@ -116,6 +116,7 @@ def open_shard(url: str) -> Shard:
     Raises:
         ShardError: the tar is missing, truncated or not a tar, or its size is not what was indexed.
     """
+    _opened.cache_clear()  # another file may have the name by now
     size = _size(url)
     for suffix, known in ((FULL_INDEX, _full_index), (EXPORT_INDEX, _export_index)):
         index = url.removesuffix(".tar") + suffix
@@ -300,7 +301,8 @@ def _size(url: str) -> int:
 
 def _read(url: str, start: int, length: int) -> bytes:
     if "://" not in url:
-        return os.pread(_descriptor(url, os.getpid()), length, start)
+        file = _opened(url, os.getpid())
+        return os.pread(file.fileno(), length, start)
     fs, path = fsspec.core.url_to_fs(url)
     data: bytes = fs.cat_file(path, start=start, end=start + length)
     return data
@@ -308,9 +310,5 @@ def _read(url: str, start: int, length: int) -> bytes:
 
 @lru_cache(maxsize=64)
 def _opened(url: str, process: int) -> io.FileIO:
-    return io.FileIO(url)
-
-
-def _descriptor(url: str, process: int) -> int:
     """Few files stay open; each process opens its own (closed by the garbage collector when pushed out)."""
-    return _opened(url, process).fileno()
+    return io.FileIO(url)

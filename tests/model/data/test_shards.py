@@ -179,3 +179,12 @@ def test_the_index_that_export_writes_is_enough(one: Path) -> None:
     for name in full.schema.names:
         if not name.endswith("crc32"):
             assert table[name].to_pylist() == full[name].to_pylist(), name
+
+
+def test_a_shard_that_was_replaced_is_read_when_it_is_opened_again(tmp_path: Path) -> None:
+    """As by a program that trains, exports anew and trains again."""
+    for number in range(2):
+        sample = clip(number, size=(32, 48))
+        write_shard(tmp_path / "new.tar", [sample])
+        (tmp_path / "new.tar").replace(tmp_path / "0.tar")
+        assert small_dataset(tmp_path, batch=1)[(0, 0)].key == sample[0]
