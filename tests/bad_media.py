@@ -39,12 +39,12 @@ def write_bad_films(folder: Path) -> Path:
     (folder / "text.mp4").write_text("This is no film.\n" * 100)
     (folder / "truncated-no-index.mp4").write_bytes(_index_last(film("bikes.mp4").read_bytes())[:200_000])
     for name in ("long.mp4", "matroska.mkv"):
-        make_film(folder / name, [Shot("bikes.1", 100), Shot("bunny", 100)], gop=12)
+        make_film(folder / name, [Shot("bikes.1", 100), Shot("bunny", 100)], gop=12, size=(128, 72))
     (folder / "truncated.mp4").write_bytes(_faststart(folder / "long.mp4", folder / "faststart.mp4"))
     (folder / "long.mp4").unlink()
     with (folder / "joined.ts").open("wb") as file:
         for piece in ("bikes.3", "bunny"):
-            file.write(make_film(folder / "part.ts", [Shot(piece, 60)], gop=12).path.read_bytes())
+            file.write(make_film(folder / "part.ts", [Shot(piece, 60)], gop=12, size=(128, 72)).path.read_bytes())
     (folder / "part.ts").unlink()
     (folder / "matroska.mkv").rename(folder / "matroska.mp4")
     _write_audio(folder / "audio-only.mp4")

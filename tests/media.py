@@ -9,7 +9,6 @@ A shot of any length is had from a short piece of film by playing it to and fro,
 import functools
 import hashlib
 import importlib.metadata
-import itertools
 import os
 import shutil
 import subprocess
@@ -113,12 +112,21 @@ def small_bikes() -> Path:
 
 
 @functools.lru_cache(maxsize=8)
-def _piece(name: str) -> list[np.ndarray]:
-    file, start, stop = PIECES[name]
-    scaler = VideoReformatter()  # of its own, each frame would start one, and threads for it
+def _decoded(file: str) -> tuple[list[av.VideoFrame], VideoReformatter]:
+    """A film's frames and one scaler: of its own, each frame would start one, and threads for it."""
     with av.open(str(film(file))) as container:
-        frames = itertools.islice(container.decode(video=0), start, stop)
-        return [scaler.reformat(frame, format="rgb24", threads=1).to_ndarray() for frame in frames]
+        return list(container.decode(video=0)), VideoReformatter()
+
+
+def _rgb(file: str, number: int) -> np.ndarray:
+    """An RGB frame of a packaged film, which a process decodes once."""
+    frames, scaler = _decoded(file)
+    return scaler.reformat(frames[number], format="rgb24", threads=1).to_ndarray()
+
+
+def film_frames(name: str, count: int, step: int = 1) -> np.ndarray:
+    """RGB frames of a packaged film: the first, and every `step`th after it."""
+    return np.stack([_rgb(name, number) for number in range(0, len(_decoded(name)[0]), step)[:count]])
 
 
 def render(shot: Shot, size: tuple[int, int]) -> Iterator[np.ndarray]:
@@ -141,7 +149,8 @@ def render(shot: Shot, size: tuple[int, int]) -> Iterator[np.ndarray]:
 def _graded(shot: Shot, number: int, scale: float) -> np.ndarray:
     """A frame of the shot's piece at `scale`, cropped and coloured as the shot says."""
     left, top, right, bottom = _corners(shot)
-    image = np.ascontiguousarray(_piece(shot.piece)[number][top:bottom, left:right])
+    file, first, _ = PIECES[shot.piece]
+    image = np.ascontiguousarray(_rgb(file, first + number)[top:bottom, left:right])
     if scale <= 0.3:  # halving takes little, and any other share as long as there are pixels
         half = image.shape[1] // 2, image.shape[0] // 2
         image, scale = cv2.resize(image, half, interpolation=cv2.INTER_AREA), 2 * scale
@@ -160,7 +169,8 @@ def _graded(shot: Shot, number: int, scale: float) -> np.ndarray:
 
 def _corners(shot: Shot) -> tuple[int, ...]:
     """Left, top, right and bottom of what the shot takes of its piece."""
-    height, width = _piece(shot.piece)[0].shape[:2]
+    frames, _ = _decoded(PIECES[shot.piece][0])
+    height, width = frames[0].height, frames[0].width
     return tuple(int(share * side) for share, side in zip(shot.crop, (width, height, width, height), strict=True))
 
 
@@ -189,7 +199,7 @@ def _moved(
     return _taken(shot, number, x, y, share, size)
 
 
-@functools.lru_cache(maxsize=1000)  # most films of the tests are made of the same few shots
+@functools.lru_cache(maxsize=2000)  # most films of the tests are made of the same few shots
 def _taken(shot: Shot, number: int, x: float, y: float, share: float, size: tuple[int, int]) -> np.ndarray:
     """That share of a frame's width and height around (x, y), at `size`."""
     left, top, right, bottom = _corners(shot)

@@ -2,6 +2,7 @@
 
 Time goes into the number of its layers, not into their size. It has all kinds of them; the transformer, of which the
 tiny one has four, is in the middle only. The network itself is tested with its own sizes (tests/model/network).
+It is no narrower: with 32 channels throughout, its group norms take the conditioning vector out again.
 """
 
 from collections.abc import Iterator

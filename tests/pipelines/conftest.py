@@ -51,6 +51,8 @@ def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     # Ray's records of itself, which no test reads.
     os.environ |= {"RAY_event_stats": "0", "RAY_task_events_report_interval_ms": "0"}
     os.environ |= {"RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "1", "LOG_NAME_UPDATE_INTERVAL_S": "3"}
+    os.environ |= {"METRICS_RECORD_INTERVAL_S": "600", "NODE_STATS_UPDATE_INTERVAL_SECONDS": "600"}
+    os.environ |= {"EVENT_AGENT_REPORT_INTERVAL_SECONDS": "5"}
     import ray
 
     from pipelines.job.cluster import end, start

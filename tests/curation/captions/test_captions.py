@@ -15,7 +15,7 @@ from curation.captions.videoblip import VideoBlipCaptioner
 from curation.errors import CannotScore
 from curation.weights.packaged import WeightsUnavailable
 from tests.curation import tiny_open_clip, tiny_video_blip
-from tests.curation.scores.camera_moves import film_frames
+from tests.media import film_frames
 
 STAMP = np.zeros((16, 16, 3), np.uint8)
 

@@ -22,7 +22,7 @@ from pipelines.job.preflight import Refused, check_weights
 from pipelines.job.spec import SpecError, parse_spec
 from tests.chat_server import KEY, MODEL, ChatServer, Reply, said, serving
 from tests.curation.clip_bytes import mp4
-from tests.curation.scores.camera_moves import film_frames
+from tests.media import film_frames
 
 
 @pytest.fixture

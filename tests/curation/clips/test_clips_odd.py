@@ -141,7 +141,7 @@ def _broadcast(path: Path, filters: str, *options: str) -> None:
 def test_combed_film_is_deinterlaced_and_film_that_is_only_called_so_is_not(
     tmp_path: Path, codec: str, filters: str, scan: str
 ) -> None:
-    _broadcast(tmp_path / "film.ts", filters, "-c:v", codec, "-q:v", "3")
+    _broadcast(tmp_path / "film.ts", filters, "-c:v", codec, "-q:v", "3", "-preset", "veryfast")
     info = probe(tmp_path / "film.ts")
     (clip,) = cut_clips(info, [span(info, 5, 55)])
     assert isinstance(clip, Clip), clip
@@ -157,7 +157,7 @@ def test_combed_film_is_deinterlaced_and_film_that_is_only_called_so_is_not(
      ("smart", "deinterlaced", "its clips are deinterlaced")],
 )  # fmt: skip
 def test_a_dataset_says_what_was_interlaced(tmp_path: Path, mode: Mode, scan: str, message: str) -> None:
-    _broadcast(tmp_path / "film.ts", "interlace", "-c:v", "libx264")
+    _broadcast(tmp_path / "film.ts", "interlace", "-c:v", "libx264", "-preset", "veryfast")
     settings = SourceSettings(mode=mode, min_s=0.5, motion=False)
     segment, report = SourceStage(settings).run(tmp_path / "film.ts")
     assert isinstance(segment, Segment)

@@ -12,6 +12,7 @@ import pytest
 from av.codec.context import Flags
 from av.filter import Graph
 from av.video.frame import PictureType, VideoFrame
+from av.video.reformatter import VideoReformatter
 
 from curation.clips import Clip, cut_clips, plan
 from curation.cuts import detector
@@ -37,7 +38,8 @@ def pictures() -> list[VideoFrame]:
 
 def _pictures(shots: Sequence[Shot]) -> list[VideoFrame]:
     images, _, _ = joined(shots, [Join()] * (len(shots) - 1), _SIZE)
-    return [VideoFrame.from_ndarray(image, format="rgb24").reformat(format="yuv420p") for image in images]
+    scaler = VideoReformatter()
+    return [scaler.reformat(VideoFrame.from_ndarray(image, "rgb24"), format="yuv420p", threads=1) for image in images]
 
 
 def _filtered(frames: Sequence[VideoFrame], fps: Fraction, *filters: tuple[str, str]) -> list[VideoFrame]:

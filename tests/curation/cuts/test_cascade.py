@@ -15,7 +15,7 @@ from curation.errors import CannotDecode
 from curation.film.frames import FilmFrames
 from curation.film.probe import probe
 from tests.curation.cuts.cut_films import SIZE, TWO, A, B, C, spans
-from tests.media import BIKES_CUTS, Join, Shot, film, make_film
+from tests.media import BIKES_CUTS, Join, Shot, film, make_film, small_bikes
 
 
 def found(path: Path) -> list[Cut]:
@@ -69,8 +69,8 @@ def test_hard_cuts_are_exact_in_every_codec(tmp_path: Path, name: str, encoding:
 )
 def test_films_without_colours_have_all_their_cuts(tmp_path: Path, colours: str) -> None:
     gops = ("250", "24")
-    command = ["ffmpeg", "-v", "error", "-i", str(film("bikes.mp4"))]
-    command += ["-filter_complex", f"scale=256:-2,{colours},format=yuv420p,split=2[v250][v24]"]
+    command = ["ffmpeg", "-v", "error", "-i", str(small_bikes())]
+    command += ["-filter_complex", f"{colours},format=yuv420p,split=2[v250][v24]"]
     for gop in gops:
         command += ["-map", f"[v{gop}]", "-c:v", "libx264", "-preset", "veryfast", "-g", gop, f"{tmp_path}/{gop}.mp4"]
     subprocess.run(command, check=True)

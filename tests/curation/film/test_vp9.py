@@ -9,7 +9,7 @@ import pytest
 from curation.film.decode import decode
 from curation.film.probe import VideoInfo, probe
 from curation.film.vp9 import _frames, without_loop_filter
-from tests.media import film
+from tests.media import small_bikes
 
 FRAMES = 30
 
@@ -19,7 +19,7 @@ def encoded(path: Path, pixel_format: str, *options: str) -> VideoInfo:
     asked = ["-frames:v", str(FRAMES), "-pix_fmt", pixel_format, "-c:v", "libvpx-vp9", "-crf", "40", "-b:v", "0"]
     asked += ["-g", "20", "-s", "192x80", "-cpu-used", "8", *options, "-an", "-passlogfile", str(path), "-y"]
     for number in ("1", "2"):
-        command = ["ffmpeg", "-v", "error", "-i", str(film("bikes.mp4"))]
+        command = ["ffmpeg", "-v", "error", "-i", str(small_bikes())]
         subprocess.run([*command, *asked, "-pass", number, str(path)], check=True)
     return probe(path)
 

@@ -1,27 +1,7 @@
 """Shots with known camera motion, made from real pictures of the packaged films."""
 
-import functools
-import itertools
-
-import av
 import cv2
 import numpy as np
-from av.video.reformatter import VideoReformatter
-
-from tests.media import film
-
-
-def film_frames(name: str, count: int, step: int = 1) -> np.ndarray:
-    """RGB frames of a packaged film: the first, and every `step`th after it."""
-    return _film_frames(name, count, step).copy()
-
-
-@functools.cache
-def _film_frames(name: str, count: int, step: int) -> np.ndarray:
-    scaler = VideoReformatter()  # of its own, each frame would start one, and threads for it
-    with av.open(str(film(name))) as container:
-        frames = itertools.islice(container.decode(video=0), 0, (count - 1) * step + 1, step)
-        return np.stack([scaler.reformat(frame, format="rgb24", threads=1).to_ndarray() for frame in frames])
 
 
 def camera_move(

@@ -33,7 +33,7 @@ from curation.weights.registry import choose, load
 from pipelines.job.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, serving
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
-from tests.curation.scores.camera_moves import film_frames
+from tests.media import film_frames
 
 FRAMES = 20  # at 25 fps: three at 2 fps
 SERVERS = ExitStack()

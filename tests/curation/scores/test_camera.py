@@ -7,7 +7,8 @@ import pytest
 
 from curation.scores.camera import LABELS, STATIC_BELOW, camera_label, fit_global_motion
 from curation.scores.motion import CoarseMotion, MotionScore
-from tests.curation.scores.camera_moves import camera_move, film_frames, shifts, times
+from tests.curation.scores.camera_moves import camera_move, shifts, times
+from tests.media import film_frames
 
 FILMS = ("bikes.mp4", "bigbuckbunny.mp4")
 

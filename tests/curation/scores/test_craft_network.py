@@ -11,8 +11,8 @@ from curation.scores.openvino_cpu import openvino
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import CRAFT, read_state
 from curation.weights.unfilled import Unfilled
-from tests.curation.scores.camera_moves import film_frames
 from tests.curation.scores.drawn_text import with_text
+from tests.media import film_frames
 
 
 def test_the_maps_are_those_of_the_torch_module() -> None:

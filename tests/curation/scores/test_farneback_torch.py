@@ -12,7 +12,8 @@ import torch
 from curation.scores.farneback_torch import FarnebackTorchMotion, common_shift, farneback
 from curation.scores.motion import CoarseMotion, MotionScore
 from curation.scores.motion import common_shift as common_shift_opencv
-from tests.curation.scores.camera_moves import camera_move, film_frames, shifts, times
+from tests.curation.scores.camera_moves import camera_move, shifts, times
+from tests.media import film_frames
 
 
 @functools.cache

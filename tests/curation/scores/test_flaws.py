@@ -7,7 +7,8 @@ import pytest
 from curation.errors import CannotScore
 from curation.scores.flaws import Crop, Flaws
 from curation.scores.flaws import find_flaws as flaws_of_timed
-from tests.curation.scores.camera_moves import camera_move, film_frames, shifts
+from tests.curation.scores.camera_moves import camera_move, shifts
+from tests.media import film_frames
 
 WHOLE = Crop(0.0, 0.0, 1.0, 1.0)
 

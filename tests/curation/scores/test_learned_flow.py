@@ -14,7 +14,8 @@ from curation.scores.raft import RaftMotion
 from curation.scores.rife import RifeMotion
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
-from tests.curation.scores.camera_moves import camera_move, film_frames, shifts, times
+from tests.curation.scores.camera_moves import camera_move, shifts, times
+from tests.media import film_frames
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,7 @@ from curation.scores.stages import run
 from curation.scores.watermark import watermark_columns
 from tests.curation import tiny_open_clip
 from tests.curation.clip_bytes import mp4
-from tests.curation.scores.camera_moves import film_frames
+from tests.media import film_frames
 
 
 @pytest.fixture(scope="module")

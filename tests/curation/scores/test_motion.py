@@ -7,7 +7,8 @@ import pytest
 
 from curation.errors import CannotScore
 from curation.scores.motion import CoarseMotion, farneback, reduce_field
-from tests.curation.scores.camera_moves import camera_move, film_frames, shifts, times
+from tests.curation.scores.camera_moves import camera_move, shifts, times
+from tests.media import film_frames
 
 
 @pytest.fixture(scope="module")

@@ -6,7 +6,7 @@ import pytest
 
 from curation.errors import CannotScore
 from curation.scores.niqe import NiqeQuality
-from tests.curation.scores.camera_moves import film_frames
+from tests.media import film_frames
 
 
 @pytest.fixture(scope="module")

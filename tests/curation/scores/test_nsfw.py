@@ -6,7 +6,7 @@ from PIL import Image
 
 from curation.errors import CannotScore
 from curation.scores.nsfw import OpenNsfw
-from tests.curation.scores.camera_moves import film_frames
+from tests.media import film_frames
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,7 @@ import pytest
 from curation.scores.clip_embeddings import ClipSimilarity, caption_similarity
 from curation.scores.duplicates import clip_vectors, near_duplicates, threshold_of
 from curation.weights.registry import choose, load, load_texts, name_of
-from tests.curation.scores.camera_moves import film_frames
+from tests.media import film_frames
 
 CHOICE = choose("off", {"similarity": {"implementation": "clip_vit_b32_openai"}})["similarity"]
 SHOWN = [

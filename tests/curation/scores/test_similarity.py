@@ -17,7 +17,7 @@ from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, load_texts
 from tests.curation import tiny_open_clip
-from tests.curation.scores.camera_moves import film_frames
+from tests.media import film_frames
 
 TEXTS = ["a bicycle in a street", "a cartoon rabbit on a meadow", ""]
 

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from curation.errors import CannotScore
 from curation.scores.text_area import CraftTextArea, PPOCRTextArea, union_ratio
-from tests.curation.scores.camera_moves import film_frames
 from tests.curation.scores.drawn_text import with_text
 from tests.examples import examples
+from tests.media import film_frames
 
 
 @pytest.fixture(scope="module")

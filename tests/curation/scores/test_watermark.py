@@ -10,7 +10,8 @@ from PIL import Image, ImageDraw, ImageFont
 from curation.errors import CannotScore
 from curation.scores.text_area import PPOCRTextArea
 from curation.scores.watermark import watermark_ratio
-from tests.curation.scores.camera_moves import camera_move, film_frames, shifts
+from tests.curation.scores.camera_moves import camera_move, shifts
+from tests.media import film_frames
 
 pytestmark = pytest.mark.usefixtures("each_frame_once")
 

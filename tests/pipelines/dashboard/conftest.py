@@ -13,6 +13,8 @@ from pipelines.results.decide import decide
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, watched
 from tests.synthetic import make_dataset
 
+SCREEN: Any = {"width": 1400, "height": 900}
+
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -82,7 +84,7 @@ def window(one_browser: Browser, server: str) -> Iterator[BrowserContext]:
     One page stays open, as their process ends with its last page. Drawing what only moves to please takes longer than
     anything else that a dialog does, so nothing does.
     """
-    look: Any = {"viewport": {"width": 1400, "height": 900}, "reduced_motion": "reduce"}
+    look: Any = {"viewport": SCREEN, "reduced_motion": "reduce"}
     context = one_browser.new_context(accept_downloads=True, **look)
     context.set_default_timeout(WAIT_MS)
     context.new_page().goto(f"{server}/d/films/clip/none.jpg")
@@ -92,6 +94,10 @@ def window(one_browser: Browser, server: str) -> Iterator[BrowserContext]:
 
 @pytest.fixture
 def page(window: BrowserContext, server: str) -> Iterator[Page]:
-    """A page of a test's own."""
-    with watched(window, server) as found:
+    """The page that stays open, emptied after each test: a new one would start a process first."""
+    with watched(window.pages[0], server) as found:
         yield found
+        found.goto(f"{server}/d/films/clip/none.jpg")
+        found.mouse.move(0, 0)
+        found.set_viewport_size(SCREEN)
+        found.emulate_media(color_scheme="light")

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
-from playwright.sync_api import BrowserContext, Page, expect
+from playwright.sync_api import Page, expect
 
 RULES: dict[str, Any] = {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.07}}
 ATTACK = "<img src=x onerror=\"document.title='owned'\">"
@@ -53,14 +53,18 @@ def serving(*roots: Path) -> Iterator[str]:
 
 
 @contextmanager
-def watched(window: BrowserContext, server: str) -> Iterator[Page]:
+def watched(page: Page, server: str) -> Iterator[Page]:
     """A page that fails the test if anything is asked of another host or a script stumbles."""
-    page = window.new_page()
     faults: list[str] = []
-    page.on("request", lambda r: None if r.url.startswith((server, "data:", "blob:")) else faults.append(r.url))
-    page.on("pageerror", lambda error: faults.append(str(error)))
+    listeners = {
+        "request": lambda r: None if r.url.startswith((server, "data:", "blob:")) else faults.append(r.url),
+        "pageerror": lambda error: faults.append(str(error)),
+    }
+    for event, listener in listeners.items():
+        page.on(event, listener)
     yield page
-    page.close()
+    for event, listener in listeners.items():
+        page.remove_listener(event, listener)
     assert faults == []
 
 

@@ -57,7 +57,7 @@ def test_dragging_a_threshold_changes_the_counts_to_what_duckdb_says(page: Page,
 @pytest.fixture(scope="module")
 def any_rules(window: BrowserContext, server: str) -> Iterator[Page]:
     """An open page, for tests that do not mind which thresholds those before them have left on it."""
-    with watched(window, server) as page:
+    with window.new_page() as page, watched(page, server):
         opened(page, server, '?rules={"text_area":{"max":0.3}}')
         yield page
 

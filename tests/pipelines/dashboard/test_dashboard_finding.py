@@ -51,7 +51,7 @@ def test_a_picture_is_chosen_with_the_keyboard_dropped_or_pasted(page: Page, ser
     buffer = io.BytesIO()
     Image.new("RGB", (64, 48), "red").save(buffer, "PNG")
     small = list(buffer.getvalue())
-    page.on("filechooser", lambda chooser: chooser.set_files(picture))
+    page.once("filechooser", lambda chooser: chooser.set_files(picture))
     page.goto(f"{server}/d/films/find")
     asked, status = page.get_by_role("img", name="asked: holiday.png"), page.get_by_role("status")
     expect(page.get_by_label("What the clip shows")).to_be_focused()  # by itself, once the page stands

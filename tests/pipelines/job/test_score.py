@@ -196,6 +196,8 @@ def test_clips_that_cannot_be_scored_say_why_and_are_tried_again(
     here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(small_sources, "SMALL", 0)  # each film in a file of its own
+    for module in ("curate", "score"):
+        monkeypatch.setattr(f"pipelines.job.{module}.finish", lambda *_, **__: None)  # tested with jobs
     dataset = curate(job(tmp_path / "out", **OFF))
     spec = job(dataset.storage.local(), **MOTION, resources={"attempts": 2})
     (first, _), (second, _) = Counter(dataset.clips()["media_file"].to_pylist()).most_common()

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from pipelines.commands.main import KEPT, main
 from pipelines.job import curate as curate_module
 from pipelines.job.curate import JobFailed, curate
-from tests.media import film
+from tests.media import film, small_bikes
 from tests.pipelines.conftest import Faults
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job, rows, write_short_films
@@ -57,14 +57,14 @@ def test_a_disk_that_fills_up_ends_the_job_and_space_carries_it_on(tmp_path: Pat
     if os.geteuid() != 0 or subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "x", disk]).returncode:
         pytest.skip("mounting a small disk needs root")
     films = write_short_films(tmp_path / "films", 1)
-    shutil.copy(film("bikes.mp4"), films)
+    shutil.copy(small_bikes(), films)
     try:
         spec = job(films, disk / "out")
 
         def fill(progress: Any) -> None:
             if progress.stage == "curating" and not (disk / "other").exists():
                 free = os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize
-                (disk / "other").write_bytes(b"\0" * (free - (256 << 10)))
+                (disk / "other").write_bytes(b"\0" * (free - (96 << 10)))
 
         with in_process():
             with pytest.raises(JobFailed, match="cannot write to"):

@@ -74,6 +74,7 @@ def ablate(*arguments: object) -> Result:
 def here() -> Any:
     with smallest_network(), pytest.MonkeyPatch.context() as patch:
         patch.setattr("pipelines.commands.ablate.start_here", in_this_process)
+        patch.setattr("model.evaluation.distance._SIDE_PX", 32)  # as the clips are
         patch.setattr("pipelines.results.ablation.trials._LOOK_EVERY_S", 0.0)
         patch.setattr("pipelines.results.ablation.raters._run", lambda *asked: CliRunner().invoke(
             main, ["evaluate", "study", *asked], catch_exceptions=False
