@@ -1,5 +1,6 @@
 """OpenVINO, which runs the text detectors' networks on the CPU."""
 
+import os
 import sys
 from typing import Any
 
@@ -7,6 +8,8 @@ from typing import Any
 def openvino() -> Any:
     """The package, which here does not tell its makers of each import, as it does where its telemetry is installed."""
     sys.modules.setdefault("openvino_telemetry", None)  # type: ignore[arg-type]  # Python's word for "not to be found"
+    # Else its TBB binds a library to libc's malloc, and the process aborts where jemalloc or tcmalloc is preloaded.
+    os.environ.setdefault("TBB_ENABLE_SANITIZERS", "1")
     import openvino
 
     return openvino

@@ -1,9 +1,11 @@
 """The light look before CRAFT: text that it sees, film without any, the same text in several frames of a clip, and a
 faint mark that stays."""
 
+import os
 import subprocess
 import sys
 from collections.abc import Sequence
+from importlib.metadata import distribution
 
 import numpy as np
 import pytest
@@ -15,8 +17,8 @@ from curation.scores.stages import run
 from curation.scores.text_area import Polygon, PPOCRTextArea
 from curation.scores.text_look import SURELY, TextLook
 from curation.scores.text_stage import TextStage
-from tests.curation.scores.camera_moves import film_frames
 from tests.curation.scores.drawn_text import with_text
+from tests.media import film_frames
 
 pytestmark = pytest.mark.usefixtures("each_frame_once")
 
@@ -129,8 +131,8 @@ def test_a_frame_that_is_too_small_is_refused(look: TextLook) -> None:
     assert caught.value.reason == "too_small"
 
 
-def test_text_is_measured_without_torch() -> None:
-    """It takes seconds to import, in each process of a job that is over in half a minute."""
+def test_text_is_measured_without_torch_and_with_another_malloc() -> None:
+    """Torch takes seconds to import, in each process of a job that is over in half a minute."""
     script = (
         "import sys, cv2, numpy as np\n"
         "from curation.dataset.segment import FinishedClip\n"
@@ -144,4 +146,7 @@ def test_text_is_measured_without_torch() -> None:
         "assert min(clip.row['text_area']) > 0.1, clip.row\n"
         "assert not {'torch', 'rapidocr'} & sys.modules.keys()\n"
     )
-    subprocess.run([sys.executable, "-c", script], check=True)
+    jemalloc = distribution("ray").locate_file("ray/core/libjemalloc.so")
+    assert jemalloc.exists() or sys.platform != "linux"
+    untold = {name: value for name, value in os.environ.items() if not name.startswith("TBB_")}
+    subprocess.run([sys.executable, "-c", script], check=True, env=untold | {"LD_PRELOAD": str(jemalloc)})
