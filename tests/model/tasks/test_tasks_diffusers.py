@@ -17,7 +17,7 @@ from tests.model.tasks import published_directory
 
 # Large enough that the coarsest level is 2 x 2: at 1 x 1 a group norm of two values is a sign function, and any
 # rounding error becomes another video.
-FRAMES, HEIGHT, WIDTH, STEPS = 3, 64, 64, 2
+FRAMES, HEIGHT, WIDTH, STEPS = 3, 128, 128, 2
 
 pytestmark = pytest.mark.filterwarnings("ignore::model.tasks.FrameCountWarning")
 
@@ -138,7 +138,7 @@ def test_an_exported_directory_opens_in_diffusers_and_gives_the_same_frames(publ
 
 @pytest.fixture(scope="module")
 def tiny(tmp_path_factory):
-    """A directory of our own with two levels."""
+    """A directory of our own with two levels: smaller frames will do."""
     directory = tmp_path_factory.mktemp("own") / "tiny"
     tiny_random_model("image_to_video", autoencoder="kl", frames=FRAMES).save(directory)
     return directory
