@@ -1,11 +1,9 @@
 """`clipmill serve`, `clipmill token` and `clipmill cluster`: the service, who may use it, and a Ray for it."""
 
-import ctypes
 import os
 import signal
 import socket
 import ssl
-import subprocess
 import sys
 from pathlib import Path
 
@@ -13,10 +11,13 @@ import click
 
 from pipelines.commands.curate import refuse
 from pipelines.job.ray_jobs import DEFAULT_ADDRESS
+from pipelines.job.supervisor import supervised
 
 _SETTINGS = {"help_option_names": ["-h", "--help"]}
 _WORKER_PORTS = range(10002, 20000)
 """Ray's own choice; deploy/README.md tells firewalls of it."""
+_DRAIN = "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S"
+_ENDING_S = 15  # Ray gives each of its processes a second
 
 
 @click.command("serve", context_settings=_SETTINGS)
@@ -150,7 +151,11 @@ def cluster_command(cpus: int | None, gpus: int | None, port: int, dashboard_por
         )
     path = make_token()
     # Ray would wait for half a minute for a Ray Serve on other nodes to take over, when it is to end.
-    environment = {"RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "0"} | os.environ
+    environment = {_DRAIN: "0"} | os.environ
+    try:
+        drain_s = min(max(0.0, float(environment[_DRAIN])), 1e8)  # no timer takes "inf"
+    except ValueError:
+        drain_s = 30.0  # as Ray does
     environment |= {"RAY_AUTH_MODE": "token", "RAY_USAGE_STATS_ENABLED": "0"}
     environment["PATH"] = f"{Path(sys.executable).parent}:{environment.get('PATH', '')}"
     command = [sys.executable, "-m", "ray.scripts.scripts", "start", "--block", "--disable-usage-stats"]
@@ -164,23 +169,13 @@ def cluster_command(cpus: int | None, gpus: int | None, port: int, dashboard_por
     command += [f"--num-gpus={gpus}"] if gpus is not None else []
     if not join:
         click.echo(f"Ray at http://127.0.0.1:{dashboard_port}, token in {path}   (Ctrl-C ends it)")
-    process = subprocess.Popen(
-        command, env=environment, stdout=subprocess.DEVNULL, start_new_session=True, preexec_fn=_end_with_parent
-    )
+    process = supervised(command, environment, _ENDING_S + drain_s)
     signal.signal(signal.SIGTERM, lambda *_: process.terminate())
     try:
         sys.exit(process.wait())
     except KeyboardInterrupt:
         process.terminate()  # `ray start --block` ends what it has started
         process.wait()
-
-
-def _end_with_parent() -> None:
-    """Have Linux terminate this process, a child that is about to become Ray, when its parent is killed: Ray would run
-    on, unseen, with its ports taken."""
-    pr_set_pdeathsig = 1
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(pr_set_pdeathsig, signal.SIGTERM)
 
 
 def _is_free(port: int) -> bool:
