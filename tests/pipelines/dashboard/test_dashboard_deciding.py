@@ -172,7 +172,7 @@ def test_what_is_decided_elsewhere_is_offered_without_a_reload_and_shown_before_
         assert kept_clips(page) > stricter
         page.get_by_role("button", name="Export shards").click()
         expect(page.get_by_text("elsewhere has been saved anew elsewhere")).to_be_visible()
-        assert kept_clips(page) == stricter
+        expect(page.locator('[data-test="kept-clips"]')).to_have_text(str(stricter))
         assert not (root / "shards/elsewhere").exists()
         page.get_by_role("button", name="Export shards").click()
         exported(page, stricter)
