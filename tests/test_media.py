@@ -11,7 +11,7 @@ from tests.media import Shot, make_film
 
 def test_an_encoder_leaves_the_priority_of_its_caller(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """SVT-AV1 asks for real time; a Chromium that inherited it kept two cores from everything else for an hour."""
-    monkeypatch.setattr(media, "_kept", lambda *_: None)  # it is to be encoded, not copied
+    monkeypatch.setattr(media.encode, "kept_film", lambda *_: None)  # it is to be encoded, not copied
     before = os.sched_getscheduler(0), os.sched_getparam(0)
     make_film(tmp_path / "a.mp4", [Shot("bunny", 4)], codec="libsvtav1", size=(64, 64))
     assert (os.sched_getscheduler(0), os.sched_getparam(0)) == before
@@ -20,11 +20,11 @@ def test_an_encoder_leaves_the_priority_of_its_caller(tmp_path: Path, monkeypatc
 def test_a_film_that_was_made_before_is_copied_and_may_be_damaged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(media, "_kept_films", lambda: tmp_path)
+    monkeypatch.setattr(media.cache, "kept_films", lambda: tmp_path)
     first = make_film(tmp_path / "a.mp4", [Shot("bikes.0", 4)], size=(64, 64))
     whole = first.path.read_bytes()
     first.path.write_bytes(b"damaged")
-    monkeypatch.setattr(media, "render", lambda *_: pytest.fail("it has been made"))
+    monkeypatch.setattr(media.joins, "render", lambda *_: pytest.fail("it has been made"))
     again = make_film(tmp_path / "b.mp4", (Shot("bikes.0", 4),), [], size=(64, 64))
     assert again.path.read_bytes() == whole
     assert (again.frames, again.joins, again.pts_s) == (first.frames, first.joins, first.pts_s)

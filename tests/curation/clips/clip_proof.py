@@ -19,7 +19,7 @@ def span(info: VideoInfo, start: int, end: int, shot: int = 0) -> ClipSpan:
     return ClipSpan(edges[start], edges[end], start, end, shot)
 
 
-def film_frames(path: str | Path) -> dict[int, np.ndarray]:
+def frames_by_pts(path: str | Path) -> dict[int, np.ndarray]:
     """Every frame of a film by pts, as stored (not rotated): all planes in one flat array."""
     with av.open(str(path)) as container:
         return {

@@ -12,7 +12,7 @@ import pytest
 from curation.clips import MODES, Clip, ClipFailure, Mode, cut_clips, plan
 from curation.film.probe import VideoInfo, probe
 from tests.curation.clips.clip_films import FILMS, Made, as_cut
-from tests.curation.clips.clip_proof import film_frames, prove_all, span
+from tests.curation.clips.clip_proof import frames_by_pts, prove_all, span
 from tests.media import film
 
 # Where at least this share of the clips' seconds must be copied in smart mode: the dissolve lies inside a GOP.
@@ -23,7 +23,7 @@ COPIED_SHARE |= {"vp9_10_bit.webm": 0.0, "av1_10_bit.mp4": 0.3}
 @pytest.mark.parametrize("name", FILMS)
 def test_every_clip_shows_exactly_its_frames(made: Made, name: str, tmp_path: Path) -> None:
     info, cuts = made(name)
-    frames = film_frames(info.path)
+    frames = frames_by_pts(info.path)
     sound_end_s = -1.0 if info.audio is None else _sound_end_s(info)
     every: list[Clip | ClipFailure] = []
     for mode in MODES:
@@ -88,7 +88,7 @@ def _assert_sound(clip: Clip, info: VideoInfo, sound_end_s: float) -> None:
 def test_a_cut_may_lie_at_any_offset_in_a_gop(made: Made, name: str, tmp_path: Path) -> None:
     """Two clips meet at every frame of a GOP and of its neighbours, in one pass each."""
     info, _ = made(name)
-    frames = film_frames(info.path)
+    frames = frames_by_pts(info.path)
     keys = np.flatnonzero(info.keyframe)
     clips: list[Clip | ClipFailure] = []
     for at in range(int(keys[1]) - 3, int(keys[2]) + 3, 1 if name != "vp9.webm" else 5):
@@ -100,7 +100,7 @@ def test_a_cut_may_lie_at_any_offset_in_a_gop(made: Made, name: str, tmp_path: P
 def test_clips_partition_a_film_at_random(made: Made, tmp_path: Path) -> None:
     """Spans of one frame, spans that touch, gaps, several in one GOP."""
     info, _ = made("h264_b5.mp4")
-    frames = film_frames(info.path)
+    frames = frames_by_pts(info.path)
     rng = np.random.default_rng(0)
     every: list[Clip | ClipFailure] = []
     for _ in range(3):
@@ -120,7 +120,7 @@ def test_real_films_keep_all_footage_outside_cuts(name: str, tmp_path: Path) -> 
     assert planned.kept_pts == info.end_pts - int(info.pts[0])
     clips = list(cut_clips(info, planned.spans))
     assert sum(each.copied_s for each in clips if isinstance(each, Clip)) == pytest.approx(info.duration_s)
-    frames = film_frames(info.path)
+    frames = frames_by_pts(info.path)
     copied = prove_all(clips, info, frames, tmp_path)
     assert copied == [clip.span.frames for clip in clips], "every frame is copied here"
 

@@ -17,7 +17,7 @@ from curation.dataset.segment import Segment
 from curation.film.fields import is_interlaced
 from curation.film.probe import probe
 from curation.source import SourceReport, SourceSettings, SourceStage
-from tests.curation.clips.clip_proof import film_frames, prove, psnr, span
+from tests.curation.clips.clip_proof import frames_by_pts, prove, psnr, span
 from tests.media import Shot, film, make_film
 
 
@@ -196,4 +196,4 @@ def test_lossless_h264_is_copied_or_encoded_whole(tmp_path: Path, start: int, co
     (clip,) = cut_clips(info, [span(info, start, 60)])
     assert isinstance(clip, Clip), clip
     assert clip.copied_s == pytest.approx(copied_s)
-    prove(clip, info, film_frames(path), tmp_path)
+    prove(clip, info, frames_by_pts(path), tmp_path)

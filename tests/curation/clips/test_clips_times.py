@@ -8,7 +8,7 @@ import av
 from curation.clips import MODES, Clip, ClipFailure, cut_clips, plan
 from curation.film.probe import probe
 from tests.curation.clips.clip_films import JOINS, SHOTS, SIZE, Made
-from tests.curation.clips.clip_proof import film_frames, prove_all, shown, span
+from tests.curation.clips.clip_proof import frames_by_pts, prove_all, shown, span
 from tests.media import Shot, make_film
 
 
@@ -22,7 +22,7 @@ def test_a_film_whose_first_key_frame_an_edit_list_hides_is_clipped_whole(made: 
     assert not info.keyframe[0]
     planned = plan(info, [], min_s=0.3, max_s=1.3)
     assert planned.kept_pts == info.end_pts - int(info.pts[0])
-    frames = film_frames(trimmed)
+    frames = frames_by_pts(trimmed)
     prove_all(cut_clips(info, planned.spans), info, frames, tmp_path)
 
 
@@ -35,7 +35,7 @@ def test_a_transport_stream_whose_clock_wraps_is_copied(tmp_path: Path) -> None:
     info = probe(path)
     assert info.pts[0] < 0 < info.end_pts
     spans = [span(info, 0, 40), span(info, 40, 80), span(info, 80, info.frames)]
-    copied = prove_all(cut_clips(info, spans, mode="keyframe"), info, film_frames(path), tmp_path)
+    copied = prove_all(cut_clips(info, spans, mode="keyframe"), info, frames_by_pts(path), tmp_path)
     assert copied == [each.frames for each in spans]
 
 

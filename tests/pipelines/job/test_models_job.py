@@ -1,6 +1,5 @@
 """Jobs with models: the offline profile with its own weights, the paper profile on small checkpoints; every column."""
 
-import itertools
 import json
 from pathlib import Path
 from typing import Any
@@ -23,7 +22,7 @@ from pipelines.job.spec import Spec, parse_spec
 from pipelines.results.decide import decide, open_scores
 from pipelines.results.find import Finder, Question, told
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
-from tests.media import film
+from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
 
 pytestmark = pytest.mark.timeout(900)  # wall seconds on a busy machine
@@ -32,7 +31,7 @@ MEASURED = {"motion.coarse", "camera", "black", "frozen", "picture_area", "text_
 MEASURED |= {"scan"}
 
 
-def write(path: Path, frames: list[np.ndarray], size: tuple[int, int]) -> None:
+def write(path: Path, frames: np.ndarray, size: tuple[int, int]) -> None:
     with av.open(str(path), "w") as out:
         stream = out.add_stream("libx264", rate=25, options={"preset": "veryfast"})
         stream.width, stream.height, stream.pix_fmt = *size, "yuv420p"
@@ -47,14 +46,10 @@ def films(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Two shots, one of them a second time, smaller; and one film too small for every model."""
     folder = tmp_path_factory.mktemp("models") / "films"
     folder.mkdir()
-    frames = {}
-    for name in ("bikes.mp4", "carphone_pristine.mp4"):
-        with av.open(str(film(name))) as container:
-            frames[name] = [each.to_ndarray(format="rgb24") for each in itertools.islice(container.decode(video=0), 62)]
-    street, car = frames.values()
+    street, car = film_frames("bikes.mp4", 62), film_frames("carphone_pristine.mp4", 22)
     write(folder / "a.mp4", street[40:62], (640, 272))
     write(folder / "b.mp4", street[41:61], (448, 192))
-    write(folder / "c.mp4", car[:22], (352, 288))
+    write(folder / "c.mp4", car, (352, 288))
     write(folder / "tiny.mp4", street[40:62], (16, 16))
     return folder
 

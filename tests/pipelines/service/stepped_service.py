@@ -1,0 +1,45 @@
+"""A service over HTTP whose Ray is a stand-in that obeys the test."""
+
+from pathlib import Path
+from typing import Any
+
+from starlette.responses import PlainTextResponse
+from starlette.testclient import TestClient
+
+from curation.film.input_policy import InputPolicy
+from pipelines.service.app import create_app
+from pipelines.service.jobs import Jobs
+from tests.pipelines.fake_ray import FakeRay
+
+LOCAL = "http://127.0.0.1:8080"
+
+
+class Service:
+    """A service whose jobs go on when the test says so."""
+
+    def __init__(self, folder: Path, ray: FakeRay) -> None:
+        self.folder, self.ray = folder, ray
+        (folder / "films").mkdir(exist_ok=True)
+        self.jobs = Jobs(str(folder / "data"), ray, InputPolicy.of([str(folder / "films")]), limit=2)
+        app = create_app(self.jobs, None, dashboard=False)
+        app.mount("", PlainTextResponse("a page"))  # like the dashboard, it answers every path that is left
+        self.http = TestClient(app, base_url=LOCAL)
+
+    def spec(self, output: str, **more: Any) -> dict[str, Any]:
+        return {"input": {"uris": [str(self.folder / "films")]}, "output": output, "scores": {"text": "off"}} | more
+
+    def submit(self, output: str, **more: Any) -> Any:
+        return self.http.post("/api/jobs", json=self.spec(output, **more))
+
+    def state(self, job: str) -> str:
+        return str(self.http.get(f"/api/jobs/{job}").json()["state"])
+
+
+def refused(answer: Any, status: int, words: str) -> None:
+    """The answer has this status and one sentence with these words."""
+    assert answer.status_code == status, answer.text
+    assert answer.json().keys() <= {"detail", "faults"}
+    detail = answer.json()["detail"]
+    assert words in detail
+    assert "\n" not in detail
+    assert "Traceback" not in detail
