@@ -1,5 +1,8 @@
 """Plans: every second is in a clip or in a named loss, and no span crosses a cut."""
 
+from dataclasses import replace
+from fractions import Fraction
+
 import numpy as np
 import pytest
 from hypothesis import given
@@ -23,7 +26,8 @@ def gradual(start: int, end: int) -> Cut:
 @st.composite
 def films_and_cuts(draw: st.DrawFn) -> tuple[VideoInfo, list[Cut]]:
     count = draw(st.integers(1, 400))
-    lasting = draw(st.just([40]) | st.lists(st.integers(1, 200), min_size=2, max_size=40))
+    ticks, step = draw(st.sampled_from([(25, 1), (1000, 40), (24000, 1001), (30000, 1001), (90000, 1500)]))
+    lasting = draw(st.just([step]) | st.lists(st.integers(1, 5 * step), min_size=1, max_size=40))
     steps = np.resize(lasting, count).tolist()  # again and again: to draw each of hundreds takes seconds
     keys = sorted(draw(st.sets(st.integers(0, count - 1), max_size=12)) | ({0} if draw(st.booleans()) else set()))
     edges = draw(st.lists(st.integers(0, count), max_size=8))
@@ -31,7 +35,7 @@ def films_and_cuts(draw: st.DrawFn) -> tuple[VideoInfo, list[Cut]]:
     cuts = [
         gradual(at, min(at + length, count)) if length else hard(at) for at, length in zip(edges, lengths, strict=True)
     ]
-    return film(steps, keys, start=draw(st.integers(-500, 500))), cuts
+    return replace(film(steps, keys, start=draw(st.integers(-500, 500))), time_base=Fraction(1, ticks)), cuts
 
 
 @examples(150)
@@ -46,7 +50,7 @@ def test_seconds_add_up_and_no_span_crosses_a_cut(
     assert planned.kept_pts + lost == info.end_pts - int(info.pts[0])
     assert min(planned.lost_transition_pts, planned.lost_short_pts, planned.lost_keyframe_pts) >= 0
     assert planned.seconds_in == pytest.approx(
-        planned.kept_pts / 1000 + planned.lost_transition_s + planned.lost_short_s + planned.lost_keyframe_s
+        planned.kept_pts * info.time_base + planned.lost_transition_s + planned.lost_short_s + planned.lost_keyframe_s
     )
     edges = np.append(info.pts, info.end_pts)
     mixed = np.zeros(info.frames, dtype=bool)
@@ -58,8 +62,8 @@ def test_seconds_add_up_and_no_span_crosses_a_cut(
         at = each.end_frame
         assert (each.start_pts, each.end_pts) == (edges[each.start_frame], edges[each.end_frame])
         length = each.end_pts - each.start_pts
-        assert length / 1000 >= min_s - 1e-6
-        assert length / 1000 <= max_s + 1e-6 or each.frames == 1
+        assert length * info.time_base >= min_s - 1e-6
+        assert length * info.time_base <= max_s + 1e-6 or each.frames == 1
         assert not mixed[each.start_frame : each.end_frame].any()
         assert not any(each.start_frame < cut.start_frame < each.end_frame for cut in cuts)
         assert info.keyframe[: each.start_frame + 1].any(), "nothing can be decoded before the first key frame"

@@ -22,6 +22,8 @@ def parquet() -> bytes:
 LISTS = {
     "list.csv": CSV.encode(),
     "list.txt": b"a.mp4\nb.mp4\n",
+    "list.tsv": b"uri\tcaption\na.mp4\tone\nb.mp4\ttwo\n",
+    "list.m3u": b"#EXTM3U\n#EXTINF:4,one\na.mp4\nb.mp4\n",
     "list.json": b'[{"uri": "a.mp4", "caption": "one"}, {"uri": "b.mp4"}]',
     "list.jsonl": b'{"uri": "a.mp4", "caption": "one"}\n{"uri": "b.mp4"}\n',
     "list.csv.gz": gzip.compress(CSV.encode(), mtime=0),

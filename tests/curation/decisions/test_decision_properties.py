@@ -6,6 +6,7 @@ from typing import Any
 
 import duckdb
 import pyarrow as pa
+import pytest
 import yaml
 from hypothesis import given
 from hypothesis import strategies as st
@@ -14,6 +15,7 @@ from curation.dataset import schema
 from curation.decisions.decide import TABLE, decided, resolve, summary
 from curation.decisions.rules import RulesError, parse_rules
 from curation.decisions.score_table import ScoreTable
+from tests.any_data import ANY
 
 _VALUES = st.one_of(st.none(), st.sampled_from([0.0, 0.25, 0.5, 1.0, math.nan]), st.floats(-2, 2, width=32))
 _CLIPS = st.lists(
@@ -99,6 +101,9 @@ def test_a_stricter_threshold_never_keeps_more(
     scores = table(con, clips)
     assert kept(scores, rules | {name: {"min": bound + more}}) <= kept(scores, rules | {name: {"min": bound}})
     assert kept(scores, rules | {name: {"max": bound - more}}) <= kept(scores, rules | {name: {"max": bound}})
+    small, large = sorted(round(99 * abs(each)) for each in (bound, more))
+    for key in ("drop_lowest", "drop_highest"):
+        assert kept(scores, rules | {name: {key: f"{large}%"}}) <= kept(scores, rules | {name: {key: f"{small}%"}})
     one_more = rules | {"camera": {"in": ["static"]}}
     assert kept(scores, one_more) <= kept(scores, {key: rule for key, rule in rules.items() if key != "camera"})
 
@@ -109,10 +114,26 @@ def test_rules_that_were_written_are_read_as_they_were(rules: dict[str, Any]) ->
     assert parse_rules(yaml.safe_load(yaml.safe_dump(parsed.as_data(), sort_keys=False))) == parsed
 
 
-@given(_RULES, st.recursive(st.one_of(st.none(), st.booleans(), st.floats(), st.text()), st.lists, max_leaves=4))
-def test_any_other_rule_is_refused_by_name(rules: dict[str, Any], value: Any) -> None:
-    for key in ("min", "drop_lowest", "in", "frames", "on_error", "nonsense"):
-        try:
-            parse_rules(rules | {"motion.coarse": {key: value}})
-        except RulesError as error:
-            assert "motion.coarse" in str(error)  # noqa: PT017  # some of these are right
+_KEYS = [("text_area", key) for key in ("min", "max", "drop_lowest", "drop_highest", "frames", "on_error")]
+_KEYS += [("camera", "in"), ("camera", "not_in")]
+
+
+def refused(name: str, key: str, value: Any) -> bool:
+    """Which must be by the path of the key. What is taken is read again as it was written."""
+    bound = {"max": 1} if key in ("frames", "on_error") else {}
+    try:
+        parsed = parse_rules({name: bound | {key: value}})
+    except RulesError as error:
+        assert f"rules.{name}.{key}" in str(error)  # noqa: PT017  # not all are refused
+        return True
+    assert parse_rules(yaml.safe_load(yaml.safe_dump(parsed.as_data()))) == parsed
+    return False
+
+
+@given(ANY)
+def test_a_value_is_taken_or_refused_by_its_key(value: Any) -> None:
+    for name, key in _KEYS:
+        refused(name, key, value)
+        assert refused(name, key, {"no such key": value})
+    with pytest.raises(RulesError, match=r"rules\.text_area: unknown key 'nonsense'"):
+        parse_rules({"text_area": {"nonsense": value}})

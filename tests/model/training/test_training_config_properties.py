@@ -34,4 +34,6 @@ def test_a_value_is_taken_or_refused_by_its_key(path: tuple[str, ...], value: An
 
 @pytest.mark.parametrize("path", PATHS, ids=".".join)
 def test_no_key_takes_what_nobody_could_mean(path: tuple[str, ...]) -> None:
-    assert read(path, {"no such key": [math.nan]}) is None
+    """A stage is called by its number or its name."""
+    with pytest.raises(ConfigError, match=r"\.".join(r"[\w-]+" if key.isdigit() else key for key in path)):
+        parse_config(yaml.safe_dump(put(yaml.safe_load(WRITTEN), path, {"no such key": [math.nan]})), "run.yaml")
