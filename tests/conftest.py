@@ -75,8 +75,15 @@ def pytest_configure() -> None:
     """What a shell starts in the background ignores Ctrl-C, and so would every command that the tests interrupt."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     gc.disable()  # until all tests are imported: hardly an object of theirs goes away
-    for undo in (gc.enable, gc.unfreeze):  # else DuckDB complains at the end that its objects are left
+    for undo in (_release_duckdb, gc.enable, gc.unfreeze):  # else DuckDB complains at the end that its objects are left
         atexit.register(undo)
+
+
+def _release_duckdb() -> None:
+    """After Hypothesis has run, DuckDB's modules outlive the interpreter's own clearing."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("duckdb", "_duckdb")):
+            vars(module).clear()
 
 
 def pytest_collection_finish() -> None:
