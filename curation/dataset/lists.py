@@ -392,10 +392,9 @@ def _shown(cell: object) -> str:
 def _parquet(file: IO[bytes], wanted: _Wanted) -> Iterator[pa.Table]:
     names, line = (*wanted.columns, *wanted.optional), 1
     try:
-        stored = pq.ParquetFile(file)
+        stored = pq.ParquetFile(file, pre_buffer=False)  # no threads of Arrow's, for the reason that `arrow_file` gives
         header = stored.schema_arrow.names
         there = {name: header[at] for name, at in zip(names, wanted.places(header), strict=True) if at is not None}
-        # Not by Arrow's threads, for the reason that `arrow_file` gives.
         for batch in stored.iter_batches(columns=list(there.values()), use_threads=False):
             texts = [
                 batch.column(there[name]).cast(pa.string()) if name in there else pa.nulls(len(batch), pa.string())

@@ -2,6 +2,7 @@
 
 import gzip
 import io
+import threading
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -48,3 +49,16 @@ def test_it_is_read_or_refused_by_name(name: str, damage: Damage, end: float) ->
         assert name in str(error)  # noqa: PT017  # most are read
     else:
         assert all(row.keys() == {"line", "uri", "caption"} for row in rows)
+
+
+def test_parquet_is_read_by_the_calling_thread_alone() -> None:
+    """A thread of Arrow's that enters Python after the reading has ended can crash the process."""
+    readers = set()
+
+    class Watched(io.BytesIO):
+        def read(self, size: int | None = -1) -> bytes:
+            readers.add(threading.get_ident())
+            return super().read(size)
+
+    assert list(read_list(Watched(parquet()), "list.parquet", ["uri"]))
+    assert readers == {threading.get_ident()}
