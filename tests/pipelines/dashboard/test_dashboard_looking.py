@@ -22,13 +22,17 @@ from tests.pipelines.dashboard.pages import (
 
 def test_hovering_over_a_clip_plays_it_out_of_the_media_tar(page: Page, server: str) -> None:
     opened(page, server)
+    answers: list[tuple[int, str]] = []
+    page.on("response", listener := lambda r: answers.append((r.status, r.url)) if ".mp4" in r.url else None)
     clip = page.locator(".below a.clip").first
-    with page.expect_response(lambda response: ".mp4" in response.url) as answer:
-        clip.hover()
+    clip.scroll_into_view_if_needed()
+    clip.hover()
     page.wait_for_function(
         "() => { const v = document.querySelector('.below a.clip video'); return v.currentTime > 0; }"
     )
-    assert answer.value.status == 206
+    page.remove_listener("response", listener)
+    assert answers
+    assert all(status == 206 for status, _ in answers)
     assert page.evaluate("document.querySelector('.below a.clip video').videoWidth") == 64
     page.mouse.move(2, 2)
     page.wait_for_function("() => document.querySelector('.below a.clip video').paused")
