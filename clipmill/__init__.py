@@ -10,19 +10,19 @@ import importlib as _importlib
 import typing as _typing
 
 if _typing.TYPE_CHECKING:
-    from curation._scoring.column import Column
-    from curation._scoring.function import scorer
-    from curation._scoring.scorer import ClipInput, Context, Frames, Scorer
     from curation.decisions.rules import RulesError
     from curation.errors import CannotScore
-    from pipelines._jobs_api import curate, score
-    from pipelines._removal_api import Deletion, prune, remove
-    from pipelines._selection import Clip, Clips
-    from pipelines._selection import open_clips as open
-    from pipelines.job._errors import JobFailed, Refused
+    from curation.scoring.column import Column
+    from curation.scoring.function import scorer
+    from curation.scoring.scorer import ClipInput, Context, Frames, Scorer
+    from pipelines.api.clips import Clip, Clips
+    from pipelines.api.clips import open_clips as open
+    from pipelines.api.jobs import curate, score
+    from pipelines.api.removal import Deletion, prune, remove
+    from pipelines.catalog.decide import DatasetError
+    from pipelines.job.errors import JobFailed, Refused
     from pipelines.job.execution.cluster import ClusterError
     from pipelines.job.spec import SpecError
-    from pipelines.results.decide import DatasetError
 
 __all__ = [
     "CannotScore",
@@ -49,18 +49,18 @@ __all__ = [
 ]
 
 _MODULES = {
-    "curation._scoring.column": "Column",
-    "curation._scoring.function": "scorer",
-    "curation._scoring.scorer": "ClipInput Context Frames Scorer",
+    "curation.scoring.column": "Column",
+    "curation.scoring.function": "scorer",
+    "curation.scoring.scorer": "ClipInput Context Frames Scorer",
     "curation.decisions.rules": "RulesError",
     "curation.errors": "CannotScore",
-    "pipelines._selection": "Clip Clips open",
-    "pipelines.job._errors": "JobFailed Refused",
-    "pipelines._jobs_api": "curate score",
-    "pipelines._removal_api": "Deletion prune remove",
+    "pipelines.api.clips": "Clip Clips open",
+    "pipelines.job.errors": "JobFailed Refused",
+    "pipelines.api.jobs": "curate score",
+    "pipelines.api.removal": "Deletion prune remove",
     "pipelines.job.execution.cluster": "ClusterError",
     "pipelines.job.spec": "SpecError",
-    "pipelines.results.decide": "DatasetError",
+    "pipelines.catalog.decide": "DatasetError",
 }
 
 
@@ -76,7 +76,7 @@ def _check_not_hidden() -> None:
     from importlib.machinery import PathFinder
     from importlib.util import find_spec
 
-    for package, ours in (("curation", "_scoring"), ("workers", "_scoring"), ("pipelines", "_selection")):
+    for package, ours in (("curation", "scorers"), ("workers", "wire"), ("pipelines", "catalog")):
         found = find_spec(package)
         if found and not PathFinder.find_spec(ours, found.submodule_search_locations or []):
             raise ImportError(f"{found.origin or package} hides Clipmill's own package {package}; rename it")

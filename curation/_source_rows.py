@@ -9,10 +9,10 @@ from typing import Any
 
 from curation.clips import Clip, Mode
 from curation.errors import CannotDecode
-from curation.film._color import Color
-from curation.film.fields import JUDGE
-from curation.film.identity import clip_id, source_id
-from curation.film.probe import VideoInfo
+from curation.fetch.identity import clip_id, source_id
+from curation.video.color import Color
+from curation.video.fields import JUDGE
+from curation.video.probe import VideoInfo
 
 
 class _Clock:

@@ -1,7 +1,7 @@
 """Modules under the names that they had in a release: what was written against it goes on working, with a warning.
 
-`import curation.motion` gives `curation.scores.motion`, the very same module, and so do `python -m` and whatever
-unpickles an object by its name. The packages put the finder into place when they are imported.
+`import curation.motion` gives `curation.scorers.motion.coarse_flow`, the very same module, and so do `python -m` and
+whatever unpickles an object by its name. The packages put the finder into place when they are imported.
 """
 
 import importlib
@@ -14,73 +14,240 @@ from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import Any
 
-_ROOMS = {  # modules that kept their names and went from their package into a folder of it
-    "curation.captions": "videoblip",
-    "curation.dataset": "schema storage segment data_files structured_log tracing",
-    "curation.decisions": (
-        "rules reasons distributions statistics score_table score_columns other_columns lacking caption_words presets"
-    ),
-    "curation.film": (
-        "probe decode frames bitstream packed vp9 references clip_frames input_policy location identity remarks"
-    ),
-    "curation.scores": (
-        "motion batched_motion farneback_torch raft rife camera flaws text_area watermark text_stage aesthetic "
-        "niqe nsfw conse duplicates model_stages stages batching"
-    ),
-    "curation.weights": "registry implementations compat beam_scorer",
-    "model.commands": "sample_list sample_options sample_run work_share",
-    "model.network": (
-        "unet unet_config resnet attention embedding checkpoints key_layouts weight_files onednn activation_memory"
-    ),
-    "pipelines.commands": "cuts_lines film_bar demo",
-    "pipelines.job": (
-        "spec units inputs survey contents preflight cluster graph curate commit lease progress live metrics "
-        "ray_jobs score unscored plan duplicates"
-    ),
-    "pipelines.results": "decide diff ablate export report figures",
-}
 MOVED = {
-    f"{room.partition('.')[0]}.{name}": f"{room}.{name}" for room, names in _ROOMS.items() for name in names.split()
-}
-MOVED |= {
-    "curation.caption_merge": "curation.captions.merge",
-    "curation.clip": "curation.scores.clip_embeddings",
+    "curation.aesthetic": "curation.scorers.aesthetic.heads",
+    "curation.batched_motion": "curation.scorers.learned_flow.batched_motion",
+    "curation.batching": "curation.scoring.batching",
+    "curation.beam_scorer": "curation.weights.beam_scorer",
+    "curation.bitstream": "curation.video.bitstream",
+    "curation.camera": "curation.scorers.motion.camera",
+    "curation.caption_merge": "curation.scorers.captions.merge",
+    "curation.caption_words": "curation.decisions.caption_words",
+    "curation.captions": "curation.scorers.captions",
+    "curation.captions.chat": "curation.scorers.captions.chat",
+    "curation.captions.chat_api": "curation.scorers.captions.chat_api",
+    "curation.captions.coca": "curation.scorers.captions.coca",
+    "curation.captions.merge": "curation.scorers.captions.merge",
+    "curation.captions.prompts": "curation.scorers.captions.prompts",
+    "curation.captions.videoblip": "curation.scorers.captions.videoblip",
+    "curation.clip": "curation.scorers.embedding.clip_embeddings",
+    "curation.clip_frames": "curation.video.clip_frames",
+    "curation.compat": "curation.weights.compat",
+    "curation.conse": "curation.scorers.embedding.conse",
+    "curation.data_files": "curation.dataset.data_files",
+    "curation.decode": "curation.video.decode",
+    "curation.distributions": "curation.decisions.distributions",
+    "curation.duplicates": "curation.scorers.duplicates.groups",
+    "curation.farneback_torch": "curation.scorers.motion.farneback_torch",
+    "curation.film": "curation.video",
+    "curation.film.bitstream": "curation.video.bitstream",
+    "curation.film.clip_frames": "curation.video.clip_frames",
+    "curation.film.decode": "curation.video.decode",
+    "curation.film.download": "curation.fetch.download",
+    "curation.film.fields": "curation.video.fields",
+    "curation.film.filter": "curation.video.filter",
+    "curation.film.frames": "curation.video.frames",
+    "curation.film.identity": "curation.fetch.identity",
+    "curation.film.input_policy": "curation.fetch.input_policy",
+    "curation.film.location": "curation.fetch.location",
+    "curation.film.packed": "curation.video.packed",
+    "curation.film.planes": "curation.video.planes",
+    "curation.film.probe": "curation.video.probe",
+    "curation.film.references": "curation.video.references",
+    "curation.film.remarks": "curation.video.remarks",
+    "curation.film.signature": "curation.fetch.signature",
+    "curation.film.telecine": "curation.video.telecine",
+    "curation.film.vp9": "curation.video.vp9",
+    "curation.flaws": "curation.scorers.flaws.measures",
+    "curation.frames": "curation.video.frames",
+    "curation.identity": "curation.fetch.identity",
+    "curation.implementations": "curation.weights.implementations",
+    "curation.input_policy": "curation.fetch.input_policy",
+    "curation.lacking": "curation.decisions.lacking",
+    "curation.location": "curation.fetch.location",
+    "curation.model_stages": "curation._released.model_stages",
+    "curation.motion": "curation.scorers.motion.coarse_flow",
+    "curation.niqe": "curation.scorers.niqe.measure",
+    "curation.nsfw": "curation.scorers.nsfw",
+    "curation.other_columns": "curation.decisions.other_columns",
+    "curation.packed": "curation.video.packed",
+    "curation.presets": "curation.decisions.presets",
+    "curation.probe": "curation.video.probe",
+    "curation.raft": "curation.scorers.learned_flow.raft",
+    "curation.reasons": "curation.decisions.reasons",
+    "curation.references": "curation.video.references",
+    "curation.registry": "curation.weights.registry",
+    "curation.remarks": "curation.video.remarks",
+    "curation.rife": "curation.scorers.learned_flow.rife",
+    "curation.rules": "curation.decisions.rules",
+    "curation.schema": "curation.dataset.schema",
+    "curation.score_columns": "curation.decisions.score_columns",
+    "curation.score_table": "curation.decisions.score_table",
+    "curation.scores": "curation.scorers",
+    "curation.scores.aesthetic": "curation.scorers.aesthetic.heads",
+    "curation.scores.batched_motion": "curation.scorers.learned_flow.batched_motion",
+    "curation.scores.batching": "curation.scoring.batching",
+    "curation.scores.camera": "curation.scorers.motion.camera",
+    "curation.scores.caption_flaws": "curation.scorers.captions.caption_flaws",
+    "curation.scores.class_vectors": "curation.scorers.embedding.class_vectors",
+    "curation.scores.clip_embeddings": "curation.scorers.embedding.clip_embeddings",
+    "curation.scores.clip_texts": "curation.scorers.embedding.clip_texts",
+    "curation.scores.conse": "curation.scorers.embedding.conse",
+    "curation.scores.craft_network": "curation.scorers.text.craft_network",
+    "curation.scores.duplicates": "curation.scorers.duplicates.groups",
+    "curation.scores.farneback_torch": "curation.scorers.motion.farneback_torch",
+    "curation.scores.flaws": "curation.scorers.flaws.measures",
+    "curation.scores.minilm": "curation.scorers.embedding.minilm",
+    "curation.scores.model_stages": "curation._released.model_stages",
+    "curation.scores.motion": "curation.scorers.motion.coarse_flow",
+    "curation.scores.niqe": "curation.scorers.niqe.measure",
     "curation.scores.nsfw": "curation.scorers.nsfw",
+    "curation.scores.numpy_layers": "curation.scorers.embedding.numpy_layers",
+    "curation.scores.openvino_cpu": "curation.scoring.openvino_cpu",
+    "curation.scores.raft": "curation.scorers.learned_flow.raft",
+    "curation.scores.rife": "curation.scorers.learned_flow.rife",
+    "curation.scores.stages": "curation.scoring.stages",
+    "curation.scores.text_area": "curation.scorers.text.text_area",
+    "curation.scores.text_look": "curation.scorers.text.text_look",
+    "curation.scores.text_stage": "curation.scorers.text.text_stage",
+    "curation.scores.watermark": "curation.scorers.text.watermark",
+    "curation.segment": "curation.dataset.segment",
+    "curation.stages": "curation.scoring.stages",
+    "curation.statistics": "curation.decisions.statistics",
+    "curation.storage": "curation.dataset.storage",
+    "curation.structured_log": "curation.dataset.structured_log",
+    "curation.text_area": "curation.scorers.text.text_area",
+    "curation.text_stage": "curation.scorers.text.text_stage",
+    "curation.tracing": "curation.dataset.tracing",
+    "curation.videoblip": "curation.scorers.captions.videoblip",
+    "curation.vp9": "curation.video.vp9",
+    "curation.watermark": "curation.scorers.text.watermark",
     "curation.weights_remote": "curation.weights.remote",
+    "model.activation_memory": "model.network.activation_memory",
+    "model.attention": "model.network.attention",
+    "model.checkpoints": "model.network.checkpoints",
+    "model.embedding": "model.network.embedding",
     "model.evaluate_cli": "model.commands.evaluate",
+    "model.key_layouts": "model.network.key_layouts",
+    "model.onednn": "model.network.onednn",
+    "model.resnet": "model.network.resnet",
     "model.sample_cli": "model.commands.sample",
+    "model.sample_list": "model.commands.sample_list",
+    "model.sample_options": "model.commands.sample_options",
+    "model.sample_run": "model.commands.sample_run",
     "model.study_cli": "model.commands.study",
     "model.train_cli": "model.commands.train",
+    "model.unet": "model.network.unet",
+    "model.unet_config": "model.network.unet_config",
+    "model.weight_files": "model.network.weight_files",
+    "model.work_share": "model.commands.work_share",
+    "pipelines.ablate": "pipelines.ablation.subsets",
     "pipelines.cli": "pipelines.commands.main",
     "pipelines.clip_cli": "pipelines.commands.clip",
+    "pipelines.cluster": "pipelines.job.execution.cluster",
+    "pipelines.commit": "pipelines.job.store.commit",
+    "pipelines.contents": "pipelines.job.sources.contents",
+    "pipelines.curate": "pipelines.job.curate",
     "pipelines.curate_cli": "pipelines.commands.curate",
     "pipelines.cuts_cli": "pipelines.commands.cuts",
+    "pipelines.cuts_lines": "pipelines.commands.cuts_lines",
     "pipelines.dashboard_cli": "pipelines.commands.dashboard",
+    "pipelines.dataset": "pipelines.catalog.dataset",
+    "pipelines.decide": "pipelines.catalog.decide",
     "pipelines.decide_cli": "pipelines.commands.decide",
-    "pipelines.job.lease": "curation.dataset._lease",
+    "pipelines.demo": "pipelines.commands.demo",
+    "pipelines.diff": "pipelines.catalog.diff",
+    "pipelines.duplicates": "pipelines.job.store.duplicates",
+    "pipelines.figures": "pipelines.report.figures",
+    "pipelines.film_bar": "pipelines.commands.film_bar",
+    "pipelines.graph": "pipelines._released.graph",
+    "pipelines.inputs": "pipelines.job.sources.inputs",
+    "pipelines.job.changes": "pipelines.job.spec.changes",
+    "pipelines.job.cluster": "pipelines.job.execution.cluster",
+    "pipelines.job.commit": "pipelines.job.store.commit",
+    "pipelines.job.contents": "pipelines.job.sources.contents",
+    "pipelines.job.duplicates": "pipelines.job.store.duplicates",
+    "pipelines.job.folder": "pipelines.job.sources.folder",
+    "pipelines.job.former_models": "pipelines.job.spec.former_models",
+    "pipelines.job.graph": "pipelines._released.graph",
+    "pipelines.job.growth": "pipelines.job.execution.growth",
+    "pipelines.job.inputs": "pipelines.job.sources.inputs",
+    "pipelines.job.lease": "curation.dataset.lease",
+    "pipelines.job.live": "pipelines.job.status.live",
+    "pipelines.job.metrics": "pipelines.job.status.metrics",
+    "pipelines.job.processes": "pipelines._released.processes",
+    "pipelines.job.progress": "pipelines.job.status.progress",
+    "pipelines.job.ray_jobs": "pipelines.job.execution.ray_jobs",
+    "pipelines.job.released": "pipelines._released",
+    "pipelines.job.released.graph": "pipelines._released.graph",
+    "pipelines.job.released.processes": "pipelines._released.processes",
+    "pipelines.job.released.stages": "pipelines._released.stages",
+    "pipelines.job.small_sources": "pipelines.job.store.small_sources",
+    "pipelines.job.spec_template": "pipelines.job.spec.spec_template",
+    "pipelines.job.stages": "pipelines._released.stages",
+    "pipelines.job.supervisor": "pipelines.job.execution.supervisor",
+    "pipelines.job.survey": "pipelines.job.sources.survey",
+    "pipelines.job.units": "pipelines.job.spec.units",
+    "pipelines.job.unscored": "pipelines.job.store.unscored",
+    "pipelines.lease": "curation.dataset.lease",
+    "pipelines.live": "pipelines.job.status.live",
+    "pipelines.metrics": "pipelines.job.status.metrics",
     "pipelines.models_cli": "pipelines.commands.models",
+    "pipelines.plan": "pipelines.job.plan",
     "pipelines.plan_cli": "pipelines.commands.plan",
+    "pipelines.preflight": "pipelines.job.preflight",
+    "pipelines.progress": "pipelines.job.status.progress",
+    "pipelines.ray_jobs": "pipelines.job.execution.ray_jobs",
+    "pipelines.results": "pipelines.catalog",
+    "pipelines.results.ablate": "pipelines.ablation.subsets",
+    "pipelines.results.ablation": "pipelines.ablation",
+    "pipelines.results.ablation.draws": "pipelines.ablation.draws",
+    "pipelines.results.ablation.page": "pipelines.ablation.page",
+    "pipelines.results.ablation.raters": "pipelines.ablation.raters",
+    "pipelines.results.ablation.study": "pipelines.ablation.study",
+    "pipelines.results.ablation.trials": "pipelines.ablation.trials",
+    "pipelines.results.ablation.verdict": "pipelines.ablation.verdict",
+    "pipelines.results.decide": "pipelines.catalog.decide",
+    "pipelines.results.diff": "pipelines.catalog.diff",
+    "pipelines.results.export": "pipelines.export.shards.write",
+    "pipelines.results.figures": "pipelines.report.figures",
+    "pipelines.results.find": "pipelines.catalog.find",
+    "pipelines.results.report": "pipelines.report.page",
+    "pipelines.results.sets": "pipelines.catalog.sets",
+    "pipelines.results.trainers": "pipelines.export.trainers",
+    "pipelines.results.trainers.all": "pipelines.export.trainers.all",
+    "pipelines.results.trainers.captions": "pipelines.export.trainers.captions",
+    "pipelines.results.trainers.diffusion_pipe": "pipelines.export.trainers.diffusion_pipe",
+    "pipelines.results.trainers.finetrainers": "pipelines.export.trainers.finetrainers",
+    "pipelines.results.trainers.folder": "pipelines.export.trainers.folder",
+    "pipelines.results.trainers.lengths": "pipelines.export.trainers.lengths",
+    "pipelines.results.trainers.ltx": "pipelines.export.trainers.ltx",
+    "pipelines.results.trainers.musubi_tuner": "pipelines.export.trainers.musubi_tuner",
+    "pipelines.results.trainers.plan": "pipelines.export.trainers.plan",
+    "pipelines.results.trainers.run": "pipelines.export.trainers.run",
+    "pipelines.results.trainers.simpletuner": "pipelines.export.trainers.simpletuner",
+    "pipelines.results.trainers.sizes": "pipelines.export.trainers.sizes",
+    "pipelines.results.trainers.target": "pipelines.export.trainers.target",
+    "pipelines.results.trainers.write": "pipelines.export.trainers.write",
+    "pipelines.results.vectors": "pipelines.catalog.vectors",
+    "pipelines.score": "pipelines.job.score",
     "pipelines.score_cli": "pipelines.commands.score",
     "pipelines.serve_cli": "pipelines.commands.serve",
+    "pipelines.spec": "pipelines.job.spec",
     "pipelines.spec_cli": "pipelines.commands.spec",
     "pipelines.submit_cli": "pipelines.commands.submit",
+    "pipelines.survey": "pipelines.job.sources.survey",
+    "pipelines.units": "pipelines.job.spec.units",
+    "pipelines.unscored": "pipelines.job.store.unscored",
+    "workers.captions": "workers._released.model_actors",
+    "workers.flow": "workers._released.model_actors",
+    "workers.images": "workers._released.model_actors",
+    "workers.model_actors": "workers._released.model_actors",
+    "workers.text": "workers._released.model_actors",
 }
-MOVED |= {f"workers.{name}": "workers.model_actors" for name in ("flow", "captions", "images", "text")}
-_JOB_FOLDERS = {
-    "spec": "units spec_template changes former_models",
-    "sources": "inputs folder contents survey",
-    "store": "commit small_sources duplicates unscored",
-    "status": "live progress metrics",
-    "execution": "cluster supervisor growth ray_jobs",
-    "released": "graph processes stages",
-}
-MOVED |= {
-    f"pipelines.job.{name}": f"pipelines.job.{folder}.{name}"
-    for folder, names in _JOB_FOLDERS.items()
-    for name in names.split()
-}
-MOVED = {old: MOVED.get(new, new) for old, new in MOVED.items()}  # some have moved twice
 """Old name: new name."""
+_PACKAGES = {name.rpartition(".")[0] for name in MOVED}
+"""Those among them that were packages, whose modules may have gone to different places."""
 
 
 class _Moved(MetaPathFinder, Loader):
@@ -92,6 +259,8 @@ class _Moved(MetaPathFinder, Loader):
         if fullname not in MOVED:
             return None
         _warn(fullname, MOVED[fullname])
+        if fullname in _PACKAGES:
+            return ModuleSpec(fullname, _MovedPackage(), is_package=True)
         now = importlib.util.find_spec(MOVED[fullname])
         assert now is not None
         return ModuleSpec(fullname, self, origin=now.origin)
@@ -113,6 +282,20 @@ class _Moved(MetaPathFinder, Loader):
         loader: Any = spec.loader
         code: CodeType | None = loader.get_code(spec.name)
         return code
+
+
+class _MovedPackage(Loader):
+    """An empty package under the old name: `from package import module` then looks for the module's old name."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        def get(name: str) -> Any:
+            if f"{module.__name__}.{name}" in MOVED:
+                return importlib.import_module(f"{module.__name__}.{name}")
+            if name.startswith("__"):
+                raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+            return getattr(importlib.import_module(MOVED[module.__name__]), name)
+
+        vars(module)["__getattr__"] = get
 
 
 def install() -> None:
@@ -138,4 +321,5 @@ def former(here: str, there: str) -> Callable[[str], Any]:
 
 
 def _warn(old: str, new: str) -> None:
-    warnings.warn(f"{old} is now {new}", DeprecationWarning, stacklevel=3)
+    is_private = "._" in new
+    warnings.warn(f"{old} is deprecated" if is_private else f"{old} is now {new}", DeprecationWarning, stacklevel=3)

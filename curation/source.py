@@ -14,32 +14,32 @@ from typing import Any, cast
 import cv2
 import numpy as np
 
-from curation._scoring.scorer import KEY_FRAMES, SMALL_FRAMES
 from curation._source_rows import _about_fields, _clip_row, _Clock, _identify, _properties
 from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
-from curation.clips._spans import Spans, disjoint, id_with_spans
-from curation.clips._validate import failure_of
+from curation.clips.spans import Spans, disjoint, id_with_spans
+from curation.clips.validate import failure_of
 from curation.cuts import detector
-from curation.cuts._continuity import continuity
-from curation.cuts._margins import with_margins
 from curation.cuts._paper import cuts_per_pass
+from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut, CutDetector
-from curation.dataset._entries import Entry
+from curation.cuts.margins import with_margins
+from curation.dataset.entries import Entry
 from curation.dataset.segment import FinishedClip, Segment
-from curation.decisions._gates import apply_gates
+from curation.decisions.gates import apply_gates
 from curation.decisions.rules import Rule
 from curation.errors import CannotDecode, CannotScore
-from curation.film._luma import _KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
-from curation.film.fields import cadence
-from curation.film.frames import FilmFrames, jpeg
-from curation.film.probe import VideoInfo, probe
-from curation.film.remarks import remark
-from curation.scorers._coarse_motion import motion_values
-from curation.scores._evidence import Evidence
-from curation.scores._overlays import SourceLayout, source_layout
-from curation.scores._scorer_stage import source_stages
-from curation.scores.flaws import flaw_columns, no_flaws
-from curation.scores.motion import CoarseMotion
+from curation.scorers.evidence import Evidence
+from curation.scorers.flaws.measures import flaw_columns, no_flaws
+from curation.scorers.motion.coarse_flow import CoarseMotion
+from curation.scorers.motion.scorer import motion_values
+from curation.scorers.overlays.overlays import SourceLayout, source_layout
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
+from curation.scoring.scorer_stage import source_stages
+from curation.video.fields import cadence
+from curation.video.frames import FilmFrames, jpeg
+from curation.video.luma import _KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
+from curation.video.probe import VideoInfo, probe
+from curation.video.remarks import remark
 
 MOTION_FPS = cast(float, SMALL_FRAMES.fps)
 THUMBNAIL_SHORT_SIDE_PX = 180

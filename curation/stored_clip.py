@@ -14,12 +14,12 @@ import numpy as np
 
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
-from curation.film._luma import ClipLuma, collecting
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo, probe
-from curation.film.telecine import CYCLE
-from curation.scores._evidence import Evidence
+from curation.scorers.evidence import Evidence
 from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SourceSettings, _SharedFrameScorers
+from curation.video.frames import FilmFrames
+from curation.video.luma import ClipLuma, collecting
+from curation.video.probe import VideoInfo, probe
+from curation.video.telecine import CYCLE
 
 
 class StoredClipStage:

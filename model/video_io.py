@@ -24,7 +24,7 @@ from numpy.typing import NDArray
 from PIL import Image, ImageOps
 from torch import Tensor
 
-from curation.film._color import BT601, shown_frames, to_rgb
+from curation.video.color import BT601, shown_frames, to_rgb
 from model.data.decode import CannotRead, open_picture, turned
 
 FORMATS = ("mp4", "gif", "png")

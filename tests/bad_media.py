@@ -6,7 +6,7 @@ from pathlib import Path
 import av
 import numpy as np
 
-from curation.film.probe import probe
+from curation.video.probe import probe
 from tests.media import Join, Shot, film, make_film
 
 EXPECTED: dict[str, tuple[str, str | None]] = {

@@ -19,9 +19,9 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 import pyarrow as pa
 from pydantic import BaseModel
 
-from curation._scoring.built_in import SOURCE, built_in, columns_of
-from curation._scoring.column import all_fields
 from curation.dataset.schema import CLIPS, SCORES, SOURCES
+from curation.scoring.built_in import SOURCE, built_in, columns_of
+from curation.scoring.column import all_fields
 from pipelines.job.spec import Spec
 from pipelines.job.spec.spec_template import sentences
 

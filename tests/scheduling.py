@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-_TOGETHER = ("scores", "cuts", "clips", "training", "commands")  # folders whose files share models, films or shards
+_TOGETHER = ("scorers", "cuts", "clips", "training", "commands")  # folders whose files share models, films or shards
 _LONG = ("ray", "ranks")
 _FIRST = (*_LONG, "dashboard", *_TOGETHER)  # they take minutes: no process is to wait for them at the end
 _BEGAN = time.monotonic()

@@ -1,70 +1,204 @@
-"""Arrows point one way: no module needs itself by way of others, and no room one that comes after it."""
+"""Imports point one way, and a leading underscore means private."""
 
 import ast
 import functools
 import graphlib
+from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[1]
-ROOMS = {
+FOLDERS = {
     "curation": (
-        "moved own_packages _ray_usage _gpu errors weights _scoring film cuts dataset clips scores captions scorers "
-        "decisions _source_rows source stored_clip"
+        "moved own_packages ray_usage gpu errors weights fetch video cuts dataset clips scoring scorers decisions "
+        "_source_rows source stored_clip"
     ),
-    "workers": "threads _fetch wire segments _child _isolated _scoring",  # the other actors come after these
-    "pipelines": "dataset results job _selection _jobs_api _removal_api dashboard service commands",
+    "workers": "threads wire segments child _isolated scoring",  # the other actors come after these
+    "pipelines": "catalog export report ablation job api dashboard service commands",
     "model": "network conditioning diffusion data video_io tasks training evaluation commands",
+    "clipmill": "",
 }
 """Each may import those before it, and none after it."""
-SHARED = {"curation.captions._kinds", "curation.captions._stage"}
-"""Light modules that earlier folders may import too: the caption columns are declared from them."""
 KNOWS = {
     "curation": set(),
     "workers": {"curation"},
     "pipelines": {"curation", "workers"},
     "model": {"curation"},
+    "clipmill": {"curation", "pipelines"},
 }
-"""Packages that a package may import. The command line alone reaches the model's commands, by name."""
+"""Packages that a package may import."""
+LOADED_ON_DEMAND = {"pipelines.commands.main", "curation.weights.implementations"}
+"""Tables of names, of commands and of models. They load none of them, so what they name may come after them."""
+NAMEDTUPLE = {"_asdict", "_fields", "_make", "_replace"}
 
 
 @functools.cache
-def modules() -> dict[str, Path]:
-    files = [path for package in ROOMS for path in (ROOT / package).rglob("*.py")]
-    return {".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path for path in files}
+def modules() -> dict[str, ast.Module]:
+    files = [path for package in FOLDERS for path in (ROOT / package).rglob("*.py")]
+    names = [".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__") for path in files]
+    return {name: ast.parse(path.read_text()) for name, path in zip(names, files, strict=True)}
 
 
-@functools.cache
-def imported(path: Path) -> set[str]:
-    """What a file imports from this project, at any depth, not even for a type or inside a function left out."""
+def is_package(name: str) -> bool:
+    return ROOT.joinpath(*name.split(".")).is_dir()
+
+
+def stated(tree: ast.AST) -> set[str]:
+    """Modules and names in import statements, also those for types and inside functions."""
     found: set[str] = set()
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in ast.walk(tree):
         if isinstance(node, ast.ImportFrom) and node.module:
             found |= {node.module, *(f"{node.module}.{each.name}" for each in node.names)}
         elif isinstance(node, ast.Import):
             found |= {each.name for each in node.names}
-    return found & set(modules())
+    return {name for name in found if name.partition(".")[0] in FOLDERS}
+
+
+def named(tree: ast.AST) -> set[str]:
+    """Modules that a string names, as `module` or `module:attribute`. Where a released name went is no import."""
+    forwards = [node for node in ast.walk(tree) if isinstance(node, ast.Call) and ast.unparse(node.func) == "former"]
+    ignored = {argument for call in forwards for argument in call.args}
+    strings = [node.value for node in ast.walk(tree) if isinstance(node, ast.Constant) and node not in ignored]
+    found = {text.partition(":")[0] for text in strings if isinstance(text, str) and "." in text}
+    return found & modules().keys()
+
+
+@functools.cache
+def imported(name: str) -> set[str]:
+    """The modules of this project that one needs. Importing a package by name counts for all that is in it."""
+    tree = modules()[name]
+    found = stated(tree) & modules().keys()
+    if name != "curation.moved" and name not in LOADED_ON_DEMAND:
+        for other in named(tree):
+            found |= {each for each in modules() if is_inside(each, other)}
+    return found - {name}
+
+
+def is_inside(name: str, package: str) -> bool:
+    return f"{name}.".startswith(f"{package}.")
+
+
+def is_private(name: str) -> bool:
+    return name.startswith("_") and not name.endswith("__")
+
+
+def owner(dotted: str) -> str | None:
+    """The package to which a dotted name is private: that of its last private module, or of the module that has it."""
+    parts = dotted.split(".")
+    private = [number for number, part in enumerate(parts) if is_private(part)]
+    if not private:
+        return None
+    before = ".".join(parts[: private[-1]])
+    return before if is_package(before) else before.rpartition(".")[0]
 
 
 def test_no_module_imports_itself_by_way_of_others() -> None:
-    known = modules()
-    packages = {name for name, path in known.items() if path.name == "__init__.py"}
-    arrows = {name: imported(path) - {name} - packages for name, path in known.items()}
+    arrows = {name: {other for other in imported(name) if not is_package(other)} for name in modules()}
     graphlib.TopologicalSorter(arrows).prepare()  # raises CycleError, which names the modules
 
 
-def test_no_room_imports_one_that_comes_after_it() -> None:
+def test_no_folder_imports_one_that_comes_after_it() -> None:
     wrong = []
-    for name, path in modules().items():
+    for name in modules():
         package, _, inside = name.partition(".")
-        rooms = ROOMS[package].split()
-        for other in imported(path):
+        order = FOLDERS[package].split()
+        place = {each: number for number, each in enumerate(order)}
+        for other in imported(name):
             its_package, _, its_inside = other.partition(".")
+            folder, its_folder = inside.partition(".")[0], its_inside.partition(".")[0]
             if its_package != package:
-                if its_package not in KNOWS[package]:
-                    wrong.append(f"{name} imports {other}")
-            elif inside and its_inside and other not in SHARED:
-                room, its_room = inside.partition(".")[0], its_inside.partition(".")[0]
-                place = {each: k for k, each in enumerate(rooms)}
-                if room != its_room and place.get(its_room, len(rooms)) >= place.get(room, len(rooms)):
-                    wrong.append(f"{name} imports {other}")
-    assert not wrong
+                allowed = its_package in KNOWS[package]
+            elif inside and its_inside and folder != its_folder:
+                allowed = place.get(its_folder, len(order)) < place.get(folder, len(order))
+            else:
+                allowed = True
+            if not allowed and folder != "_released":
+                wrong.append(f"{name} imports {other}")
+    assert not wrong, "\n".join(sorted(wrong))
+
+
+def module_attributes(tree: ast.AST) -> set[str]:
+    """`package.module.name` for each `module.name` whose module was imported with `from package import module`."""
+    known = {
+        each.asname or each.name: f"{node.module}.{each.name}"
+        for node in ast.walk(tree)
+        if isinstance(node, ast.ImportFrom)
+        for each in node.names
+        if f"{node.module}.{each.name}" in modules()
+    }
+    return {
+        f"{known[node.value.id]}.{node.attr}"
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id in known
+    }
+
+
+def test_nothing_outside_a_package_uses_its_private_modules_and_names() -> None:
+    wrong = []
+    for name, tree in modules().items():
+        if name == "curation.moved" or is_inside(name, "model"):
+            continue
+        for used in stated(tree) | named(tree) | module_attributes(tree):
+            package = owner(used)
+            if package and not is_inside(name, package):
+                wrong.append(f"{name} uses {used}")
+    assert not wrong, "\n".join(sorted(wrong))
+
+
+def private_attributes(cls: ast.ClassDef) -> set[str]:
+    """Those that a class defines: methods, fields, and what it assigns to `self`."""
+    found = {node.name for node in cls.body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)}
+    fields = [node for node in cls.body if isinstance(node, ast.Assign | ast.AnnAssign)]
+    found |= {node.id for field in fields for node in ast.walk(field) if isinstance(node, ast.Name)}
+    for node in ast.walk(cls):
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and ast.unparse(node.value) == "self":
+            found.add(node.attr)
+    return set(filter(is_private, found)) - NAMEDTUPLE
+
+
+def foreign_attributes(node: ast.AST, own: frozenset[str] = frozenset()) -> Iterator[ast.Attribute]:
+    """Uses of a private attribute outside the class that defines it."""
+    if isinstance(node, ast.ClassDef):
+        own |= private_attributes(node)
+    is_foreign = isinstance(node, ast.Attribute) and is_private(node.attr) and node.attr not in own
+    if is_foreign and ast.unparse(node.value) not in ("self", "cls", "super()"):
+        yield node
+    for child in ast.iter_child_nodes(node):
+        yield from foreign_attributes(child, own)
+
+
+def test_nothing_reads_the_private_attribute_of_another_object() -> None:
+    """Of this project's objects: where a library has no public way, the code says so."""
+    trees = {name: tree for name, tree in modules().items() if not is_inside(name, "model")}
+    classes = [node for tree in trees.values() for node in ast.walk(tree) if isinstance(node, ast.ClassDef)]
+    ours = set().union(*map(private_attributes, classes))
+    wrong = [
+        f"{name}:{node.lineno} uses {ast.unparse(node)}"
+        for name, tree in trees.items()
+        for node in foreign_attributes(tree)
+        if node.attr in ours
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_live_code_does_not_need_what_is_kept_for_released_names() -> None:
+    live = [name for name in modules() if "._released" not in name]
+    assert not [(name, other) for name in live for other in imported(name) if "._released" in other]
+
+
+@pytest.mark.parametrize(
+    ("code", "found"),
+    [
+        ("import_module('curation.video.probe')", {"curation.video.probe"}),
+        ("LOADER = 'curation.video.probe:probe'", {"curation.video.probe"}),
+        ("__getattr__ = former(__name__, 'curation.video.probe')", set()),
+    ],
+)
+def test_imports_made_by_name_are_seen(code: str, found: set[str]) -> None:
+    assert named(ast.parse(code)) == found
+
+
+def test_an_attribute_is_private_to_its_class() -> None:
+    code = "class A:\n def _own(self, other): return other._own, other._foreign, self._inherited\nA()._own"
+    assert [ast.unparse(node) for node in foreign_attributes(ast.parse(code))] == ["other._foreign", "A()._own"]

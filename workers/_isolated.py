@@ -6,21 +6,21 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from curation._scoring.column import failure
-from curation._scoring.custom import described
-from curation._scoring.loaded import load
-from curation._scoring.plan import Task
-from curation._scoring.scorer import ClipInput, Context
 from curation.errors import CannotScore
-from curation.scores.batching import Batches
-from workers._child import CannotStart, Child
+from curation.scoring.batching import Batches
+from curation.scoring.column import failure
+from curation.scoring.custom import described
+from curation.scoring.loaded import load
+from curation.scoring.plan import Task
+from curation.scoring.scorer import ClipInput, Context
+from workers.child import CannotStart, Child
 
 _SETUP_S = 3600.0  # it may download a model
 _GRACE_S = 10.0
 
 
 class Isolated:
-    """Called like `curation._scoring.loaded.Loaded`. After a crash or a timeout the next call starts a new process."""
+    """Called like `curation.scoring.loaded.Loaded`. After a crash or a timeout the next call starts a new process."""
 
     def __init__(self, task: Task, context: Context, clock: str) -> None:
         """`clock`: the name under which `spent` reports. Raises CannotStart."""

@@ -5,7 +5,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from workers._child import main as main
+from workers.child import main as main
 from workers.wire import Kind, _blocks, messages
 
 

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping, Sequence
 
 import pyarrow as pa
 
-from curation.dataset._extra_columns import merged_schema
+from curation.dataset.extra_columns import merged_schema
 from curation.dataset.tracing import span
-from curation.scores.stages import Stage, run
+from curation.scoring.stages import Stage, run
 from workers.wire import message, messages, pack, unpack
 
 

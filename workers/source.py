@@ -12,15 +12,15 @@ from typing import Any
 import cv2
 import pyarrow as pa
 
-from curation.dataset._entries import Given, schema_of
-from curation.dataset._extra_columns import merged_schema
+from curation.dataset.entries import Given, schema_of
+from curation.dataset.extra_columns import merged_schema
 from curation.dataset.segment import Segment
 from curation.dataset.tracing import span
 from curation.errors import CannotDecode
-from curation.film._archives import Archives
-from curation.film.input_policy import Forbidden, enforce
+from curation.fetch.archives import Archives
+from curation.fetch.input_policy import Forbidden, enforce
+from curation.fetch.local_file import fetched
 from curation.source import SourceSettings, SourceStage, failed_row
-from workers._fetch import fetched
 from workers.wire import message, pack
 
 _TRACED = ("source_id", "status", "reason", "clips", "duration_s", "probe_s", "cuts_s", "clips_s", "scores_s")

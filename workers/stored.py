@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import cv2
 import pyarrow as pa
 
-from curation.dataset._scored_files import write_scored
+from curation.dataset.scored_files import write_scored
 from curation.dataset.storage import Storage
 from curation.dataset.tracing import span
 from curation.source import SourceSettings

@@ -9,8 +9,8 @@ from pathlib import Path
 import av
 
 from curation.clips.mux import _filtered
-from curation.film._color import Color
-from curation.film.probe import VideoInfo, probe
+from curation.video.color import Color
+from curation.video.probe import VideoInfo, probe
 
 _MACROBLOCK_PX = 16
 

@@ -4,8 +4,8 @@ The decoders of HEVC, VP9 and AV1 ignore the container's tags. Without this, rea
 """
 
 from curation.clips.mux import _filtered
-from curation.film._color import BT709
-from curation.film.probe import VideoInfo
+from curation.video.color import BT709
+from curation.video.probe import VideoInfo
 
 _FILTERS = {
     "hevc": "hevc_metadata=matrix_coefficients={0}:colour_primaries={2}:transfer_characteristics={3}",

@@ -27,9 +27,9 @@ from curation.clips.keys import COPIED_CODECS
 from curation.clips.layout import Layout
 from curation.clips.mux import Sample, VideoTrack, write_mp4
 from curation.clips.sound import Sound
-from curation.film import bitstream
-from curation.film.packed import relabelled
-from curation.film.probe import VideoInfo
+from curation.video import bitstream
+from curation.video.packed import relabelled
+from curation.video.probe import VideoInfo
 
 logger = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ import numpy as np
 from av.video.frame import VideoFrame
 
 from curation.clips.clip import ClipSpan
-from curation.film.probe import VideoInfo
+from curation.video.probe import VideoInfo
 
 
 def check_clip(data: bytes, info: VideoInfo, span: ClipSpan, decoded: int = 1) -> str | None:

@@ -21,10 +21,10 @@ from curation.clips.keys import SPLICED_CODECS, entry_frames, lacks_presentation
 from curation.clips.layout import Layout, exact_layout, keyframe_layout, smart_layout
 from curation.clips.pictures import Pictures, telecined_pictures
 from curation.clips.sound import Sound, SoundReader
-from curation.film.decode import _decoder, decode_ranges
-from curation.film.fields import is_interlaced
-from curation.film.probe import VideoInfo, _audio_stream, open_video, packets_of
-from curation.film.telecine import Weaver
+from curation.video.decode import _decoder, decode_ranges
+from curation.video.fields import is_interlaced
+from curation.video.probe import VideoInfo, _audio_stream, open_video, packets_of
+from curation.video.telecine import Weaver
 
 _SKIPPING_CODECS = ("h264", "hevc")  # whose decoders may be told by the packet what to leave out
 _SOUND_LAG_S = 5  # sound that lies this far behind its picture in the file is given up

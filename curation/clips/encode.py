@@ -23,9 +23,9 @@ from av.video.format import VideoFormat
 from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import ColorRange
 
-from curation.film._color import BT709, Color, interpreted, is_yuv, to_yuv
-from curation.film.fields import Deinterlacer
-from curation.film.probe import VideoInfo
+from curation.video.color import BT709, Color, interpreted, is_yuv, to_yuv
+from curation.video.fields import Deinterlacer
+from curation.video.probe import VideoInfo
 
 # H.264 parameter sets of re-encoded frames carry this id, so that both sets of a smart clip can be active in turn
 # without one replacing the other. Encoders in use count from 0.

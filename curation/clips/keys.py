@@ -12,8 +12,8 @@ import av
 import numpy as np
 from av.video.stream import VideoStream
 
-from curation.film import bitstream
-from curation.film.probe import VideoInfo, open_video, packets_of
+from curation.video import bitstream
+from curation.video.probe import VideoInfo, open_video, packets_of
 
 # Codecs whose packets mp4 takes, and of these the ones whose packets may follow re-encoded ones.
 COPIED_CODECS = ("h264", "hevc", "vp9", "av1", "mpeg4")

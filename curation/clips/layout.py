@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from curation.clips.clip import ClipSpan
-from curation.film.probe import VideoInfo
+from curation.video.probe import VideoInfo
 
 
 @dataclass(frozen=True)

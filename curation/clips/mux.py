@@ -20,7 +20,7 @@ from av.container import OutputContainer
 from av.video.stream import VideoStream
 
 from curation.clips.sound import Sound
-from curation.film._color import Color
+from curation.video.color import Color
 
 
 @dataclass

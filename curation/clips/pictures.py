@@ -11,9 +11,9 @@ from fractions import Fraction
 import numpy as np
 
 from curation.clips.clip import ClipSpan
-from curation.film.fields import cadence, fields
-from curation.film.probe import VideoInfo
-from curation.film.telecine import CYCLE, Field
+from curation.video.fields import cadence, fields
+from curation.video.probe import VideoInfo
+from curation.video.telecine import CYCLE, Field
 
 _FILM_FPS = Fraction(24000, 1001), Fraction(24)
 _TICK_S = Fraction(1, 24000)  # a whole number of which lasts a picture at either rate

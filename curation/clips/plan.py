@@ -25,8 +25,8 @@ from numpy.typing import NDArray
 from curation.clips.clip import MODES, ClipSpan, Mode
 from curation.clips.keys import entry_frames
 from curation.clips.layout import copied_end
-from curation.film.fields import cadence
-from curation.film.probe import VideoInfo
+from curation.video.fields import cadence
+from curation.video.probe import VideoInfo
 
 if TYPE_CHECKING:  # the detectors behind it are slow to import
     from curation.cuts.cut import Cut

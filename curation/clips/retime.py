@@ -24,8 +24,8 @@ from curation.clips.clip import Stretch
 from curation.clips.mux import index_first, sound_packets
 from curation.clips.sound import Sound, SoundReader
 from curation.errors import CannotDecode
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo, open_video, probe
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo, open_video, probe
 
 # mbtree=0: as in curation/clips/encode.py.
 _OPTIONS = {"preset": "veryfast", "crf": "12", "bf": "0", "threads": "1", "x264-params": "mbtree=0"}

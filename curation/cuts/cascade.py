@@ -22,8 +22,8 @@ from curation.cuts.follow import CONTEXT_S, Chunk, Follower
 from curation.cuts.pairs import THUMB_BYTES, content_scores, plain_steps, thumb
 from curation.cuts.shots import Boundary, Limits, Run
 from curation.errors import CannotDecode
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo
 
 
 @dataclass(frozen=True)

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo
 
 Kind = Literal["hard", "gradual"]
 MIN_CONFIDENCE = 0.5

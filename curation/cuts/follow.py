@@ -7,9 +7,9 @@ import numpy as np
 from curation.cuts import sparse
 from curation.cuts.pairs import thumb
 from curation.cuts.shots import Limits, Run
-from curation.film.decode import SKIPS
-from curation.film.frames import FilmFrames, least
-from curation.film.probe import VideoInfo
+from curation.video.decode import SKIPS
+from curation.video.frames import FilmFrames, least
+from curation.video.probe import VideoInfo
 
 _CHUNK_FRAMES = 1500  # decoded frames examined together
 _LEAST_FPS = 16  # films of fewer frames a second are seen whole

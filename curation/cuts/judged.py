@@ -16,9 +16,9 @@ from curation.cuts.judge import CONTEXT, Transition
 from curation.cuts.pairs import thumb
 from curation.cuts.shots import Limits
 from curation.errors import CannotDecode
-from curation.film.decode import SKIPS
-from curation.film.frames import FilmFrames, least
-from curation.film.probe import VideoInfo
+from curation.video.decode import SKIPS
+from curation.video.frames import FilmFrames, least
+from curation.video.probe import VideoInfo
 
 _CHUNK_FRAMES = 3000  # judged together
 _SHARED_FRAMES = 4 * CONTEXT  # of one chunk and the next: a slow dissolve and some of both its shots

@@ -9,8 +9,8 @@ from scenedetect.scene_manager import DEFAULT_MIN_WIDTH, compute_downscale_facto
 
 from curation.cuts.cut import Cut, Seen, cut_time_s, unseen
 from curation.errors import CannotDecode
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo
 
 _KINDS = {"adaptive": AdaptiveDetector, "content": ContentDetector}
 

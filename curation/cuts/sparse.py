@@ -15,8 +15,8 @@ import numpy as np
 from curation.cuts.cut import Seen
 from curation.cuts.pairs import luma, thumb
 from curation.cuts.shots import Limits, Run
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo
 
 LEAST_KEYS = 3  # with fewer, everything is decoded
 KEYS_SHARE = 0.3  # of the time that a film takes, roughly, until its key frames are decoded

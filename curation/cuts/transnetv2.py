@@ -15,10 +15,11 @@ from torch.nn import functional as F
 
 from curation.cuts.cut import Cut, Seen, cut_time_s, unseen
 from curation.errors import CannotDecode
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo
-from curation.weights import _published, packaged
-from curation.weights._fetch import fetched
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo
+from curation.weights import packaged
+from curation.weights import published as _published
+from curation.weights.fetch import fetched
 
 WEIGHTS = packaged.TRANSNETV2
 THRESHOLD = 0.5  # the published one

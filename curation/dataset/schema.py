@@ -10,11 +10,11 @@ from typing import Any, Literal, get_args
 
 import pyarrow as pa
 
-from curation._scoring.built_in import built_in, columns_of
-from curation._scoring.column import Column, all_fields, is_score
-from curation._scoring.column import field as _field
-from curation.captions._kinds import CAPTIONS as CAPTIONS
-from curation.captions._kinds import clip_caption as clip_caption
+from curation.scorers.captions.kinds import CAPTIONS as CAPTIONS
+from curation.scorers.captions.kinds import clip_caption as clip_caption
+from curation.scoring.built_in import built_in, columns_of
+from curation.scoring.column import Column, all_fields, is_score
+from curation.scoring.column import field as _field
 
 VERSION = 1
 

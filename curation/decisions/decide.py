@@ -21,8 +21,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset import schema
-from curation.decisions import _balance, _split
-from curation.decisions._columns import Column, precision
+from curation.decisions import balance as _balance
+from curation.decisions import split as _split
+from curation.decisions.columns import Column, precision
 from curation.decisions.reasons import Bound, Reason, _judged, masks, reasons
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_columns import Ranked, over_blocks

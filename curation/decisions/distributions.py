@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 
 from curation.dataset import schema
-from curation.decisions._columns import WITHOUT_COLUMN
+from curation.decisions.columns import WITHOUT_COLUMN
 from curation.decisions.decide import Marked
 from curation.decisions.reasons import Bound, _judged
 from curation.decisions.score_columns import Ranked, over_blocks

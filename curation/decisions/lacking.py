@@ -15,10 +15,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation._scoring.built_in import SOURCE, built_in, columns_of, inputs_of
-from curation._scoring.column import Column, all_fields
-from curation._scoring.plan import Task, plan
 from curation.dataset.schema import SCORES
+from curation.scoring.built_in import SOURCE, built_in, columns_of, inputs_of
+from curation.scoring.column import Column, all_fields
+from curation.scoring.plan import Task, plan
 from curation.weights.registry import Choice, class_of
 
 MOTION = "motion"

@@ -18,11 +18,12 @@ import pyarrow as pa
 
 from curation.dataset.schema import BY_HAND, FOUND, Score
 from curation.dataset.segment import _PRUNED
-from curation.decisions import _balance, _split
-from curation.decisions._columns import OTHER, WITHOUT_COLUMN, Column, precision
-from curation.decisions._matching import refused
-from curation.decisions._sampling_rules import BALANCE, SPLIT
+from curation.decisions import balance as _balance
+from curation.decisions import split as _split
+from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, precision
+from curation.decisions.matching import refused
 from curation.decisions.rules import Rule
+from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_columns import _absent, over_blocks
 from curation.decisions.score_table import ScoreTable, high_column, low_column
 

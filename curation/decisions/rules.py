@@ -6,7 +6,7 @@
       camera: {in: [static, horizontal]}
     on_error: drop
 
-A clip is kept when no rule drops it. A rule names a score or any scalar column (`curation.decisions._columns`):
+A clip is kept when no rule drops it. A rule names a score or any scalar column (`curation.decisions.columns`):
 
 - `min`, `max`, `range: [low, high]` are absolute and inclusive: a value equal to the bound is kept.
 - `drop_lowest`, `drop_highest` are shares of the scored clips ("25%"); `curation.decisions.decide` says how ties fall.
@@ -16,11 +16,11 @@ A clip is kept when no rule drops it. A rule names a score or any scalar column 
 - `frames` is for scores with one value per frame and says how many frames must break the bound before the clip is
   dropped: `any` (the default), `all`, or `mean` to compare their mean.
 - `by_hand: {keep: [CLIP_ID], drop: [CLIP_ID]}` stands above all other rules and gates: a person has chosen these clips.
-- `balance` and `validation_split` apply to the clips that pass the other rules (`curation.decisions._sampling_rules`).
+- `balance` and `validation_split` apply to the clips that pass the other rules (`curation.decisions.sampling_rules`).
 - `on_error` says where a clip goes that has no value for this score: `drop` or `keep`. Never is it given a number.
 
 `crop: auto`, beside the rules or among them, judges clips by their clean rectangle and makes exports deliver it
-(`curation.decisions._crop`). It brings the rule `crop_loss: {max: 0.4}`, unless there is one on `crop_loss`.
+(`curation.decisions.crop`). It brings the rule `crop_loss: {max: 0.4}`, unless there is one on `crop_loss`.
 """
 
 import math
@@ -34,9 +34,9 @@ from typing import Any, Literal, get_args
 
 from curation.dataset import schema
 from curation.dataset.as_written import number, shown
-from curation.decisions._columns import BOOLEAN, BUILT_IN, Column, suggested
-from curation.decisions._crop import MAX_LOSS
-from curation.decisions._sampling_rules import BALANCE, SPLIT, Balance, read_balance
+from curation.decisions.columns import BOOLEAN, BUILT_IN, Column, suggested
+from curation.decisions.crop import MAX_LOSS
+from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance, read_balance
 
 Frames = Literal["any", "all", "mean"]
 OnError = Literal["drop", "keep"]

@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset import schema
-from curation.dataset._extra_columns import merged_schema
+from curation.dataset.extra_columns import merged_schema
 
 ROWS = 1 << 16  # of a block: its columns stay in a core's cache while several questions are asked about them
 THREADS = min(4, os.cpu_count() or 1)

@@ -31,8 +31,8 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset import schema
-from curation.dataset._extra_columns import merged_schema
-from curation.decisions._columns import CROPPED, DERIVED, OTHER, WITHOUT_COLUMN, Column, filterable, precision
+from curation.dataset.extra_columns import merged_schema
+from curation.decisions.columns import CROPPED, DERIVED, OTHER, WITHOUT_COLUMN, Column, filterable, precision
 from curation.decisions.rules import Frames, RulesError
 from curation.decisions.score_columns import (
     Columns,

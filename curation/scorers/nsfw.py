@@ -18,10 +18,10 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from curation._scoring.column import Column
-from curation._scoring.frame_model import FrameModel
 from curation.errors import CannotScore
-from curation.scores.batching import Batches
+from curation.scoring.batching import Batches
+from curation.scoring.column import Column
+from curation.scoring.frame_model import FrameModel
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import OPEN_NSFW, WeightsUnavailable
 

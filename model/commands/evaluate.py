@@ -14,7 +14,7 @@ from typing import Any
 import click
 import numpy as np
 
-from curation.film._path_option import LocalPath
+from curation.fetch.path_option import LocalPath
 from model.commands.study import study
 from model.evaluation.errors import EvaluationError
 

@@ -13,7 +13,7 @@ import click
 import torch
 from torch import Tensor
 
-from curation.film._path_option import LocalPath
+from curation.fetch.path_option import LocalPath
 from model.commands import sample_options as option
 from model.commands.sample_list import read_list
 from model.commands.sample_options import DTYPES, SharedOptions, TaskCommand, shared, task_option

@@ -10,7 +10,7 @@ import click
 
 from curation.dataset.lists import ListError, NoColumn
 from curation.dataset.lists import read_list as read_rows
-from curation.film.location import on_disk
+from curation.fetch.location import on_disk
 
 _NAME = re.compile(r"[\w][\w .,()-]{0,127}")
 _MOST_BYTES = 200  # of the 255 of most file systems; suffixes and the unfinished file's name need some

@@ -12,8 +12,8 @@ from typing import Any
 import click
 import torch
 
-from curation import _gpu
-from curation.film._path_option import LocalPath
+from curation import gpu as _gpu
+from curation.fetch.path_option import LocalPath
 from model.network._device import UnusableGpu
 from model.tasks._published import how_to_download
 from model.tasks.description import GUIDERS

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from curation.film._path_option import LocalPath
+from curation.fetch.path_option import LocalPath
 from model.evaluation.errors import EvaluationError
 
 

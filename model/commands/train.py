@@ -14,7 +14,7 @@ from typing import Any
 
 import click
 
-from curation.film._path_option import LocalPath
+from curation.fetch.path_option import LocalPath
 from model.commands.work_share import work_share
 
 INTERRUPTED = 143  # as a process that SIGTERM ended: schedulers start it again

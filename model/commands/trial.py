@@ -19,7 +19,7 @@ from pathlib import Path
 
 import click
 
-from curation.film._path_option import LocalPath
+from curation.fetch.path_option import LocalPath
 from model.commands.train import _explained
 
 _PR_SET_PDEATHSIG = 1

@@ -16,7 +16,7 @@ import av
 import numpy as np
 from PIL import Image, ImageOps
 
-from curation.film._color import shown_frames, to_rgb
+from curation.video.color import shown_frames, to_rgb
 
 
 class CannotRead(Exception):

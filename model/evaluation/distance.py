@@ -14,7 +14,7 @@ import cv2
 import numpy as np
 import torch
 
-from curation.scores.conse import _efficientnet_lite0
+from curation.scorers.embedding.conse import _efficientnet_lite0
 from curation.weights.packaged import EFFICIENTNET_LITE0, WeightsUnavailable
 from model.evaluation.errors import EvaluationError
 from model.evaluation.fvd import frechet_distance, gather

@@ -19,8 +19,9 @@ import torch.nn.functional as F
 from numpy._core import multiarray  # where numpy 2 keeps what pickles of numpy 1 call numpy.core
 from torch import Tensor, nn
 
-from curation.weights import _published, packaged
-from curation.weights._fetch import fetched
+from curation.weights import packaged
+from curation.weights import published as _published
+from curation.weights.fetch import fetched
 from curation.weights.packaged import WeightsUnavailable
 from model.evaluation.errors import EvaluationError
 

@@ -14,7 +14,7 @@ import av
 import numpy as np
 from PIL import Image
 
-from curation.film._color import shown_frames, to_rgb
+from curation.video.color import shown_frames, to_rgb
 from model.data.decode import Frames, turned
 from model.data.shards import find_shards, open_shard, read_member
 from model.evaluation.errors import EvaluationError

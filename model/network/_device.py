@@ -7,7 +7,7 @@ import warnings
 import click
 import torch
 
-from curation import _gpu
+from curation import gpu as _gpu
 
 
 class UnusableGpu(click.ClickException):

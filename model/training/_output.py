@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from curation.dataset.storage import Storage
-from curation.film.location import local_path
+from curation.fetch.location import local_path
 from model.tasks.video_model import VideoModel
 from model.training.config_file import ConfigError
 

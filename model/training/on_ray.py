@@ -7,9 +7,9 @@ import os
 import socket
 from pathlib import Path
 
-from curation._ray_usage import no_usage_requests
-from curation.film.location import file_system
+from curation.fetch.location import file_system
 from curation.own_packages import OwnPackagesLast
+from curation.ray_usage import no_usage_requests
 from model.training._output import output_folder
 from model.training.config import TrainConfig
 from model.training.config_file import parse_config, render

@@ -17,7 +17,7 @@ from typing import Any
 import torch
 import torch.distributed as dist
 
-from curation.dataset._lease import Held, leased
+from curation.dataset.lease import Held, leased
 from curation.dataset.storage import Storage
 from model.data.order import micro_batches
 from model.data.shards import DataError

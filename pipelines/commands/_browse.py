@@ -11,16 +11,15 @@ import numpy as np
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.reasons import Bound, choices, reasons, why
 from curation.decisions.score_table import ScoreTable
-from curation.film._member import file_name
+from curation.fetch.member import file_name
+from pipelines.catalog import editing, listing
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, bounds_of, names, open_clip_table, open_scores, read_decision
+from pipelines.catalog.edits import TAGS, Change, Edits, counted
+from pipelines.catalog.find import Finder, _read_columns
+from pipelines.catalog.formatting import clock, score
 from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.find import _MIN_SIMILARITY
-from pipelines.dataset import Dataset
-from pipelines.results import _editing as editing
-from pipelines.results import _listing as listing
-from pipelines.results._edits import TAGS, Change, Edits, counted
-from pipelines.results.decide import DatasetError, bounds_of, names, open_clip_table, open_scores, read_decision
-from pipelines.results.figures import clock, score
-from pipelines.results.find import Finder, _read_columns
 
 _SHOWN = ("clip_id", "source_uri", "start_s", "duration_s")
 _QUERY = [

@@ -24,7 +24,7 @@ import click
 import numpy as np
 import pynvml
 
-from curation import _gpu
+from curation import gpu as _gpu
 from curation.weights import registry
 from curation.weights.implementations import PROFILES
 

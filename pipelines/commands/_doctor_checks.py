@@ -12,7 +12,7 @@ import cv2
 import numpy as np
 import pyarrow.parquet as pq
 
-from curation.film.clip_frames import sample_clip
+from curation.video.clip_frames import sample_clip
 from curation.weights import registry
 
 _WIDTH, _HEIGHT, _FPS, _SHOT_FRAMES = 384, 224, 12, 48

@@ -9,11 +9,11 @@ from pyarrow import csv, json
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.formatting import count
 from pipelines.commands.decide import plainly
-from pipelines.dataset import Dataset
-from pipelines.job.store._join import join
-from pipelines.results.decide import DatasetError
-from pipelines.results.figures import count
+from pipelines.job.store.join import join
 
 
 @click.command("join")

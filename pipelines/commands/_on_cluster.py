@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 import click
 
 from pipelines.job.execution.cluster import NO_RAY, ClusterError, cluster
-from workers._tasks import using
+from workers.tasks import using
 
 
 @contextmanager

@@ -6,12 +6,12 @@ from functools import partial
 
 import click
 
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.formatting import clip_count, clock, count, size
 from pipelines.commands.decide import plainly
-from pipelines.job._removal.plan import Deletion
-from pipelines.job._removal.prune import prune_clips
-from pipelines.job._removal.remove import remove_videos
-from pipelines.results.decide import DatasetError
-from pipelines.results.figures import _clips, clock, count, size
+from pipelines.job.removal.plan import Deletion
+from pipelines.job.removal.prune import prune_clips
+from pipelines.job.removal.remove import remove_videos
 
 _LISTED = 20
 _yes = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
@@ -35,7 +35,7 @@ def remove_command(dataset: str, sources: tuple[str, ...], yes: bool, dry_run: b
     _show("")
     if not dry_run:
         if not done.done_before:
-            click.echo(f"removed {_videos(done)} and {_clips(done.clips)}")
+            click.echo(f"removed {_videos(done)} and {clip_count(done.clips)}")
         if done.exports:
             click.echo("warning: check the exported folders above: export to them again, or delete them", err=True)
 
@@ -54,7 +54,7 @@ def prune_command(dataset: str, decisions: tuple[str, ...], yes: bool, dry_run: 
     done = prune_clips(dataset, decisions, dry_run, partial(_ask, _pruning_lines, yes, dry_run), _show)
     _show("")
     if done.clips and not dry_run:
-        click.echo(f"pruned {_clips(done.clips)}, {size(done.bytes)}")
+        click.echo(f"pruned {clip_count(done.clips)}, {size(done.bytes)}")
 
 
 def _videos(deletion: Deletion) -> str:
@@ -62,25 +62,27 @@ def _videos(deletion: Deletion) -> str:
 
 
 def _removal_lines(plan: Deletion) -> list[str]:
-    lines = [f"To remove: {_videos(plan)} with {_clips(plan.clips)}, {clock(plan.seconds)}, {size(plan.bytes)}"]
+    lines = [f"To remove: {_videos(plan)} with {clip_count(plan.clips)}, {clock(plan.seconds)}, {size(plan.bytes)}"]
     lines = [f"Already removed: {_videos(plan)}"] if plan.done_before else lines
     lines += [f"  {uri}" for uri in plan.sources[:_LISTED]]
     lines += [f"  and {count(len(plan.sources) - _LISTED)} more"] * (len(plan.sources) > _LISTED)
     lines += ["Shards to rewrite:"] * bool(plan.shards)
-    lines += [f"  {folder}: {_clips(n)}" for folder, n in plan.shards.items()]
+    lines += [f"  {folder}: {clip_count(n)}" for folder, n in plan.shards.items()]
     lines += ["Videos with near-duplicates of these clips, which are not removed:"] * bool(plan.similar)
-    lines += [f"  {uri}: {_clips(n)}" for uri, n in list(plan.similar.items())[:_LISTED]]
+    lines += [f"  {uri}: {clip_count(n)}" for uri, n in list(plan.similar.items())[:_LISTED]]
     lines += [f"  and {count(len(plan.similar) - _LISTED)} more"] * (len(plan.similar) > _LISTED)
     lines += ["Exported folders, which are not changed:"] * bool(plan.exports)
     for folder, n in plan.exports.items():
-        lines.append(f"  {folder}: " + (f"still holds {_clips(n)}" if n > 0 else "not found; a copy may hold clips"))
+        lines.append(
+            f"  {folder}: " + (f"still holds {clip_count(n)}" if n > 0 else "not found; a copy may hold clips")
+        )
     return lines
 
 
 def _pruning_lines(plan: Deletion) -> list[str]:
     if not plan.clips:
         return ["Nothing to prune: no clip with media is dropped by all of these decisions."]
-    lines = [f"To delete: the media of {_clips(plan.clips)}, {clock(plan.seconds)}, {size(plan.bytes)}"]
+    lines = [f"To delete: the media of {clip_count(plan.clips)}, {clock(plan.seconds)}, {size(plan.bytes)}"]
     for name, n in plan.decisions.items():
         lines.append(f"  decision {name} keeps {count(n)} of them, and cannot export them afterwards")
     return lines

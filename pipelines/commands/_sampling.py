@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
-from curation.decisions._sampling_rules import BALANCE, SPLIT
 from curation.decisions.rules import Rules, parse_rule
-from pipelines.results.figures import _clips, clock, count, rule_words
+from curation.decisions.sampling_rules import BALANCE, SPLIT
+from pipelines.catalog.formatting import clip_count, clock, count, rule_words
 
 _OPTIONS = (
     click.option("--budget", metavar="AMOUNT", help="Keep only the best clips: 5000, '10 h' or 50%."),
@@ -50,13 +50,13 @@ def lines(summary: dict[str, Any]) -> list[str]:
     found = []
     if rule := summary["rules"].get(BALANCE):
         found.append(
-            f"  balance: {rule_words(rule['rule'] | rule['resolved'])}; drops {_clips(rule['clips']['dropped_alone'])}"
+            f"  balance: {rule_words(rule['rule'] | rule['resolved'])}; drops {clip_count(rule['clips']['dropped_alone'])}"
         )
     if rule := summary["rules"].get(SPLIT):
         for name, side in rule["splits"].items():
             videos = f"{count(side['sources'])} video{'s' * (side['sources'] != 1)}"
             advice = "; change the percentage or add videos" * (not side["clips"])
-            found.append(f"  {name}: {_clips(side['clips'])} of {videos}, {clock(side['seconds'])}{advice}")
+            found.append(f"  {name}: {clip_count(side['clips'])} of {videos}, {clock(side['seconds'])}{advice}")
         if dropped := rule["clips"]["dropped_alone"]:
             found.append(f"  dropped from validation as near-duplicates of training clips: {count(dropped)}")
     return found

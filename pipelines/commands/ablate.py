@@ -10,17 +10,17 @@ from typing import Any
 import click
 
 from curation.decisions.rules import Rules, parse_rules
-from curation.film._path_option import LocalPath
+from curation.fetch.path_option import LocalPath
+from pipelines.ablation import page, raters
+from pipelines.ablation.page import FEW_FILMS
+from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare, run
+from pipelines.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import check_name, open_scores, read_decision, write_decision
+from pipelines.catalog.formatting import clock, count
 from pipelines.commands.decide import ablate_command, as_table, plainly
 from pipelines.commands.film_bar import FilmBar
-from pipelines.dataset import Dataset
 from pipelines.job.execution.cluster import ClusterError, cluster
-from pipelines.results.ablation import page, raters
-from pipelines.results.ablation.page import FEW_FILMS
-from pipelines.results.ablation.study import Asked, Outcome, Study, StudyError, prepare, run
-from pipelines.results.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray
-from pipelines.results.decide import check_name, open_scores, read_decision, write_decision
-from pipelines.results.figures import clock, count
 
 
 @click.command("ablate", context_settings={"help_option_names": ["-h", "--help"]})

@@ -12,14 +12,14 @@ from typing import Any
 import click
 
 from curation.clips import MODES, Clip, ClipFailure, Mode, Plan, cut_clips, plan
-from curation.clips._validate import failure_of
+from curation.clips.validate import failure_of
 from curation.cuts import detector
 from curation.cuts.cut import CutDetector
 from curation.errors import CannotDecode
-from curation.film._path_option import LocalPath
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo, probe
+from curation.fetch.path_option import LocalPath
 from curation.source import MOTION_FPS, damage_in
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo, probe
 from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.spec.units import seconds

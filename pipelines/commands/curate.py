@@ -13,15 +13,15 @@ from rich.console import Console
 
 from curation.cuts import DETECTORS
 from curation.dataset.structured_log import log_if_asked
-from curation.film.location import local_uri
+from curation.fetch.location import local_uri
 from curation.weights.implementations import PROFILES
 from pipelines.commands.main import KEPT, again
 from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
-from pipelines.job.spec._presets import with_preset
 from pipelines.job.spec.changes import apply
+from pipelines.job.spec.presets import with_preset
 
 if TYPE_CHECKING:
-    from pipelines.dataset import Dataset
+    from pipelines.catalog.dataset import Dataset
 
 
 _scorer_option = click.option(
@@ -114,13 +114,13 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     Args:
         work: what is done with spec, address and display; `pipelines.job.curate.curate` by default.
     """
+    from pipelines.catalog.decide import read_decision
+    from pipelines.catalog.preview import clean_preview
     from pipelines.job.curate import JobFailed, curate
     from pipelines.job.execution.cluster import NO_RAY, ClusterError
     from pipelines.job.preflight import Refused
-    from pipelines.job.status._failed_scores import failed_everywhere, failed_scores, failed_table
+    from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
     from pipelines.job.status.progress import Display, summary, total_failure
-    from pipelines.results._preview import clean_preview
-    from pipelines.results.decide import read_decision
 
     log_if_asked()
     signal.signal(signal.SIGTERM, _interrupt)

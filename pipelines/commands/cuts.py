@@ -10,7 +10,7 @@ from concurrent.futures import ProcessPoolExecutor, wait
 
 import click
 
-from curation.film._path_option import LocalPath
+from curation.fetch.path_option import LocalPath
 from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.execution.cluster import local_cpus

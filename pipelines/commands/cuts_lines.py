@@ -7,7 +7,7 @@ import json
 from curation.cuts import detector
 from curation.cuts.cut import Cut, CutDetector, Seen
 from curation.errors import CannotDecode
-from curation.film.probe import VideoInfo, probe
+from curation.video.probe import VideoInfo, probe
 
 
 def lines(name: str, as_json: bool, file: str, seen: Seen, min_confidence: float = 0.5) -> tuple[str, bool, str]:

@@ -5,7 +5,7 @@ import sys
 
 import click
 
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 
 
 @click.command("dashboard")

@@ -12,20 +12,14 @@ import click
 from curation.dataset.data_files import read_yaml
 from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
-from curation.decisions._sampling_rules import BALANCE, SPLIT
 from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.rules import RulesError, parse_rules
+from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
-from curation.film._path_option import LocalPath
-from pipelines.commands import _sampling, trainer_folder
-from pipelines.commands._on_cluster import on_cluster
-from pipelines.commands.film_bar import FilmBar
-from pipelines.dataset import Dataset
-from pipelines.job.spec.units import size_bytes
-from pipelines.results._shards.layout import LAYOUTS
-from pipelines.results._shards.video_format import CODECS
-from pipelines.results.ablate import ablate
-from pipelines.results.decide import (
+from curation.fetch.path_option import LocalPath
+from pipelines.ablation.subsets import ablate
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import (
     DatasetError,
     bounds_of,
     check_name,
@@ -35,12 +29,18 @@ from pipelines.results.decide import (
     with_choices,
     write_decision,
 )
-from pipelines.results.decide import names as decision_names
-from pipelines.results.diff import diff
-from pipelines.results.export import export
-from pipelines.results.figures import _repair_words, by_hand_words, clock, count, percent, rule_words, value
-from pipelines.results.figures import size as file_size
-from pipelines.results.report import write_report
+from pipelines.catalog.decide import names as decision_names
+from pipelines.catalog.diff import diff
+from pipelines.catalog.formatting import by_hand_words, clock, count, percent, repair_words, rule_words, value
+from pipelines.catalog.formatting import size as file_size
+from pipelines.commands import _sampling, trainer_folder
+from pipelines.commands._on_cluster import on_cluster
+from pipelines.commands.film_bar import FilmBar
+from pipelines.export.shards.layout import LAYOUTS
+from pipelines.export.shards.video_format import CODECS
+from pipelines.export.shards.write import export
+from pipelines.job.spec.units import size_bytes
+from pipelines.report.page import write_report
 
 
 def plainly(command: Callable[..., None]) -> Callable[..., None]:
@@ -132,7 +132,7 @@ def as_table(summary: dict[str, Any]) -> str:
     ]
     if words := by_hand_words(summary):
         lines.append(f"  {words}")
-    if words := _repair_words(summary):
+    if words := repair_words(summary):
         lines.append(f"  on export: {words}")
     rules = {name: rule for name, rule in summary["rules"].items() if name not in (BY_HAND.name, BALANCE, SPLIT)}
     if rules:

@@ -7,12 +7,12 @@ from typing import Any
 
 import click
 
-from curation.film._member import file_name
-from curation.film._path_option import LocalPath
+from curation.fetch.member import file_name
+from curation.fetch.path_option import LocalPath
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, check_name, open_clip_table, open_scores
+from pipelines.catalog.formatting import clock
 from pipelines.commands.decide import as_table, plainly
-from pipelines.dataset import Dataset
-from pipelines.results.decide import DatasetError, check_name, open_clip_table, open_scores
-from pipelines.results.figures import clock
 
 _CLIP_ID = re.compile(r"[0-9a-f]{16,64}")
 _TOLD = ("clip_id", "source_uri", "start_s", "duration_s")
@@ -60,7 +60,7 @@ def command(
 
     What --save keeps can be part of any rules, too: `found: {in: [beaches]}`.
     """
-    from pipelines.results.find import Finder, Question, save_found, told
+    from pipelines.catalog.find import Finder, Question, save_found, told
 
     where = Dataset(dataset)
     if name is not None:

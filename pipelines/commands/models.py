@@ -7,12 +7,12 @@ from collections.abc import Sequence
 
 import click
 
-from curation.weights._fetch import download
+from curation.weights.fetch import download
 from curation.weights.implementations import IMPLEMENTATIONS, NO_MODEL, PROFILES, ROLES
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable
 from curation.weights.registry import Choice, Report, _present, check, choose
 from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
-from pipelines.results import figures
+from pipelines.catalog import formatting
 
 _profile = click.option(
     "--profile", type=click.Choice(list(PROFILES)), default="offline", show_default=True, help="Set of models."
@@ -161,4 +161,4 @@ def _source(each: PackagedWeights | UrlWeights | HubWeights | LocalWeights) -> s
 
 
 def _size(size: int | None) -> str:
-    return "-" if size is None else figures.size(size)
+    return "-" if size is None else formatting.size(size)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from curation.film._path_option import LocalPath
+from curation.fetch.path_option import LocalPath
 from pipelines.commands.curate import refuse
 from pipelines.job.execution.ray_jobs import DEFAULT_ADDRESS
 from pipelines.job.execution.supervisor import supervised
@@ -60,7 +60,7 @@ def serve_command(
     --require-token, first create a token with `clipmill token make`.
     """
     from curation.dataset.structured_log import log_to_stderr
-    from curation.film.input_policy import InputPolicy
+    from curation.fetch.input_policy import InputPolicy
     from pipelines.job.execution.ray_jobs import RayJobs
     from pipelines.job.preflight import Refused, locked
     from pipelines.service.app import LOOPBACK, serve
@@ -178,7 +178,7 @@ def cluster_command(cpus: int | None, gpus: int | None, port: int, dashboard_por
         drain_s = 30.0  # as Ray does
     environment |= {"RAY_AUTH_MODE": "token", "RAY_USAGE_STATS_ENABLED": "0"}
     environment["PATH"] = f"{Path(sys.executable).parent}:{environment.get('PATH', '')}"
-    command = [sys.executable, "-P", "-m", "curation._ray_usage", "start", "--block", "--disable-usage-stats"]
+    command = [sys.executable, "-P", "-m", "curation.ray_usage", "start", "--block", "--disable-usage-stats"]
     command += ["--dashboard-agent-listen-port=0"]  # not Ray's own 52365: another Ray may have it
     if join:
         command += [f"--address={join}"]

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from pipelines.dataset import Dataset
-from pipelines.results.figures import clock, count, percent
-from pipelines.results.trainers.all import TRAINERS
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.formatting import clock, count, percent
+from pipelines.export.trainers.all import TRAINERS
 
 if TYPE_CHECKING:
-    from pipelines.results.trainers.plan import Plan
-    from pipelines.results.trainers.write import Written
+    from pipelines.export.trainers.plan import Plan
+    from pipelines.export.trainers.write import Written
 
 _OPTIONS = {
     "trainer": click.option(
@@ -82,7 +82,7 @@ def is_wanted(context: click.Context, of_shards: set[str]) -> bool:
 def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
     """Show or write the export. Exit code 1 if some clips could not be read."""
     # Half a second, which `clipmill decide` and its like, whose module this one belongs to, need not wait.
-    from pipelines.results.trainers.run import Order, export_for, preview
+    from pipelines.export.trainers.run import Order, export_for, preview
 
     order = Order(
         trainer=chosen["trainer"],

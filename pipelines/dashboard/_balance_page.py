@@ -6,17 +6,19 @@ from typing import Any
 import numpy as np
 from nicegui import ui
 
-from curation.decisions import _balance, _split
-from curation.decisions._sampling_rules import BALANCE, SPLIT, Balance
+from curation.decisions import balance as _balance
+from curation.decisions import split as _split
 from curation.decisions.decide import marked
 from curation.decisions.rules import Rule, RulesError, parse_rule, write_share
+from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
 from curation.decisions.score_table import SchemaError
+from pipelines.catalog import formatting
+from pipelines.catalog.decide import DatasetError
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, dressed, html, may_change
 from pipelines.dashboard.save_dialog import SaveDialog
 from pipelines.dashboard.view import View
-from pipelines.results import figures
-from pipelines.results.decide import DatasetError
+from pipelines.report import figures
 
 _CLUSTERS = 12  # shown at first
 _EXAMPLES = 5
@@ -145,6 +147,6 @@ class BalancePage:
             ui.notify(str(error), type="negative", multi_line=True)
             return False
         self.name, self.view = name, View(self.view.rules, made, self.view.show)
-        ui.notify(f"saved {name}: {figures.count(made['clips']['kept'])} clips kept", type="positive")
+        ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
         await self.refresh()
         return True

@@ -12,16 +12,15 @@ from pydantic import BaseModel, ConfigDict
 
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
+from pipelines.catalog import editing, listing
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.edits import Change
+from pipelines.catalog.find import Question
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.page import _links, head
 from pipelines.dashboard.view import read_view, write_rules
-from pipelines.results import _editing as editing
-from pipelines.results import _listing as listing
-from pipelines.results import figures
-from pipelines.results._edits import Change
-from pipelines.results.decide import DatasetError
-from pipelines.results.find import Question
+from pipelines.report import figures
 
 _LONGEST_RULES = 20_000  # characters; they are escaped in the link, and servers refuse much longer ones
 _Choice = Literal["keep", "drop", ""]

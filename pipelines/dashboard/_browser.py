@@ -12,19 +12,19 @@ from typing import Any
 import numpy as np
 
 from curation.dataset.schema import CAPTIONS, clip_caption
-from curation.decisions._columns import Column, suggested
+from curation.decisions.columns import Column, suggested
 from curation.decisions.reasons import Bound, choices
 from curation.decisions.score_table import high_column
+from pipelines.catalog import formatting, listing
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.editing import original
+from pipelines.catalog.edits import TAGS
+from pipelines.catalog.find import _read_columns
+from pipelines.catalog.timeline import timeline
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import look
 from pipelines.dashboard.view import View
-from pipelines.results import _listing as listing
-from pipelines.results import figures
-from pipelines.results._editing import original
-from pipelines.results._edits import TAGS
-from pipelines.results._timeline import timeline
-from pipelines.results.decide import DatasetError
-from pipelines.results.find import _read_columns
+from pipelines.report import figures
 
 PAGE = 48  # tiles
 _LISTINGS, _TILES = 16, 20_000  # kept in memory per dataset
@@ -118,7 +118,7 @@ class Browser:
             "original": original(row) or "",
             "edited": bool(row["caption_edited"]),
             "captions": [(kind, text) for kind in CAPTIONS if (text := row[f"caption_{kind}"])],
-            "format": f"{row['width']}×{row['height']}, {figures.value(row['rate_fps'])} fps",
+            "format": f"{row['width']}×{row['height']}, {formatting.value(row['rate_fps'])} fps",
             "scores": values,
         }
 
@@ -130,7 +130,7 @@ class Browser:
             "listing": key,
             "total": len(result.places),
             "all": self.scores.clips,
-            "duration": figures.clock(self.scores.columns.us[result.places].sum() / 1e6),
+            "duration": formatting.clock(self.scores.columns.us[result.places].sum() / 1e6),
             "notes": result.notes,
             "cutoff": result.cutoff,
             "decision": self.view.saved,
@@ -161,9 +161,9 @@ class Browser:
         places = np.flatnonzero(listing.of_source(self.scores, source_id)).tolist()
         rows = sorted(self.rows(places, ["shot", "mode"]), key=lambda row: row["start_s"])
         drawn = timeline(rows, duration_s)
-        words = [f"{figures.clock(drawn.duration_s)}", f"cuts: {hard or 0} hard, {gradual or 0} gradual"]
+        words = [f"{formatting.clock(drawn.duration_s)}", f"cuts: {hard or 0} hard, {gradual or 0} gradual"]
         words += [
-            f"{figures.clock(seconds)} lost: {figures.WORDS[step].lower()}"
+            f"{formatting.clock(seconds)} lost: {figures.WORDS[step].lower()}"
             for step, seconds in zip(_LOSSES, lost, strict=True)
             if seconds
         ]
@@ -174,4 +174,4 @@ class Browser:
 def _shown(value: Any) -> str:
     """A value for a tile. Whole numbers, such as a height, are not rounded."""
     whole = isinstance(value, float) and value.is_integer()
-    return f"{value:.0f}" if whole else figures.score(value)
+    return f"{value:.0f}" if whole else formatting.score(value)

@@ -7,13 +7,13 @@ from typing import Any
 from nicegui import ui
 
 from curation.dataset.segment import _PRUNED
-from curation.decisions._columns import Column, is_joined
 from curation.decisions.caption_words import caption_columns
+from curation.decisions.columns import Column, is_joined
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, _judged
+from pipelines.catalog import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, figure, html, look, notice, part
 from pipelines.dashboard.view import View
-from pipelines.results import figures
 
 _PROVENANCE = {
     "source_uri": "Source",
@@ -117,7 +117,9 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
 def _scores(
     dataset: OpenDataset, row: dict[str, Any], bounds: Sequence[Bound], reasons: Sequence[str]
 ) -> list[tuple[str, str, str, bool]]:
-    wants = {bound.rule.score: figures.rule_words(bound.resolved() | {"frames": bound.rule.frames}) for bound in bounds}
+    wants = {
+        bound.rule.score: formatting.rule_words(bound.resolved() | {"frames": bound.rule.frames}) for bound in bounds
+    }
     failed = {reason.rpartition(" ")[0] for reason in reasons}
 
     def verdict(name: str) -> str:
@@ -126,7 +128,7 @@ def _scores(
         if name not in wants or row["gate"] or row[dataset.scores.score(name).column] is None:
             return ""
         judged = _judged(dataset.scores, name, bounds[0].crop)
-        after = f" (after cropping: {figures.score(row[judged.column])})" * (judged.name != name)
+        after = f" (after cropping: {formatting.score(row[judged.column])})" * (judged.name != name)
         return f"{'dropped, because the rule is' if name in failed else 'kept by the rule'}: {wants[name]}{after}"
 
     found = []
@@ -137,9 +139,9 @@ def _scores(
         elif value is None:
             shown = "not measured"
         elif isinstance(value, list):
-            shown = ", ".join(map(figures.value, value))
+            shown = ", ".join(map(formatting.value, value))
         else:
-            shown = value if isinstance(value, str) else figures.value(value)
+            shown = value if isinstance(value, str) else formatting.value(value)
         measured = dataset.scores.measured[score.name]
         if value is None and not error and not measured.scored and not measured.failed:
             continue  # a stage that was off for the whole dataset
@@ -147,10 +149,10 @@ def _scores(
         found.append((score.name, told, verdict(score.name), score.name in failed))
     for each in dataset.scores.filterable:
         if isinstance(each, Column) and (each.name in wants or is_joined(each)):
-            found.append((each.name, figures.score(row[each.column]), verdict(each.name), each.name in failed))
+            found.append((each.name, formatting.score(row[each.column]), verdict(each.name), each.name in failed))
     for key in ("flow_dx", "flow_dy", "flow_divergence", "flow_curl", "flow_residual"):
         if row[key] is not None and key not in wants:
-            found.append((key, figures.value(row[key]), "", False))
+            found.append((key, formatting.value(row[key]), "", False))
     return found
 
 
@@ -168,7 +170,7 @@ def _plain(key: str, value: Any) -> str:
     if value is None:
         return "–"
     if key in ("start_s", "duration_s", "copied_s"):
-        return figures.clock(value)
+        return formatting.clock(value)
     if isinstance(value, bool):
         return "yes" if value else "no"
     return f"{value:g}" if isinstance(value, float) else str(value)

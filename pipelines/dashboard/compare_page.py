@@ -8,12 +8,12 @@ import pyarrow.parquet as pq
 from nicegui import ui
 
 from curation.decisions.decide import TABLE
+from pipelines.catalog import formatting
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.diff import UNSAVED, diff
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, notice, part
 from pipelines.dashboard.view import View
-from pipelines.results import figures
-from pipelines.results.decide import DatasetError
-from pipelines.results.diff import UNSAVED, diff
 
 _SHOWN = 24
 
@@ -68,10 +68,10 @@ class ComparePage:
             by_hand = self.view.by_hand.keep
             found = diff(self.data.dataset, first, second, most=_SHOWN, unsaved=unsaved.name, unsaved_by_hand=by_hand)
         facts = [
-            ("kept by both", figures.count(found["both"])),
-            (f"only by {first}", figures.count(found["only_first"])),
-            (f"only by {second}", figures.count(found["only_second"])),
-            ("kept by neither", figures.count(found["neither"])),
+            ("kept by both", formatting.count(found["both"])),
+            (f"only by {first}", formatting.count(found["only_first"])),
+            (f"only by {second}", formatting.count(found["only_second"])),
+            ("kept by neither", formatting.count(found["neither"])),
         ]
         pieces = [f'<section class="panel">{part("facts", facts)}</section>']
         for key, keeps, drops in (("only_first", first, second), ("only_second", second, first)):

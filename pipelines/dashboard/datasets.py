@@ -1,6 +1,6 @@
 """The datasets that a dashboard shows. Nothing else on the machine can be named by a request.
 
-Each is opened once and kept: its scores in DuckDB, as `pipelines.results.decide.open_scores` gives them. A dataset that
+Each is opened once and kept: its scores in DuckDB, as `pipelines.catalog.decide.open_scores` gives them. A dataset that
 is still being written is opened again when its list of files has changed.
 """
 
@@ -21,12 +21,12 @@ from curation.decisions.reasons import Bound, _judged
 from curation.decisions.rules import Rules
 from curation.decisions.score_columns import over_blocks, spread
 from curation.decisions.score_table import ScoreTable, high_column, low_column
-from pipelines.dataset import Dataset
-from pipelines.results import figures
-from pipelines.results._edits import Edits
-from pipelines.results.decide import DatasetError, bounds_of, names, open_scores, outdated, write_decision
-from pipelines.results.find import Finder, Found, Question, save_found, told
-from pipelines.results.report import sources_of
+from pipelines.catalog import formatting
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, bounds_of, names, open_scores, outdated, write_decision
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.find import Finder, Found, Question, save_found, told
+from pipelines.report.page import sources_of
 
 _MOST_OPEN = 8  # datasets whose scores are held in memory
 _MOST_ROWS = 1000  # of a dataset, about 10 kB each
@@ -216,7 +216,7 @@ class OpenDataset:
             for title, look, sign in ((f"Just {word}: dropped", "dropped", out),
                                       ("Just inside: kept by this rule", "kept", inside)):  # fmt: skip
                 places = _nearest(self.scores.column(column), sign, edge, most)
-                sides.append(Side(f"{title} ({score.name} {sign} {figures.value(edge)})", look, self.rows(places)))
+                sides.append(Side(f"{title} ({score.name} {sign} {formatting.value(edge)})", look, self.rows(places)))
             found += sides if word == "below" else sides[::-1]
         return found
 
@@ -253,13 +253,13 @@ class OpenDataset:
             return self._opened_finder().find(question, most)
 
     def told(self, found: Found) -> list[dict[str, Any]]:
-        """What is said of the clips that were found, see `pipelines.results.find.told`. Raises DatasetError."""
+        """What is said of the clips that were found, see `pipelines.catalog.find.told`. Raises DatasetError."""
         with self._lock:
             self._check_files()
             return self._edits.refresh().overlay(told(self.scores, found.places))
 
     def save_found(self, found: Found, name: str) -> dict[str, Any]:
-        """Keep what was found, see `pipelines.results.find.save_found`."""
+        """Keep what was found, see `pipelines.catalog.find.save_found`."""
         with self._lock:
             self._check_files()
             return save_found(self.dataset, self.scores, found, name)

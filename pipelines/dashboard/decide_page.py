@@ -10,12 +10,14 @@ from nicegui import ui
 
 from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
-from curation.decisions._columns import CROPPED, WITHOUT_COLUMN, Column, suggested
-from curation.decisions._crop import outline
-from curation.decisions._sampling_rules import BALANCE, SPLIT
+from curation.decisions.columns import CROPPED, WITHOUT_COLUMN, Column, suggested
+from curation.decisions.crop import outline
 from curation.decisions.reasons import Bound, _judged, choices
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
+from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
+from pipelines.catalog import formatting
+from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.export_dialog import Cancelled, Export
 from pipelines.dashboard.page import background, dressed, figure, html, may_change, part
@@ -23,8 +25,7 @@ from pipelines.dashboard.save_dialog import SaveDialog
 from pipelines.dashboard.score_card import ScoreCard
 from pipelines.dashboard.trainer_dialog import TrainerDialog
 from pipelines.dashboard.view import View, read_view
-from pipelines.results import figures
-from pipelines.results.decide import DatasetError, read_decision
+from pipelines.report import figures
 
 _CLIPS = 24
 _AT_EDGE = 2  # clips on each side of a threshold that its card shows
@@ -238,7 +239,7 @@ class DecidePage:
             return ""
         if then["candidates"] == clips:
             return "saved when the clips had other scores; save again to decide on those of now"
-        held, kept = figures.count(then["candidates"]), figures.count(then["kept"])
+        held, kept = formatting.count(then["candidates"]), formatting.count(then["kept"])
         return f"saved when there were {held} clips, of which it keeps {kept}; save again to include the rest"
 
     # --- which clips are shown ---
@@ -254,9 +255,9 @@ class DecidePage:
             by_hand = reason.filter == BY_HAND.name
             if n and (reason.drops or by_hand):
                 text = reason.text.capitalize() if by_hand else f"Dropped: {reason.text}"
-                options[f"reason:{reason.text}"] = f"{text} ({figures.count(n)})"
-        options["kept"] = f"Kept ({figures.count(self.what.outcome.kept[0])})"
-        options["all"] = f"All ({figures.count(self.what.outcome.all[0])})"
+                options[f"reason:{reason.text}"] = f"{text} ({formatting.count(n)})"
+        options["kept"] = f"Kept ({formatting.count(self.what.outcome.kept[0])})"
+        options["all"] = f"All ({formatting.count(self.what.outcome.all[0])})"
         wanted = self.view.show if self.view.show in options else next(iter(options))
         self.which.set_options(options, value=wanted)
 
@@ -304,7 +305,7 @@ class DecidePage:
         shown = [
             row
             | {"choice": chosen.get(row["clip_id"], ""), "reasons": [], "look": side.look}
-            | {"query": self.view.query(), "badge": figures.score(row[column])}
+            | {"query": self.view.query(), "badge": formatting.score(row[column])}
             | outline(row, 1.0 if bound.crop else None)
             for side, row in rows
         ]
@@ -382,7 +383,7 @@ class DecidePage:
             working.dismiss()
         self.view = View(self.view.rules, made, self.view.show)
         self.saved.set_options({each: each for each in self.data.decisions()}, value=name)
-        ui.notify(f"saved {name}: {figures.count(made['clips']['kept'])} clips kept", type="positive")
+        ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
         await self.refresh()
         return True
 
@@ -401,13 +402,11 @@ class DecidePage:
             return
         finally:
             self.export.set_enabled(True)
-        text = (
-            f"{figures.count(made['clips'])} clips, {figures.size(made['bytes'])} in {self.data.dataset}/shards/{name}"
-        )
+        text = f"{formatting.count(made['clips'])} clips, {formatting.size(made['bytes'])} in {self.data.dataset}/shards/{name}"
         if made["by_hand"]["kept"]:
-            text += f", {figures.count(made['by_hand']['kept'])} of them kept by hand"
+            text += f", {formatting.count(made['by_hand']['kept'])} of them kept by hand"
         if made["errors"]:
-            text += f"; {figures.count(made['errors'])} clips could not be exported, see errors.parquet there"
+            text += f"; {formatting.count(made['errors'])} clips could not be exported, see errors.parquet there"
         if not made["clips"] and not made["errors"]:
             text = f"{name} keeps no clip, so no shards were written"
         good = made["clips"] and not made["errors"]

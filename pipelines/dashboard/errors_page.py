@@ -5,7 +5,7 @@ from typing import Any
 from nicegui import ui
 
 from curation.decisions.score_table import quote
-from curation.film._member import file_name
+from curation.fetch.member import file_name
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import html, notice, part
 

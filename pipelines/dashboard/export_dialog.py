@@ -5,10 +5,10 @@ from typing import Any
 
 from nicegui import ui
 
+from pipelines.catalog import formatting
+from pipelines.catalog.dataset import Dataset
 from pipelines.dashboard.page import background
-from pipelines.dataset import Dataset
-from pipelines.results import figures
-from pipelines.results.export import Exported, export
+from pipelines.export.shards.write import Exported, export
 
 
 class Cancelled(Exception):
@@ -53,7 +53,5 @@ class Export:
             self._words.text = "stopping after this shard …"
         elif (done := self._done) is not None and done.total:
             self._bar.value = (done.clips + done.errors) / done.total
-            failed = f", {figures.count(done.errors)} could not be" if done.errors else ""
-            self._words.text = (
-                f"{figures.count(done.clips)} of {figures.count(done.total)} clips, {figures.size(done.bytes)}{failed}"
-            )
+            failed = f", {formatting.count(done.errors)} could not be" if done.errors else ""
+            self._words.text = f"{formatting.count(done.clips)} of {formatting.count(done.total)} clips, {formatting.size(done.bytes)}{failed}"

@@ -21,10 +21,10 @@ from starlette.background import BackgroundTask
 from curation.decisions.decide import TABLE
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError, ScoreTable
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.spreadsheet import cells
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.view import read_view
-from pipelines.results._spreadsheet import cells
-from pipelines.results.decide import DatasetError
 
 _MEDIA = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*\.tar")
 _RANGE = re.compile(r"bytes=(\d*)-(\d*)")

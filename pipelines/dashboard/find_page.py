@@ -18,12 +18,12 @@ from nicegui.events import GenericEventArguments
 from curation.dataset.schema import clip_caption
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
+from pipelines.catalog import formatting
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.find import Found, Question, read_picture
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, may_change, part
 from pipelines.dashboard.save_dialog import SaveDialog
-from pipelines.results import figures
-from pipelines.results.decide import DatasetError
-from pipelines.results.find import Found, Question, read_picture
 
 _CLIPS = 24
 _MOST_CHARACTERS = 900_000  # of a picture as the browser sends it; a web socket takes a million
@@ -134,7 +134,7 @@ class FindPage:
         matches = found._matches(self.least.value)
         return matches, [
             row
-            | {"reasons": [], "look": "kept", "query": "", "badge": figures.value(likeness)}
+            | {"reasons": [], "look": "kept", "query": "", "badge": formatting.value(likeness)}
             | {"told": clip_caption(row) or ""}
             | ({"look": "faint", "told": "below the cut-off"} if likeness < matches.cutoff else {})
             for row, likeness in zip(rows, found.likeness, strict=True)
@@ -151,7 +151,7 @@ class FindPage:
         except (DatasetError, SchemaError, RulesError, OSError) as error:
             ui.notify(str(error), type="negative", multi_line=True)
             return False
-        ui.notify(f"saved {name}: {figures.count(made['clips']['kept'])} clips kept", type="positive")
+        ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
         return True
 
 

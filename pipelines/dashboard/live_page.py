@@ -8,11 +8,11 @@ from nicegui import ui
 
 from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import COSTS
+from pipelines.catalog import formatting
+from pipelines.catalog.decide import DatasetError
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, part
 from pipelines.job.status.live import LiveJob, read_live
-from pipelines.results import figures
-from pipelines.results.decide import DatasetError
 
 _EVERY_S = 2.0
 _POINTS = 150
@@ -113,7 +113,10 @@ class LivePage:
             "SELECT source_uri, coalesce(message, reason, status) FROM sources WHERE status = 'failed' LIMIT 20"
         )
         cost = [
-            (COSTS[name], figures.clock(took) + (f", {figures.value(length / took)} times real time" if length else ""))
+            (
+                COSTS[name],
+                formatting.clock(took) + (f", {formatting.value(length / took)} times real time" if length else ""),
+            )
             for name, took in zip(stages, spent, strict=True)
             if took
         ]
@@ -152,7 +155,7 @@ class _Seen:
         if self.job.ended is not None:
             return f"The job stopped: {self.job.ended}. The same command resumes it."
         if not self.job.running:
-            ago = figures.clock(self.job.silent_s)
+            ago = formatting.clock(self.job.silent_s)
             return f"The job has said nothing for {ago}: it was probably killed. The same command resumes it."
         if self.job.unit == "clips":
             return "Clips that are there get more scores. They show when all are measured."
@@ -160,22 +163,22 @@ class _Seen:
 
     def facts(self) -> list[tuple[str, str]]:
         """(what, value) for the tiles at the top."""
-        failed = f", {figures.count(self.failed)} could not be read" if self.failed else ""
-        clips = [("clips", figures.count(self.clips)), ("of video in clips", figures.clock(self.seconds))]
+        failed = f", {formatting.count(self.failed)} could not be read" if self.failed else ""
+        clips = [("clips", formatting.count(self.clips)), ("of video in clips", formatting.clock(self.seconds))]
         if self.job is None:
             state = ("a job is writing", "running") if self.growing else ("no job is writing", "finished")
-            return [state, (f"sources read{failed}", figures.count(self.ok)), *clips]
+            return [state, (f"sources read{failed}", formatting.count(self.ok)), *clips]
         job = self.job
         rate = f"{job.video_s / job.elapsed_s:.1f}" if job.elapsed_s and job.video_s else "–"
         doing = job.stage if job.running else "stopped" if job.ended is not None else "silent"
-        done = f"{figures.count(job.sources_done)} of {figures.count(job.sources)}"
+        done = f"{formatting.count(job.sources_done)} of {formatting.count(job.sources)}"
         counted = "clips" if job.unit == "clips" else "sources"
         return [
             ("what the job is doing" if job.running else "the job", doing),
-            ("left, about" if job.running else "were left, about", figures.clock(job.left_s)),
+            ("left, about" if job.running else "were left, about", formatting.clock(job.left_s)),
             (f"{counted} done{failed}", done),
-            ("sources in the queue", figures.count(job.waiting)),
+            ("sources in the queue", formatting.count(job.waiting)),
             *clips,
             ("video-hours per hour", rate),
-            ("since this run began", figures.clock(job.elapsed_s)),
+            ("since this run began", formatting.clock(job.elapsed_s)),
         ]

@@ -6,10 +6,11 @@ from typing import Any, ParamSpec, TypeVar, cast
 from nicegui import run, ui
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions._crop import outline
+from curation.decisions.crop import outline
 from curation.decisions.reasons import Bound, _crop_limit, _judged, choices
+from pipelines.catalog import formatting
 from pipelines.dashboard.datasets import OpenDataset, Registry
-from pipelines.results import figures
+from pipelines.report import figures
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -40,13 +41,13 @@ def part(name: str, *args: Any) -> str:
 
 def section(name: str, *args: Any) -> str:
     """The HTML of a macro of sections.html.j2, which the report has too."""
-    module: Any = figures.environment().get_template("results/sections.html.j2").module
+    module: Any = figures.environment().get_template("report/sections.html.j2").module
     return str(getattr(module, name)(*args))
 
 
 def figure(name: str, *args: Any) -> str:
     """The HTML of a macro of figures.html.j2."""
-    module: Any = figures.environment().get_template("results/figures.html.j2").module
+    module: Any = figures.environment().get_template("report/figures.html.j2").module
     return str(getattr(module, name)(*args))
 
 
@@ -61,7 +62,7 @@ def _template(source: str, **values: Any) -> str:
 
 def head() -> str:
     """The pages' style sheet and script, for the head of the document."""
-    names = ("results/figures.css.j2", "dashboard/page.css.j2")
+    names = ("report/figures.css.j2", "dashboard/page.css.j2")
     sheet = "\n".join(figures.environment().get_template(name).render() for name in names)
     script = figures.environment().get_template("dashboard/page.js.j2").render()
     return f"<style>{sheet}</style><script>{script}</script>"
@@ -137,7 +138,7 @@ def dressed(
     for row, why in zip(rows, dataset.reasons_of(bounds, rows), strict=True):
         why = unchosen.get(row["clip_id"], why)
         value = row.get(_judged(dataset.scores, badge, limit is not None).column) if badge else None
-        shown = figures.score(value) if value not in (None, []) else ""
+        shown = formatting.score(value) if value not in (None, []) else ""
         told = {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
         exported = not why or told["choice"] == "keep"  # of a dropped clip, also a rectangle that is too small
         told |= outline(row, limit if exported or limit is None else 1.0)

@@ -4,10 +4,10 @@ from collections.abc import Awaitable, Callable
 
 from nicegui import ui
 
+from pipelines.catalog import formatting
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, names, read_decision
 from pipelines.dashboard.page import background
-from pipelines.dataset import Dataset
-from pipelines.results import figures
-from pipelines.results.decide import DatasetError, names, read_decision
 
 
 class SaveDialog:
@@ -47,6 +47,6 @@ def replaced(dataset: Dataset, name: str) -> str:
     except DatasetError as error:
         return f"This replaces {name}, which cannot be read ({error})."
     clips = old["clips"]
-    rules = "; ".join(f"{score} {figures.rule_words(each['rule'])}" for score, each in old["rules"].items())
-    kept = f"{figures.count(clips['kept'])} of {figures.count(clips['candidates'])} clips"
+    rules = "; ".join(f"{score} {formatting.rule_words(each['rule'])}" for score, each in old["rules"].items())
+    kept = f"{formatting.count(clips['kept'])} of {formatting.count(clips['candidates'])} clips"
     return f"This replaces {name}, which keeps {kept}: {rules or 'it has no rules'}."

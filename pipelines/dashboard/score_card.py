@@ -11,14 +11,15 @@ import pyarrow as pa
 from nicegui import ui
 
 from curation.dataset import schema
-from curation.decisions._columns import OTHER
-from curation.decisions._matching import refused
+from curation.decisions.columns import OTHER
 from curation.decisions.decide import as_compared
+from curation.decisions.matching import refused
 from curation.decisions.reasons import Bound
 from curation.decisions.rules import Rule, write_share
 from curation.decisions.score_table import ScoreTable
+from pipelines.catalog import formatting
 from pipelines.dashboard.page import figure, html, part
-from pipelines.results import figures
+from pipelines.report import figures
 
 _STEPS = 1000  # positions of a handle along the axis
 _BOXES, _LONGEST = 16, 24  # more labels, or longer ones, are filtered by pattern instead of a checkbox each
@@ -192,7 +193,7 @@ class ScoreCard:
         self.summary, self.shares = summary or self.summary, shares
         self._quiet = True
         try:
-            self.words.text = figures.rule_words(self.rule.as_data()) if bound else "no rule: drops nothing"
+            self.words.text = formatting.rule_words(self.rule.as_data()) if bound else "no rule: drops nothing"
             measured = self.scores.measured[self.score.name]
             counted = {"drops": drops, "scored": measured.scored, "unscored": measured.unscored}
             self.counts.content = part("drops", counted)

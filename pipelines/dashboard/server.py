@@ -11,6 +11,8 @@ from starlette.middleware.trustedhost import TrustedHostMiddleware
 
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError
+from pipelines.catalog import formatting
+from pipelines.catalog.decide import DatasetError
 from pipelines.dashboard._balance_page import BalancePage
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.clip_page import read_clip, show_clip
@@ -24,8 +26,6 @@ from pipelines.dashboard.live_page import LivePage
 from pipelines.dashboard.page import background, fault, frame, head, notice
 from pipelines.dashboard.statistics_page import read_statistics, show_statistics
 from pipelines.dashboard.view import View, read_view
-from pipelines.results import figures
-from pipelines.results.decide import DatasetError
 
 _LOCAL = ["127.0.0.1", "localhost", "[::1]"]
 _PATIENCE_S = 120.0  # opening ten million clips takes a while; the page waits
@@ -137,8 +137,8 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
                     ui.label(dataset.name).style("font-size: 17px; font-weight: 650")
                     try:
                         scores = await background(dataset.reopen)
-                        clips = f"{figures.count(scores.clips)} clip{'s' if scores.clips != 1 else ''}"
-                        text = f"{clips}, {figures.clock(scores.seconds)}"
+                        clips = f"{formatting.count(scores.clips)} clip{'s' if scores.clips != 1 else ''}"
+                        text = f"{clips}, {formatting.clock(scores.seconds)}"
                     except (DatasetError, SchemaError, OSError) as error:
                         text = str(error)
                     ui.label(text).classes("hint")

@@ -5,11 +5,12 @@ from typing import Any
 
 from nicegui import ui
 
+from pipelines.catalog import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import figure, html, part, section
 from pipelines.dashboard.view import View
-from pipelines.results import figures
-from pipelines.results.report import SHOWN_SOURCES
+from pipelines.report import figures
+from pipelines.report.page import SHOWN_SOURCES
 
 
 @dataclass
@@ -33,10 +34,10 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
     cards = [{"name": name, **card} for name, card in found["scores"].items()]
     about = f"Decision {view.saved}." if view.saved else "The rules in this link, which are not saved."
     facts = [
-        (f"of {figures.clock(found['yield']['in_s'])} of video kept", figures.clock(found["yield"]["kept_s"])),
-        ("of the video kept", figures.percent(found["yield"]["kept_share"])),
-        ("of the video in candidate clips", figures.percent(found["yield"]["candidate_share"])),
-        (f"of {figures.count(dataset.scores.clips)} clips kept", figures.count(rows[-1]["clips"])),
+        (f"of {formatting.clock(found['yield']['in_s'])} of video kept", formatting.clock(found["yield"]["kept_s"])),
+        ("of the video kept", formatting.percent(found["yield"]["kept_share"])),
+        ("of the video in candidate clips", formatting.percent(found["yield"]["candidate_share"])),
+        (f"of {formatting.count(dataset.scores.clips)} clips kept", formatting.count(rows[-1]["clips"])),
     ]
     with ui.element("div").classes("below"):
         with ui.element("section").classes("panel"):

@@ -6,13 +6,13 @@ from nicegui import ui
 
 from curation.dataset.schema import CAPTIONS
 from curation.decisions.score_table import SchemaError
+from pipelines.catalog import formatting
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
 from pipelines.dashboard.export_dialog import Cancelled
 from pipelines.dashboard.page import background, html, part
-from pipelines.dataset import Dataset
-from pipelines.results import figures
-from pipelines.results.decide import DatasetError
-from pipelines.results.trainers.all import TRAINERS
-from pipelines.results.trainers.run import Order, export_for, place, preview
+from pipelines.export.trainers.all import TRAINERS
+from pipelines.export.trainers.run import Order, export_for, place, preview
 
 _BEST, _NONE = "best available", "none: the trigger word alone"
 _AS_CUT = "any: clips as they were cut"
@@ -91,7 +91,7 @@ class TrainerDialog:
             timer.cancel()
             self._bar.set_visibility(False)
             self._go.set_enabled(True)
-        clips = figures.count(written.written + written.there)
+        clips = formatting.count(written.written + written.there)
         start = TRAINERS[order.trainer].next_step(folder)
         ui.notify(
             f"{clips} clips in {folder}. Next: {start}", type="positive", multi_line=True, timeout=0, close_button=True

@@ -14,8 +14,8 @@ from urllib.parse import quote, urlencode
 from curation.dataset.data_files import read_json
 from curation.dataset.schema import BY_HAND, Score
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
+from pipelines.catalog.decide import read_decision
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.results.decide import read_decision
 
 
 @dataclass(frozen=True)

@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterator
 
 import pyarrow as pa
 
-from curation._scoring.built_in import columns_of
-from curation.dataset._entries import CAPTION, types_of
-from pipelines.dataset import Dataset
-from pipelines.job._errors import Refused
-from pipelines.job.sources._columns import widest
-from pipelines.job.sources._found import Reading
+from curation.dataset.entries import CAPTION, types_of
+from curation.scoring.built_in import columns_of
+from pipelines.catalog.dataset import Dataset
+from pipelines.job.errors import Refused
+from pipelines.job.sources.columns import widest
+from pipelines.job.sources.found import Reading
 from pipelines.job.sources.inputs import _find_described
 from pipelines.job.sources.survey import Named, gather
 from pipelines.job.spec import Spec

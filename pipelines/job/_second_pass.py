@@ -9,18 +9,18 @@ from typing import Any
 
 import pyarrow as pa
 
-from curation._scoring.built_in import columns_of
-from curation._scoring.plan import expensive_columns, given_by, only
-from curation.decisions._columns import filterable
-from curation.decisions._sampling_rules import BALANCE
+from curation.decisions.columns import filterable
 from curation.decisions.decide import TABLE, decided, resolve
 from curation.decisions.rules import Rules, parse_rules
+from curation.decisions.sampling_rules import BALANCE
 from curation.decisions.score_table import ScoreTable
-from pipelines.dataset import Dataset
+from curation.scoring.built_in import columns_of
+from curation.scoring.plan import expensive_columns, given_by, only
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import open_scores, with_choices
 from pipelines.job._stored_clips import unscored_clips
 from pipelines.job.spec import Spec
 from pipelines.job.store.unscored import Unscored
-from pipelines.results.decide import open_scores, with_choices
 
 
 def deferred(spec: Spec) -> set[str]:

@@ -4,15 +4,15 @@ from collections.abc import Callable, Iterator, Sequence
 
 import pyarrow as pa
 
-from curation._scoring.plan import Task, expensive_columns, only
-from curation.dataset._scored_files import write_scored
+from curation.dataset.scored_files import write_scored
 from curation.decisions.lacking import _measures
-from pipelines.dataset import Dataset
-from pipelines.job.execution._work import on_clips
-from pipelines.job.execution._workplace import Workplace
+from curation.scoring.plan import Task, expensive_columns, only
+from pipelines.catalog.dataset import Dataset
+from pipelines.job.execution.work import on_clips
+from pipelines.job.execution.workplace import Workplace
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store._scored import take_in
+from pipelines.job.store.scored import take_in
 from pipelines.job.store.unscored import Part, StoredSegment, Unscored
 
 

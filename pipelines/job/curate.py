@@ -13,18 +13,17 @@ from typing import Any
 
 import pyarrow as pa
 
-from curation._scoring.plan import given_by, only
+from curation.scoring.plan import given_by, only
 from curation.source import failed_row
-from pipelines.dataset import Dataset
-from pipelines.job._custom_scorers import with_scorers
-from pipelines.job._errors import JobFailed as JobFailed
+from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import read_inputs, with_inputs
-from pipelines.job._removal.remove import finish_removal
 from pipelines.job._second_pass import deferred, job_rules, second_pass
 from pipelines.job._stored_clips import score_clips
-from pipelines.job.execution._executor import Event
-from pipelines.job.execution._work import on_sources
-from pipelines.job.execution._workplace import Workplace
+from pipelines.job.custom_scorers import with_scorers
+from pipelines.job.errors import JobFailed as JobFailed
+from pipelines.job.execution.executor import Event
+from pipelines.job.execution.work import on_sources
+from pipelines.job.execution.workplace import Workplace
 from pipelines.job.preflight import (
     Refused,
     check_space,
@@ -33,6 +32,7 @@ from pipelines.job.preflight import (
     open_output,
     traceless,
 )
+from pipelines.job.removal.remove import finish_removal
 from pipelines.job.sources.inputs import InputError, absolute, find_duplicates
 from pipelines.job.sources.survey import Named, NoRoom, Survey, survey
 from pipelines.job.spec import Spec
@@ -149,9 +149,9 @@ def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: 
 
     `rules`: of the decision, where they are not to be the spec's.
     """
-    from pipelines.results.decide import open_scores, write_decision
-    from pipelines.results.export import export
-    from pipelines.results.report import write_report
+    from pipelines.catalog.decide import open_scores, write_decision
+    from pipelines.export.shards.write import export
+    from pipelines.report.page import write_report
 
     name = spec.decision.name
     progress.stage = "deciding"

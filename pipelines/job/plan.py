@@ -15,20 +15,20 @@ from dataclasses import dataclass
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation._scoring.built_in import built_in, columns_of, inputs_of
-from curation._scoring.plan import by_stage
-from curation.dataset._timings import custom_timings
-from curation.decisions._crop import INPUTS, MAX_LOSS, repair_of
+from curation.dataset.timings import custom_timings
+from curation.decisions.crop import INPUTS, MAX_LOSS, repair_of
 from curation.decisions.statistics import COSTS
-from pipelines.dataset import Dataset
+from curation.scoring.built_in import built_in, columns_of, inputs_of
+from curation.scoring.plan import by_stage
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import read_decision
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, steps
-from pipelines.job._custom_scorers import with_scorers
-from pipelines.job.execution._balance import Load, targets
-from pipelines.job.execution._pools import balanced_stages, scoring_pools
+from pipelines.job.custom_scorers import with_scorers
+from pipelines.job.execution.balance import Load, targets
+from pipelines.job.execution.pools import balanced_stages, scoring_pools
 from pipelines.job.preflight import STAGES, Refused, plan_pools
 from pipelines.job.spec import Spec
 from pipelines.job.store.small_sources import SMALL
-from pipelines.results.decide import read_decision
 
 HOURS_PER_YEAR = 365.25 * 24
 
@@ -146,7 +146,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
 
     Raises:
         PlanError: there is nothing to go by.
-        pipelines.results.decide.DatasetError: there is no such decision.
+        pipelines.catalog.decide.DatasetError: there is no such decision.
     """
     sources = dataset.sources()
     sources = sources.filter(pc.equal(sources["status"], "ok"))

@@ -1,13 +1,13 @@
 """What must be right before work starts. Everything that is not, is one line and exit code 2."""
 
-from curation.weights._fetch import fetch_missing, fetched
-from curation.weights._published import TRANSNETV2
+from curation.weights.fetch import fetch_missing, fetched
 from curation.weights.packaged import WeightsUnavailable
+from curation.weights.published import TRANSNETV2
 from curation.weights.registry import check
-from pipelines.job._errors import Refused
-from pipelines.job.execution._pools import STAGES, Pool, Pools, plan_pools
+from pipelines.job.errors import Refused
+from pipelines.job.execution.pools import STAGES, Pool, Pools, plan_pools
 from pipelines.job.spec import Spec
-from pipelines.job.store._output import check_space, locked, open_output, traceless
+from pipelines.job.store.output import check_space, locked, open_output, traceless
 
 __all__ = [
     "STAGES",
@@ -40,7 +40,7 @@ def check_weights(spec: Spec, fetch: bool = False) -> None:
     if problems:
         raise Refused("; ".join(problems))
     if spec.models.chat is not None:
-        from curation.captions.chat import problem  # brings the decoders
+        from curation.scorers.captions.chat import problem  # brings the decoders
 
         if said := problem(spec.choices()):
             raise Refused(said)

@@ -10,19 +10,19 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipelines.dataset import Dataset
-from pipelines.job._custom_scorers import not_run, with_scorers
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._stored_clips import score_clips, unscored_clips
 from pipelines.job.curate import Show, _compact, finish, written
-from pipelines.job.execution._workplace import Workplace
+from pipelines.job.custom_scorers import not_run, with_scorers
+from pipelines.job.execution.workplace import Workplace
 from pipelines.job.preflight import Refused, check_weights, locked
 from pipelines.job.spec import Spec
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import finish_compaction
 from pipelines.job.store.unscored import Unscored
-from pipelines.results.decide import DatasetError, read_decision
 
 Run = Callable[..., Iterator[Any]]
 

@@ -4,10 +4,10 @@ import os
 from collections.abc import Collection
 from dataclasses import replace
 
-from curation._scoring.custom import installed
 from curation.dataset.storage import Storage
-from curation.film.input_policy import Forbidden, InputPolicy
-from curation.film.location import local_path
+from curation.fetch.input_policy import Forbidden, InputPolicy
+from curation.fetch.location import local_path
+from curation.scoring.custom import installed
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.preflight import Refused, check_weights, plan_pools
 from pipelines.job.spec import Spec

@@ -5,7 +5,7 @@ import time
 from collections.abc import Collection
 from contextlib import suppress
 
-from curation.film.input_policy import VARIABLE, InputPolicy
+from curation.fetch.input_policy import VARIABLE, InputPolicy
 from pipelines.job.execution.cluster import KEPT
 from pipelines.job.execution.ray_jobs import RayJob, RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.spec.changes import Scoring, _named_scorers

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Iterable, Mapping
 
 from curation.dataset.storage import Storage
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources.inputs import absolute
 from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml_text
 from pipelines.service.record import (

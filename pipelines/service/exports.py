@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from curation.decisions.score_table import SchemaError
-from pipelines.dataset import Dataset
-from pipelines.results.decide import DatasetError
-from pipelines.results.trainers.plan import Plan
-from pipelines.results.trainers.run import Order, export_for, place, preview
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
+from pipelines.export.trainers.plan import Plan
+from pipelines.export.trainers.run import Order, export_for, place, preview
 from pipelines.service.jobs import JobError, Jobs
 
 log = logging.getLogger("clipmill.service")

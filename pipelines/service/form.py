@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Any, Literal
 
 from curation.dataset.as_written import resolved
-from curation.film.input_policy import Forbidden, InputPolicy
+from curation.fetch.input_policy import Forbidden, InputPolicy
 from pipelines.job.spec import json_schema, parse_spec
 from pipelines.job.spec.spec_template import sentences
 

@@ -14,14 +14,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from curation.dataset.storage import Storage
-from curation.film.input_policy import InputPolicy
-from pipelines.dataset import Dataset
+from curation.fetch.input_policy import InputPolicy
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
 from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import Scoring, _named_scorers, resolve
 from pipelines.job.status.live import LiveJob, read_live
-from pipelines.results.decide import DatasetError, read_decision
 from pipelines.service._admission import check_chat, check_inputs, check_scorers, job_name, with_cpus
 from pipelines.service._logs import LOG, headline, saved_log
 from pipelines.service._scheduler import Scheduler

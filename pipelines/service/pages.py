@@ -10,7 +10,7 @@ from urllib.parse import parse_qs
 from fastapi import APIRouter, Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from pipelines.results import figures
+from pipelines.report import figures
 from pipelines.service.auth import COOKIE, LOCAL, Failures, principal_of, refusal
 from pipelines.service.form import folders, sections
 from pipelines.service.jobs import Jobs

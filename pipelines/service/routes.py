@@ -10,10 +10,10 @@ from fastapi.responses import PlainTextResponse, StreamingResponse
 from pydantic import BaseModel, ConfigDict, Field
 
 from curation.dataset.data_files import read_json, read_yaml
+from pipelines.export.trainers.all import TRAINERS
+from pipelines.export.trainers.run import Order
 from pipelines.job.spec import Spec
 from pipelines.job.spec.changes import Scoring
-from pipelines.results.trainers.all import TRAINERS
-from pipelines.results.trainers.run import Order
 from pipelines.service.auth import principal_of
 from pipelines.service.exports import Export, Exports
 from pipelines.service.jobs import Job, JobError, Jobs

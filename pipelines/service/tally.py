@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import scores_of
 from curation.decisions.statistics import COSTS, LOSSES
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 
 
 @dataclass

@@ -18,11 +18,11 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
-from curation.scores._camera_tracks import NAME, SHORT_SIDE_PX, tracked_label
-from curation.scores.camera import LABELS
-from curation.scores.motion import CoarseMotion
+from curation.scorers.motion._camera_tracks import NAME, SHORT_SIDE_PX, tracked_label
+from curation.scorers.motion.camera import LABELS
+from curation.scorers.motion.coarse_flow import CoarseMotion
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 
 MODELS = {NAME: tracked_label, CoarseMotion.name: lambda frames, times: CoarseMotion().score(frames, times).camera}
 

@@ -12,7 +12,7 @@ import time
 
 import torch
 
-from curation.captions.merge import MergedCaption
+from curation.scorers.captions.merge import MergedCaption
 from curation.weights.implementations import PROFILES
 from curation.weights.registry import choose, load
 

@@ -20,9 +20,9 @@ import numpy as np
 import scenedetect
 
 from curation.decisions import presets
-from curation.decisions._crop import MAX_LOSS, repair_of
-from curation.film.clip_frames import sample_clip
-from pipelines._selection import open_clips
+from curation.decisions.crop import MAX_LOSS, repair_of
+from curation.video.clip_frames import sample_clip
+from pipelines.api.clips import open_clips
 from tests.benchmarks.clean_labels import Delivered, Labels, defects, find_videos, is_usable, overlap_s
 from tests.benchmarks.cost import of_command
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from curation.scores._bars import Box
-from curation.scores._overlays import largest_rectangle
+from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.overlays import largest_rectangle
 
 Labels = dict[str, Any]
 WHOLE = (0, 0, 100, 100)

@@ -13,10 +13,10 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
-from curation.scores._fast_text import FastTextArea
-from curation.scores.text_area import CraftTextArea, union_mask
+from curation.scorers.text.fast_text import FastTextArea
+from curation.scorers.text.text_area import CraftTextArea, union_mask
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 from tests.benchmarks.clean_labels import find_videos
 
 

@@ -24,7 +24,7 @@ from av.video.frame import PictureType
 from curation.clips import MODES, Clip, Plan, cut_clips, plan
 from curation.clips.encode import X264_OPTIONS, X264_PARAMS
 from curation.cuts.cut import Cut
-from curation.film.probe import VideoInfo, probe
+from curation.video.probe import VideoInfo, probe
 from tests.benchmarks.cost import Cost, measured
 from tests.media import Join, Labels, Shot, make_film
 

@@ -31,10 +31,10 @@ import psutil
 import ray
 from ray.cluster_utils import Cluster
 
-from curation._ray_usage import no_usage_requests
-from pipelines.dataset import Dataset
+from curation.ray_usage import no_usage_requests
+from pipelines.catalog.dataset import Dataset
 from pipelines.job import curate
-from pipelines.job.execution._workplace import Work, Workplace
+from pipelines.job.execution.workplace import Work, Workplace
 from pipelines.job.sources.survey import survey
 from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress, describe, told

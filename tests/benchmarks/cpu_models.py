@@ -19,8 +19,8 @@ import numpy as np
 import torch
 from scipy.stats import spearmanr
 
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 from curation.weights.registry import _present, choose, load
 from tests.benchmarks.clean_labels import find_videos
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.film.decode import Skip, decode
-from curation.film.probe import VideoInfo, probe
+from curation.video.decode import Skip, decode
+from curation.video.probe import VideoInfo, probe
 from tests.benchmarks.cut_scoring import Span
 
 

@@ -7,7 +7,7 @@ from scenedetect import AdaptiveDetector, ContentDetector, SceneManager, open_vi
 
 from curation.cuts import detector
 from curation.cuts.cut import Cut, CutDetector
-from curation.film.probe import probe
+from curation.video.probe import probe
 from tests.benchmarks.cut_scoring import Span
 
 Finder = Callable[[Path], list[Span]]

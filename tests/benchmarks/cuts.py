@@ -26,7 +26,7 @@ from pathlib import Path
 
 import cv2
 
-from curation.film.probe import probe
+from curation.video.probe import probe
 from tests.benchmarks.cut_corpus import VERSION, Grade, Half, build, built, edited, graded_built, long_shots
 from tests.benchmarks.cut_datasets import DATASETS, LISTED, Labelled, load
 from tests.benchmarks.cut_floors import FLOORS

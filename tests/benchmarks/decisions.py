@@ -48,8 +48,8 @@ def measure(root: str, quick: bool = False) -> None:
     """Run in a process of its own, so that its peak memory is the dashboard's."""
     from curation.decisions.decide import outcome, resolve
     from curation.decisions.statistics import statistics
-    from pipelines.dataset import Dataset
-    from pipelines.results.decide import open_scores
+    from pipelines.catalog.dataset import Dataset
+    from pipelines.catalog.decide import open_scores
 
     begun, cpu = time.perf_counter(), time.process_time()
     scores = open_scores(Dataset(root))

@@ -28,7 +28,7 @@ import av
 import numpy as np
 import torch
 
-from curation.film.clip_frames import sample_clip
+from curation.video.clip_frames import sample_clip
 from curation.weights.compat import ensure_torchvision
 from tests.benchmarks.model_stages import RATE_FPS, at, shots
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
@@ -67,17 +67,17 @@ def rows(folder: Path, device: str, tiny: bool, count: int) -> Iterator[Row]:
     """Every model that can use a GPU. Checkpoints are written under `folder` one at a time."""
     from torchvision.models.optical_flow import raft_large, raft_small
 
-    from curation.captions.coca import CocaCaptioner
-    from curation.captions.merge import CaptionMerger
-    from curation.captions.videoblip import VideoBlipCaptioner
+    from curation.scorers.aesthetic.heads import LaionAesthetic
+    from curation.scorers.captions.coca import CocaCaptioner
+    from curation.scorers.captions.merge import CaptionMerger
+    from curation.scorers.captions.videoblip import VideoBlipCaptioner
+    from curation.scorers.embedding.clip_embeddings import ClipSimilarity, preprocess
+    from curation.scorers.embedding.conse import ConseSimilarity
+    from curation.scorers.learned_flow.raft import RaftMotion
+    from curation.scorers.learned_flow.rife import RifeMotion
+    from curation.scorers.motion.farneback_torch import FarnebackTorchMotion
     from curation.scorers.nsfw import OpenNsfw
-    from curation.scores.aesthetic import LaionAesthetic
-    from curation.scores.clip_embeddings import ClipSimilarity, preprocess
-    from curation.scores.conse import ConseSimilarity
-    from curation.scores.farneback_torch import FarnebackTorchMotion
-    from curation.scores.raft import RaftMotion
-    from curation.scores.rife import RifeMotion
-    from curation.scores.text_area import CraftTextArea
+    from curation.scorers.text.text_area import CraftTextArea
 
     data = clips(count)
     began = time.process_time()

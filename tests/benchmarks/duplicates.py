@@ -19,11 +19,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.dataset._extra_columns import conformed
+from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
-from curation.scores._fingerprint import SIZE
-from pipelines.dataset import Dataset
+from curation.scorers.duplicates.fingerprint import SIZE
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.store.commit import ROWS_PER_FILE
 from pipelines.job.store.duplicates import _COLUMNS, _find
 

@@ -14,8 +14,8 @@ import numpy as np
 from curation.clips._even_motion import interpolate
 from curation.clips.clip import Stretch
 from curation.clips.retime import _pictures, retimed
-from curation.film.probe import probe
-from pipelines.results.trainers.sizes import best
+from curation.video.probe import probe
+from pipelines.export.trainers.sizes import best
 
 
 def main(videos: list[str]) -> None:

@@ -24,12 +24,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.schema import CLIPS, SOURCES
-from curation.scores.conse import ConseSimilarity
-from pipelines.dataset import Dataset
+from curation.scorers.embedding.conse import ConseSimilarity
+from pipelines.catalog import vectors
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import open_clip_table
+from pipelines.catalog.find import Finder, Question, told
 from pipelines.job.store.commit import ROWS_PER_FILE
-from pipelines.results import vectors
-from pipelines.results.decide import open_clip_table
-from pipelines.results.find import Finder, Question, told
 
 SIZE, CLUSTERS, NEAREST = 384, 2000, 20
 SUBJECTS = ["dog", "cat", "car", "tree", "boat", "man", "woman", "child"]

@@ -20,11 +20,12 @@ import numpy as np
 import psutil
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.clips._repair import repaired
+from curation.clips.repair import repaired
 from curation.dataset.segment import FinishedClip, Segment, write_segment
-from curation.film.probe import probe
+from curation.video.probe import probe
 from model.data.shards import find_shards, open_shard
-from pipelines.dataset import Dataset, _schema_of
+from pipelines.catalog.dataset import Dataset, _schema_of
+from pipelines.export.shards import write as export
 from pipelines.job.curate import finish
 from pipelines.job.preflight import open_output
 from pipelines.job.spec import Spec, parse_spec
@@ -32,7 +33,6 @@ from pipelines.job.status.live import Progress
 from pipelines.job.store import commit, small_sources
 from pipelines.job.store.commit import Committer, compact
 from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.results import export
 from tests.media import film
 
 CLIPS, CLIP_BYTES = 10, 200_000
@@ -84,7 +84,7 @@ def after_scoring(spec: Spec, dataset: Dataset) -> Counter[str]:
     with (
         patch.object(small_sources, "_pack", as_task(small_sources._pack)),
         patch.object(commit, "_read_together", as_task(commit._read_together)),
-        patch("pipelines.dataset._schema_of", as_task(_schema_of)),
+        patch("pipelines.catalog.dataset._schema_of", as_task(_schema_of)),
         patch.object(export, "write_shard", as_task(export.write_shard)),
     ):
         complete = near_duplicates_of(spec, dataset)

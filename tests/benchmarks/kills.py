@@ -17,7 +17,7 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from tests.pipelines.job.jobs import content
 from tests.pipelines.service.service_films import write_films
 from tests.pipelines.service.service_rig import Rig

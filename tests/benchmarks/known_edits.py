@@ -18,10 +18,10 @@ from curation.cuts import judge, verify
 from curation.cuts._transitions import transitions
 from curation.cuts.pairs import thumb
 from curation.errors import CannotScore
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
-from curation.scores.niqe import LiveNiqe, NiqeQuality
-from tests.curation.scores.test_niqe import worse
+from curation.scorers.niqe.measure import LiveNiqe, NiqeQuality
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
+from tests.curation.scorers.test_niqe import worse
 
 RATE_FPS = 25
 

@@ -10,8 +10,8 @@ import numpy as np
 import torch
 from motion_resolution import cases, measure
 
-from curation.scores.motion import farneback
-from curation.scores.rife import RifeMotion
+from curation.scorers.learned_flow.rife import RifeMotion
+from curation.scorers.motion.coarse_flow import farneback
 
 
 def main() -> None:
@@ -29,7 +29,7 @@ def main() -> None:
     flow(made[0][1][:64, :64], made[0][2][:64, :64])
     for short_side in (64, 96, 128, 160, 192, 256):
         measure(f"RIFE at {short_side} px", made, short_side, flow)
-    measure("peer: curation.scores.motion.farneback, 64", made, 64, farneback)
+    measure("peer: curation.scorers.motion.coarse_flow.farneback, 64", made, 64, farneback)
     print(f"{time.process_time():.0f} CPU s in all")
 
 

@@ -15,8 +15,8 @@ import cv2
 import numpy as np
 import torch
 
-from curation.scores.flaws import find_flaws
-from curation.scores.motion import CoarseMotion
+from curation.scorers.flaws.measures import find_flaws
+from curation.scorers.motion.coarse_flow import CoarseMotion
 from curation.source import KEY_SHORT_SIDE_PX, SMALL_SHORT_SIDE_PX
 
 LENGTHS_S = (2, 5, 8, 12, 20)
@@ -53,10 +53,10 @@ def fitted(frame: np.ndarray, short_side_px: int) -> np.ndarray:
 def offline() -> None:
     """What the models of the offline profile cost on the frames that travel with a clip; nothing is decoded for
     them."""
+    from curation.scorers.learned_flow.rife import RifeMotion
+    from curation.scorers.niqe.measure import NiqeQuality
     from curation.scorers.nsfw import OpenNsfw
-    from curation.scores.niqe import NiqeQuality
-    from curation.scores.rife import RifeMotion
-    from curation.scores.text_area import CraftTextArea, PPOCRTextArea
+    from curation.scorers.text.text_area import CraftTextArea, PPOCRTextArea
     from curation.weights.registry import choose, load
 
     torch.set_num_threads(1)

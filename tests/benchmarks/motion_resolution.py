@@ -1,4 +1,4 @@
-"""Which resolution and parameters should Farneback run at? (Chose the defaults in curation/scores/motion.py.)
+"""Which resolution and parameters should Farneback run at? (Chose the defaults in coarse_flow.py.)
 
     python tests/benchmarks/motion_resolution.py
 
@@ -14,7 +14,7 @@ import av
 import cv2
 import numpy as np
 
-from curation.scores.motion import farneback, reduce_field, scaled_size
+from curation.scorers.motion.coarse_flow import farneback, reduce_field, scaled_size
 
 
 def frames() -> list[np.ndarray]:
@@ -86,7 +86,7 @@ def main() -> None:
         for window in (15, 21, 31):
             measure(f"{short_side} px, window {window}, no start", made, short_side, plain(window, 5, 1.1))
     measure("64 px, window 21, poly 7, no start", made, 64, plain(21, 7, 1.5))
-    measure("curation.scores.motion.farneback at 64 px", made, 64, farneback)
+    measure("curation.scorers.motion.coarse_flow.farneback at 64 px", made, 64, farneback)
     measure("peer: full resolution, window 15", made[::7], None, plain(15, 5, 1.2))
 
 

@@ -152,7 +152,7 @@ def _inputs(films: Path | None, root: Path, repeat: int) -> Path:
 
 def _stage_s(out: Path) -> float:
     """Processor seconds that the sources' rows account for."""
-    from pipelines.dataset import Dataset
+    from pipelines.catalog.dataset import Dataset
     from pipelines.job.store.commit import TIMINGS
 
     table = Dataset(out).sources()
@@ -161,7 +161,7 @@ def _stage_s(out: Path) -> float:
 
 def _seconds(out: Path, column: str = "duration_s") -> float:
     """Seconds of the sources, or what another of their columns adds up to."""
-    from pipelines.dataset import Dataset
+    from pipelines.catalog.dataset import Dataset
 
     return sum(Dataset(out).sources()[column].to_pylist())
 

@@ -17,9 +17,9 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.clips._repair import _without_repeats, repaired
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
+from curation.clips.repair import _without_repeats, repaired
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 
 
 def ffmpeg(*arguments: object, data: bytes | None = None) -> None:

@@ -18,7 +18,7 @@ import cv2
 import numpy as np
 import torch
 
-from curation.scores.duplicates import clip_vectors
+from curation.scorers.duplicates.groups import clip_vectors
 from curation.source import KEY_SHORT_SIDE_PX
 from curation.weights.registry import choose, load
 

@@ -15,9 +15,9 @@ from pathlib import Path
 import numpy as np
 import torch
 
-from curation.scores.duplicates import clip_vectors
+from curation.scorers.duplicates.groups import clip_vectors
 from curation.weights.registry import choose, load
-from pipelines.results._cutoff import cutoff
+from pipelines.catalog._cutoff import cutoff
 from tests.benchmarks.search import frames
 
 HERE = Path(__file__).parent

@@ -27,7 +27,7 @@ from typing import Any
 
 import av
 
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from tests.benchmarks.cost import Cost, measured, of_command, of_decoding
 
 

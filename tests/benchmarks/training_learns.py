@@ -31,7 +31,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from curation.scores.motion import CoarseMotion
+from curation.scorers.motion.coarse_flow import CoarseMotion
 from model.data.decode import fit
 from model.data.selection import SampleTable
 from model.data.shards import read_member

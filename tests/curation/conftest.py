@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 if TYPE_CHECKING:
-    from curation.scores.conse import ConseSimilarity
+    from curation.scorers.embedding.conse import ConseSimilarity
 
 
 @pytest.fixture(scope="session")
@@ -15,7 +15,7 @@ def conse() -> "ConseSimilarity":
     """The packaged image-text model, on one thread."""
     import torch  # here, so that one test of another thing starts seconds earlier
 
-    from curation.scores.conse import ConseSimilarity
+    from curation.scorers.embedding.conse import ConseSimilarity
 
     torch.set_num_threads(1)
     return ConseSimilarity()
@@ -24,7 +24,7 @@ def conse() -> "ConseSimilarity":
 @pytest.fixture(scope="module")
 def each_frame_once() -> Iterator[None]:
     """PP-OCR's network runs once on a frame that several tests of a file show it."""
-    from curation.scores.text_area import PPOCRTextArea
+    from curation.scorers.text.text_area import PPOCRTextArea
 
     maps, compute = {}, PPOCRTextArea._map
 

@@ -3,8 +3,9 @@
 import numpy as np
 import pytest
 
-from curation.film import _luma, frames
 from curation.source import SourceSettings, SourceStage
+from curation.video import frames
+from curation.video import luma as _luma
 from tests.media import Shot, make_film
 
 SETTINGS = SourceSettings(min_s=1.0, key_frames=True, _exact_key_frames=False)

@@ -3,7 +3,7 @@
 import pytest
 import torch
 
-from curation import _gpu
+from curation import gpu as _gpu
 from tests.gpus import install_gpus
 
 

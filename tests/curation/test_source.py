@@ -18,11 +18,11 @@ from curation.dataset.segment import Segment, write_segment
 from curation.dataset.storage import Storage
 from curation.decisions.rules import parse_rule
 from curation.errors import CannotDecode
-from curation.film.decode import decode
-from curation.film.identity import SAMPLE_BYTES, SAMPLES, clip_id, source_id
-from curation.film.probe import probe
-from curation.film.remarks import remark
+from curation.fetch.identity import SAMPLE_BYTES, SAMPLES, clip_id, source_id
 from curation.source import SourceReport, SourceSettings, SourceStage
+from curation.video.decode import decode
+from curation.video.probe import probe
+from curation.video.remarks import remark
 from tests.bad_media import EXPECTED, damage, write_bad_films
 from tests.media import Shot, film, make_film, render
 
@@ -272,7 +272,7 @@ def test_a_mistake_of_ours_is_a_row_too(films: Path, monkeypatch: pytest.MonkeyP
     def broken(*_: Any, **__: Any) -> None:
         raise ZeroDivisionError("one by nought")
 
-    monkeypatch.setattr("curation.clips._spans.plan", broken)
+    monkeypatch.setattr("curation.clips.spans.plan", broken)
     _, row = run(films / "good.mp4")
     assert (row["status"], row["reason"]) == ("failed", "internal_error")
     assert "one by nought" in row["message"]

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from curation.dataset.segment import FinishedClip, Segment
-from curation.film.probe import probe
 from curation.source import SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
+from curation.video.probe import probe
 from tests.media import Shot, render
 
 SETTINGS = SourceSettings(min_s=1.0, max_s=3.0, key_frames=True, small_frames=True)

@@ -17,7 +17,7 @@ from click.testing import CliRunner
 from torch import nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
-from curation import _gpu
+from curation import gpu as _gpu
 from model.commands.trial import run_command
 from model.data.randomness import Streams
 from model.diffusion.loss import DiffusionLoss

@@ -87,7 +87,7 @@ class TwoNodes:
         return (self._folder / "log").read_text()[-4000:]
 
     def _start(self, name: str, *options: str) -> None:
-        self._spawn(name, [sys.executable, "-m", "curation._ray_usage", "start", *options])
+        self._spawn(name, [sys.executable, "-m", "curation.ray_usage", "start", *options])
 
     def _spawn(self, name: str, command: list[str]) -> subprocess.Popen[bytes]:
         with (self._folder / "log").open("ab") as log:

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from curation import _gpu
+from curation import gpu as _gpu
 from pipelines.commands import _doctor
 from pipelines.commands.main import main
 from tests.gpus import install_gpus

@@ -15,17 +15,17 @@ import yaml
 from click.testing import CliRunner
 
 from curation.dataset.schema import Score
-from curation.decisions._matching import breaks
+from curation.decisions.matching import breaks
 from curation.decisions.rules import RulesError, parse_rule, parse_rules
-from pipelines._selection import open_clips
+from pipelines.ablation.subsets import ablate
+from pipelines.api.clips import open_clips
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, decide, read_decision
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
 from pipelines.job.spec.changes import apply
-from pipelines.job.store._output import locked
 from pipelines.job.store.commit import compact
-from pipelines.results.ablate import ablate
-from pipelines.results.decide import DatasetError, decide, read_decision
-from pipelines.results.report import write_report
+from pipelines.job.store.output import locked
+from pipelines.report.page import write_report
 from tests.synthetic import make_dataset
 
 NOISE = Score("my.noise", "number", "", "sensor noise", "low")
@@ -186,7 +186,7 @@ def test_the_documented_examples_run(root: Path) -> None:
 
 def test_nothing_is_printed_at_exit_while_a_thread_holds_the_dataset(root: Path) -> None:
     script = (
-        "import sys, threading, time; from pipelines._selection import open_clips\n"
+        "import sys, threading, time; from pipelines.api.clips import open_clips\n"
         "kept = open_clips(sys.argv[1]).filter({'height': {'min': 720}}); clips = iter(kept); next(clips)\n"
         "threading.Thread(target=lambda: time.sleep(99), daemon=True).start()"
     )

@@ -20,11 +20,11 @@ from curation.input_policy import InputPolicy
 from curation.rules import parse_rules
 from PIL import Image
 from pipelines.cli import main
+from pipelines.dataset import Dataset
 from starlette.testclient import TestClient
 
 from curation.weights.registry import name_of
 from pipelines.dashboard.datasets import Registry
-from pipelines.dataset import Dataset
 from pipelines.job.spec import Spec
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs

@@ -13,8 +13,8 @@ from numpy.typing import NDArray
 from curation.dataset.segment import FinishedClip, Segment, write_segment
 from curation.dataset.storage import Storage
 from curation.errors import CannotScore
-from curation.scores.stages import run
-from curation.scores.text_stage import TextStage
+from curation.scorers.text.text_stage import TextStage
+from curation.scoring.stages import run
 from workers.segments import score_segments
 from workers.wire import message, messages, pack, unpack
 from workers.writer import WriterActor
@@ -125,7 +125,7 @@ class _Fragile:
     models: Mapping[str, str] = {"nsfw": "fragile"}
 
     def apply(self, clips: Sequence[FinishedClip]) -> None:
-        logging.getLogger("curation.scores.batching").warning("called with %d", len(clips))
+        logging.getLogger("curation.scoring.batching").warning("called with %d", len(clips))
         for clip in clips:
             clip.row["nsfw_model"] = "fragile"
             if len(clip.data) == 1001:

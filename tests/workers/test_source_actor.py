@@ -7,7 +7,7 @@ import pyarrow as pa
 import pytest
 
 from curation.source import SourceSettings
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources.inputs import find_sources
 from pipelines.job.sources.survey import gather, survey
 from pipelines.job.store.commit import Committer

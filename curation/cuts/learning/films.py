@@ -14,8 +14,8 @@ import numpy as np
 from curation.cuts.cut import Kind
 from curation.cuts.learning.footage import Source, twice_a_thumb
 from curation.cuts.pairs import thumb
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 
 FILMS = Path(__file__).with_name("films.json")
 """A list of films: `source` and `licence`, `sha256` of the file, its `transitions` as (kind, first mixed frame, first

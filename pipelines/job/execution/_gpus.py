@@ -4,8 +4,8 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
-from curation._scoring.plan import Task, by_stage
-from pipelines.job.execution._pools import Pools, countable, gpus_for, scoring_pools, with_pools, workers_of
+from curation.scoring.plan import Task, by_stage
+from pipelines.job.execution.pools import Pools, countable, gpus_for, scoring_pools, with_pools, workers_of
 from pipelines.job.spec import Spec
 
 _CONTEXT_GB = 0.5  # of CUDA, in each process

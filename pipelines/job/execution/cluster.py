@@ -13,8 +13,8 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
-from curation._ray_usage import no_usage_requests
 from curation.own_packages import OwnPackagesLast
+from curation.ray_usage import no_usage_requests
 
 KEPT = "what is finished is kept"
 """Said in the last line of a job that ended by itself, and can be carried on."""

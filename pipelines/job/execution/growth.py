@@ -8,9 +8,9 @@ Ray does not say what its autoscaler may add, so the head does, with two custom 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from curation._scoring.plan import Task
+from curation.scoring.plan import Task
 from curation.weights.registry import Choice
-from pipelines.job.execution._pools import Pools, pools_for
+from pipelines.job.execution.pools import Pools, pools_for
 from pipelines.job.spec import Spec
 
 MOST_CPUS, MOST_GPUS = "clipmill_most_cpus", "clipmill_most_gpus"

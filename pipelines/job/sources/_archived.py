@@ -8,15 +8,15 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from itertools import groupby, islice
 
-from curation.dataset._records import file_columns
+from curation.dataset.records import file_columns
 from curation.errors import CannotDecode
-from curation.film._archives import Archive, Stored
-from curation.film._member import Member, member_of
-from curation.film.input_policy import Forbidden
-from curation.film.location import local_path
+from curation.fetch.archives import Archive, Stored
+from curation.fetch.input_policy import Forbidden
+from curation.fetch.location import local_path
+from curation.fetch.member import Member, member_of
 from pipelines.job.sources import _sidecars
-from pipelines.job.sources._found import Found, Reading
 from pipelines.job.sources.folder import VIDEO_SUFFIXES, Others, _has_videos_name
+from pipelines.job.sources.found import Found, Reading
 
 _THREADS = 8
 _SIDECARS_BYTES = 1 << 30  # of one archive, which are held until its last video is known

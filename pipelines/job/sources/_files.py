@@ -13,15 +13,15 @@ import fsspec
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.errors import CannotDecode
-from curation.film._frame_folder import sequences
-from curation.film._member import Member, archive_kind, member_of
-from curation.film.input_policy import Forbidden, from_environment
-from curation.film.location import file_system, local_path, local_uri
+from curation.fetch.frame_folder import sequences
+from curation.fetch.input_policy import Forbidden, from_environment
+from curation.fetch.location import file_system, local_path, local_uri
+from curation.fetch.member import Member, archive_kind, member_of
 from pipelines.job.sources._archived import listings
-from pipelines.job.sources._found import Found, Reading
 from pipelines.job.sources._rows import embedded
 from pipelines.job.sources._sidecars import names_beside, with_sidecars
 from pipelines.job.sources.folder import Others, _contents, _has_videos_name
+from pipelines.job.sources.found import Found, Reading
 
 _LIKELY_VIDEO = 16  # numbered images, from which on the user is told about input.fps
 

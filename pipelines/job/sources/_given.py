@@ -14,14 +14,14 @@ import numpy as np
 import pyarrow as pa
 
 from curation.source import failed_row
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 
 CHANGED = "input_changed"
 _AT_ONCE = 1000
 
 
 class Parts:
-    """The parts of `pipelines.job.sources._found.DESCRIBED`, by source.
+    """The parts of `pipelines.job.sources.found.DESCRIBED`, by source.
 
     Attributes:
         types: of the columns that the parts have, by name.

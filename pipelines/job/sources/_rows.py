@@ -7,13 +7,13 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset._layout import Layout, Video
-from curation.dataset._records import Records, read_records
+from curation.dataset.list_layout import Layout, Video
 from curation.dataset.lists import ListError
-from curation.film._archives import Archive
-from curation.film._member import Member
+from curation.dataset.records import Records, read_records
+from curation.fetch.archives import Archive
+from curation.fetch.member import Member
 from pipelines.job.sources._archived import video_column
-from pipelines.job.sources._found import Found, Reading
+from pipelines.job.sources.found import Found, Reading
 
 _SMALL_BYTES = 64 << 20  # of a Parquet file whose videos are measured, so that a small job is known to be small
 

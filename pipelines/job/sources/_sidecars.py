@@ -10,12 +10,12 @@ from itertools import islice
 from typing import Any
 
 from curation.dataset import lists
-from curation.dataset._layout import flattened, plain_name
-from curation.film import _web_page
-from curation.film._member import member_of
-from curation.film.input_policy import Forbidden
-from curation.film.location import file_system, local_path
-from pipelines.job.sources._found import Found, Reading
+from curation.dataset.list_layout import flattened, plain_name
+from curation.fetch import web_page as _web_page
+from curation.fetch.input_policy import Forbidden
+from curation.fetch.location import file_system, local_path
+from curation.fetch.member import member_of
+from pipelines.job.sources.found import Found, Reading
 
 SIDECAR_BYTES = 16 << 20
 SUFFIXES = (".info.json", ".json", ".caption", ".txt")

@@ -5,7 +5,7 @@ from collections.abc import Collection
 import numpy as np
 import pyarrow.compute as pc
 
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 
 _MANY = 100_000
 

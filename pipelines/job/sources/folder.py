@@ -8,8 +8,8 @@ from typing import IO
 
 from PIL import Image
 
-from curation.film.input_policy import Forbidden, from_environment
-from curation.film.signature import HEAD_BYTES, is_film
+from curation.fetch.input_policy import Forbidden, from_environment
+from curation.fetch.signature import HEAD_BYTES, is_film
 
 _SUFFIXES = (
     "3g2 3gp asf avi divx dv f4v flv m1v m2p m2t m2ts m2v m4v mk3d mkv mov mp4 mpeg mpg mts mxf ogm ogv qt rm rmvb tod "

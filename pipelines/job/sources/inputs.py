@@ -22,24 +22,24 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.dataset._layout import header_names
-from curation.dataset._records import read_records
+from curation.dataset.list_layout import header_names
 from curation.dataset.lists import ListError, NoColumn, suffix_of
+from curation.dataset.records import read_records
 from curation.errors import CannotDecode
-from curation.film._archives import Archive
-from curation.film._member import Member, archive_kind, member_of
-from curation.film._web_page import is_known_page
-from curation.film.identity import source_id
-from curation.film.input_policy import Forbidden, enforce, from_environment
-from curation.film.location import file_system, local_path, local_uri, on_disk, readable
+from curation.fetch.archives import Archive
+from curation.fetch.identity import source_id
+from curation.fetch.input_policy import Forbidden, enforce, from_environment
+from curation.fetch.location import file_system, local_path, local_uri, on_disk, readable
+from curation.fetch.member import Member, archive_kind, member_of
+from curation.fetch.web_page import is_known_page
 from pipelines.job.sources._archived import listings, member_ids
 from pipelines.job.sources._files import Located, found_at, globbed, in_folder, is_web, members, of_files
-from pipelines.job.sources._found import Found, Reading, tables
 from pipelines.job.sources._rows import Rows, embedded
 from pipelines.job.sources._sidecars import with_sidecars
 from pipelines.job.sources.folder import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from pipelines.job.sources.folder import _has_videos_name, has_films_name
-from pipelines.job.spec._sections import Input
+from pipelines.job.sources.found import Found, Reading, tables
+from pipelines.job.spec.sections import Input
 
 logger = logging.getLogger(__name__)
 
@@ -142,7 +142,7 @@ def _read_id(source: SourceFile) -> str | None:
 
 
 def absolute(uri: str) -> str:
-    """Local paths absolute and without `~`, as `curation.film.location` writes them; URLs as they are."""
+    """Local paths absolute and without `~`, as `curation.fetch.location` writes them; URLs as they are."""
     if member := member_of(uri):
         return member._replace(archive=absolute(member.archive)).uri
     path = local_path(uri)

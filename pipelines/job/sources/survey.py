@@ -16,11 +16,11 @@ import numpy as np
 import pyarrow as pa
 
 from curation.decisions.score_table import connect
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources._given import CHANGED, Parts
-from pipelines.job.sources._removed import NAME as REMOVED
-from pipelines.job.sources._removed import read_removed
 from pipelines.job.sources.inputs import SourceFile
+from pipelines.job.sources.removed import NAME as REMOVED
+from pipelines.job.sources.removed import read_removed
 
 MEMORY = "256MB"
 _AT_ONCE = 10_000

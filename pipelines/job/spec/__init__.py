@@ -3,7 +3,7 @@
 from pipelines.job.spec._job import Spec
 from pipelines.job.spec._models import Chat, ChatRole, Models, Role
 from pipelines.job.spec._reading import SpecError, json_schema, parse_spec, read_spec, read_yaml, read_yaml_text
-from pipelines.job.spec._sections import (
+from pipelines.job.spec.sections import (
     Actors,
     Clips,
     Cuts,

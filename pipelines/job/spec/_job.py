@@ -14,19 +14,19 @@ from pydantic import (
     model_validator,
 )
 
-from curation._scoring.built_in import SOURCE, built_in, columns_of
-from curation._scoring.column import all_fields
-from curation._scoring.plan import Task, given_by, plan, uses
-from curation._scoring.scorer import KEY_FRAMES, SMALL_FRAMES, Scorer
-from curation.dataset._entries import CAPTION, schema_of
-from curation.dataset._extra_columns import merged_schema
+from curation.dataset.entries import CAPTION, schema_of
+from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import FOUND
-from curation.decisions._columns import BUILT_IN, WITHOUT_COLUMN, filterable
+from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN, filterable
 from curation.decisions.rules import Rule, RulesError, parse_rules
+from curation.scoring.built_in import SOURCE, built_in, columns_of
+from curation.scoring.column import all_fields
+from curation.scoring.plan import Task, given_by, plan, uses
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, Scorer
 from curation.weights.implementations import PROFILES
 from curation.weights.registry import Choice, choose
 from pipelines.job.spec._models import Models
-from pipelines.job.spec._sections import Clips, Cuts, Decision, Input, Resources, Scores, Shards, _Section
+from pipelines.job.spec.sections import Clips, Cuts, Decision, Input, Resources, Scores, Shards, _Section
 
 if TYPE_CHECKING:
     from curation.source import SourceSettings
@@ -60,7 +60,7 @@ class Spec(_Section):
     shards: Shards = Shards()
     resources: Resources = Resources()
     _custom: Mapping[str, Scorer] | None = PrivateAttr(None)
-    """The code of `scorers`, once `pipelines.job._custom_scorers` has imported it."""
+    """The code of `scorers`, once `pipelines.job.custom_scorers` has imported it."""
     _given: Mapping[str, str] | None = PrivateAttr(None)
     """Types of the captions and columns that the inputs give, once `pipelines.job._inputs` has read them."""
 

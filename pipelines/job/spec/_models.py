@@ -16,7 +16,7 @@ from pydantic import (
 from curation.weights.implementations import _LOCAL_CAPTIONER, _VLM_FILES, IMPLEMENTATIONS, NO_MODEL, PROFILES, Weights
 from curation.weights.registry import Choice, choose
 from curation.weights.remote import HubWeights, LocalWeights
-from pipelines.job.spec._sections import Off, _Section
+from pipelines.job.spec.sections import Off, _Section
 from pipelines.job.spec.units import Seconds
 
 
@@ -68,7 +68,11 @@ class Chat(_Section):
 
     def chosen(self, choice: Choice) -> Choice:
         """The choice of `chat` for a role with all that it needs to know."""
-        from curation.captions import chat, chat_api, prompts  # bring the decoders, which a spec alone does not need
+        from curation.scorers.captions import (
+            chat,
+            chat_api,
+            prompts,  # bring the decoders, which a spec alone does not need
+        )
 
         server = chat_api.ChatServer(
             base_url=self.base_url.rstrip("/"),

@@ -12,7 +12,7 @@ from pydantic import (
 from curation.dataset import data_files
 from curation.dataset.as_written import fault, fitted, shown
 from curation.dataset.storage import Storage
-from curation.film.location import local_path
+from curation.fetch.location import local_path
 from pipelines.job.spec._job import Spec
 
 

@@ -8,12 +8,12 @@ from contextlib import suppress
 
 import pyarrow.compute as pc
 
-from curation._scoring.built_in import built_in, columns_of
 from curation.dataset.data_files import read_yaml
 from curation.dataset.storage import Storage
+from curation.scoring.built_in import built_in, columns_of
 from curation.weights.implementations import _SUCCESSORS, FORMERLY
 from curation.weights.registry import formerly
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Role, Spec, SpecError, parse_spec
 
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}

@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from curation.decisions.statistics import COSTS
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.status.live import Progress
 
 _AGAIN_S = 1.0  # Ray forgets a gauge that was not set again within two of its reports, which are 10 s apart

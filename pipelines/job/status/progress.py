@@ -13,9 +13,9 @@ from rich.live import Live
 from rich.progress_bar import ProgressBar
 from rich.table import Table
 
+from pipelines.catalog.formatting import value
 from pipelines.job.status.live import Progress
 from pipelines.job.store.commit import TIMINGS
-from pipelines.results.figures import value
 
 _PLAIN_EVERY_S = 15.0
 

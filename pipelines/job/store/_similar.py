@@ -16,12 +16,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.dataset._extra_columns import conformed
+from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
-from curation.scores import _neighbours as neighbours
-from curation.scores.duplicates import clip_vectors
-from workers._tasks import each
+from curation.scorers.duplicates import neighbours
+from curation.scorers.duplicates.groups import clip_vectors
+from workers.tasks import each
 
 _HOMES, _VISITORS = 200_000, 2_000_000  # of one bucket, on average: its memory, and its time
 _ROWS = 8192  # read at once

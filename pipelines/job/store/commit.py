@@ -25,17 +25,17 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset._extra_columns import conformed, merged_schema
-from curation.dataset._timings import add_timings
+from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
+from curation.dataset.timings import add_timings
 from curation.source import failed_row
-from pipelines.dataset import COMPACTION, NEXT, Dataset
-from pipelines.job.sources._removed import Blocklist
+from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
 from pipelines.job.sources.contents import Contents
+from pipelines.job.sources.removed import Blocklist
 from pipelines.job.status.metrics import job_name
 from pipelines.job.store.small_sources import PACK, Piece, put_together
-from workers._tasks import each
+from workers.tasks import each
 
 log = logging.getLogger("clipmill.job")
 TIMINGS = ("probe_s", "cuts_s", "clips_s", "scores_s", "flow_s", "captions_s", "images_s", "text_s", "scorers_s")

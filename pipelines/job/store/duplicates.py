@@ -20,14 +20,14 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
-from curation.scores import _neighbours as neighbours
-from curation.scores._fingerprint import COPY, SAME, as_similarity
-from curation.scores.duplicates import threshold_of
-from pipelines.dataset import Dataset
+from curation.scorers.duplicates import neighbours
+from curation.scorers.duplicates.fingerprint import COPY, SAME, as_similarity
+from curation.scorers.duplicates.groups import threshold_of
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Spec
 from pipelines.job.store._similar import Batch, Show, Space, matches, read_columns
 from pipelines.job.store.commit import Complete, _is_compacted
-from workers._tasks import each
+from workers.tasks import each
 
 _COLUMNS = (
     "near_duplicate",

@@ -24,8 +24,8 @@ from curation.dataset.data_files import read_yaml
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import _PRUNED, FinishedClip, media_file
 from curation.dataset.storage import Storage
-from pipelines.results._shards.layout import appends
-from workers._tasks import each
+from pipelines.export.shards.layout import appends
+from workers.tasks import each
 
 PACK = "pack-"
 """What shared files begin with. Releases that know none of them delete `part-*.tar` without a source of that name."""

@@ -12,12 +12,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset._extra_columns import merged_schema
+from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import FinishedClip, Segment
 from curation.decisions.lacking import Measure, lacking, read_columns, roles_of, written_columns
 from curation.weights.registry import Choice
-from pipelines.dataset import SCORED, Dataset
+from pipelines.catalog.dataset import SCORED, Dataset
 from workers.wire import message, pack
 
 _CLIPS_AT_ONCE = 64

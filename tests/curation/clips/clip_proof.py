@@ -10,7 +10,7 @@ import av
 import numpy as np
 
 from curation.clips import Clip, ClipFailure, ClipSpan
-from curation.film.probe import VideoInfo
+from curation.video.probe import VideoInfo
 
 
 def span(info: VideoInfo, start: int, end: int, shot: int = 0) -> ClipSpan:

@@ -3,7 +3,7 @@
 import pytest
 
 from curation.cuts.cut import Cut
-from curation.film.probe import VideoInfo, probe
+from curation.video.probe import VideoInfo, probe
 from tests.curation.clips.clip_films import FILMS, Made, as_cut
 
 

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from curation.clips import MODES, Clip, ClipFailure, Mode, cut_clips, plan
-from curation.film.probe import VideoInfo, probe
+from curation.video.probe import VideoInfo, probe
 from tests.curation.clips.clip_films import FILMS, Made, as_cut
 from tests.curation.clips.clip_proof import frames_by_pts, prove_all, span
 from tests.media import film

@@ -14,9 +14,9 @@ import pytest
 from curation.clips import Clip, ClipFailure, Mode, cut_clips
 from curation.clips.encode import PieceEncoder
 from curation.dataset.segment import Segment
-from curation.film.fields import is_interlaced
-from curation.film.probe import probe
 from curation.source import SourceReport, SourceSettings, SourceStage
+from curation.video.fields import is_interlaced
+from curation.video.probe import probe
 from tests.curation.clips.clip_proof import frames_by_pts, prove, psnr, span
 from tests.media import Shot, film, make_film
 

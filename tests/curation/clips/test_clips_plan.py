@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from curation.clips import plan
 from curation.cuts.cut import Cut
-from curation.film.probe import VideoInfo
+from curation.video.probe import VideoInfo
 from tests.curation.clips.film_info import film
 from tests.examples import examples
 

@@ -18,7 +18,7 @@ import pytest
 from playwright.sync_api import Browser
 
 from curation.clips import Clip, cut_clips
-from curation.film.probe import VideoInfo, probe
+from curation.video.probe import VideoInfo, probe
 from tests.curation.clips.clip_proof import span
 from tests.media import Shot, make_film
 

@@ -12,7 +12,7 @@ import pytest
 
 from curation.clips import Clip, Mode, assemble, cut_clips
 from curation.clips.sound import SoundReader
-from curation.film.probe import VideoInfo, probe
+from curation.video.probe import VideoInfo, probe
 from tests.curation.clips.clip_films import SIZE
 from tests.curation.clips.clip_proof import span
 from tests.media import Join, Shot, make_film

@@ -17,10 +17,10 @@ from av.video.reformatter import VideoReformatter
 from curation.clips import Clip, cut_clips, plan
 from curation.cuts import detector
 from curation.dataset.segment import FinishedClip, Segment
-from curation.film.probe import probe
-from curation.film.telecine import CYCLE, Field
 from curation.source import SourceReport, SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
+from curation.video.probe import probe
+from curation.video.telecine import CYCLE, Field
 from tests.curation.clips.clip_proof import psnr, span
 from tests.media import Join, Shot, joined
 

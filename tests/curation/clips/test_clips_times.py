@@ -6,7 +6,7 @@ from pathlib import Path
 import av
 
 from curation.clips import MODES, Clip, ClipFailure, cut_clips, plan
-from curation.film.probe import probe
+from curation.video.probe import probe
 from tests.curation.clips.clip_films import JOINS, SHOTS, SIZE, Made
 from tests.curation.clips.clip_proof import frames_by_pts, prove_all, shown, span
 from tests.media import Shot, make_film

@@ -3,7 +3,7 @@
 import pytest
 
 from curation.cuts import detector
-from curation.film.probe import probe
+from curation.video.probe import probe
 from tests.curation.cuts.cut_films import Find
 
 

@@ -11,8 +11,8 @@ import pytest
 from curation.cuts import detector, follow
 from curation.cuts.cascade import CascadeDetector
 from curation.errors import CannotDecode
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, TWO, A, B, C, Find, spans
 from tests.media import BIKES_CUTS, Join, Shot, film, make_film, small_bikes
 

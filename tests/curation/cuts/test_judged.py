@@ -12,8 +12,8 @@ from curation.cuts import detector, judged, sparse
 from curation.cuts.cut import Cut
 from curation.cuts.judged import JudgedDetector
 from curation.errors import CannotDecode
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, A, B, C, spans
 from tests.media import BIKES_CUTS, Join, Labels, Shot, film, make_film
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from curation.cuts._margins import with_margins
 from curation.cuts.cut import Cut
+from curation.cuts.margins import with_margins
 
 
 def cut(start, end, confidence=1.0):

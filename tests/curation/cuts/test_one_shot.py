@@ -8,8 +8,8 @@ import pytest
 from curation.cuts import detector, judged
 from curation.cuts.cut import Cut
 from curation.dataset.segment import Segment
-from curation.film.probe import probe
 from curation.source import SourceSettings, SourceStage
+from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, spans
 from tests.media import Join, Shot, film, make_film, small_bikes
 

@@ -7,8 +7,8 @@ from scenedetect import AdaptiveDetector, ContentDetector, FrameTimecode
 
 from curation.cuts import detector
 from curation.cuts.pairs import bgr, content_scores, thumb
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 from tests.media import small_bikes
 
 

@@ -13,8 +13,8 @@ from curation.cuts import follow, sparse
 from curation.cuts.cascade import CascadeDetector
 from curation.cuts.pairs import thumb
 from curation.cuts.shots import Limits
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, TWO, A, B, C, Find, spans
 from tests.media import Join, Shot, make_film
 

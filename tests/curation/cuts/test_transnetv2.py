@@ -9,9 +9,9 @@ import torch
 
 from curation.cuts import detector
 from curation.cuts.transnetv2 import TransNetV2, TransNetV2Detector, _windows, transitions_to_cuts
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
-from curation.weights import _published
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
+from curation.weights import published as _published
 from curation.weights.packaged import WeightsUnavailable
 from tests.media import Join, Shot, film, make_film
 

@@ -28,7 +28,7 @@ def test_what_a_model_has_said_stands_and_what_failed_does_not() -> None:
 @pytest.fixture
 def paper(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     """The choices of the profile `paper`, whose weights nobody needs to have."""
-    monkeypatch.setattr("curation._scoring.plan.name_of", lambda choice: choice.implementation.name)
+    monkeypatch.setattr("curation.scoring.plan.name_of", lambda choice: choice.implementation.name)
     return choose("paper")
 
 

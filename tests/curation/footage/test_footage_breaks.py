@@ -15,10 +15,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from curation.clips import MODES, Clip, ClipSpan, cut_clips, plan
-from curation.clips._validate import failure_of
+from curation.clips.validate import failure_of
 from curation.dataset.segment import FinishedClip
-from curation.film.frames import FilmFrames
-from curation.film.probe import VideoInfo, probe
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo, probe
 from tests.curation.clips.film_info import film
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg, joined
 

@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from curation.clips._repair import repaired
 from curation.clips.clip import Stretch
+from curation.clips.repair import repaired
 from curation.clips.retime import retimed
 from curation.dataset.segment import FinishedClip
-from curation.film._color import Color
+from curation.video.color import Color
 from model.data.decode import read_clip
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg
 from tests.media import film

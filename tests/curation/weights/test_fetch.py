@@ -16,9 +16,10 @@ import pytest
 import torch
 
 from curation.cuts.transnetv2 import TransNetV2
-from curation.weights import _published, packaged
-from curation.weights._fetch import fetch_missing
+from curation.weights import packaged
+from curation.weights import published as _published
 from curation.weights.compat import module_alone
+from curation.weights.fetch import fetch_missing
 from curation.weights.registry import Choice, choose
 from curation.weights.remote import UrlWeights
 from model.evaluation import i3d

@@ -16,7 +16,7 @@ import scipy.linalg
 import torch
 from click.testing import CliRunner, Result
 
-from curation.weights import _published
+from curation.weights import published as _published
 from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
 from model.commands.evaluate import evaluate

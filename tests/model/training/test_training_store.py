@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from curation.dataset import _lease
+from curation.dataset import lease as _lease
 from curation.dataset.storage import Storage
 from model.training._output import StorePath, file_sizes
 from model.training.checkpoint import CheckpointProblem

@@ -9,11 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import decide
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.timeline import Lost, timeline
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
-from pipelines.results._edits import Edits
-from pipelines.results._timeline import Lost, timeline
-from pipelines.results.decide import decide
 from tests.synthetic import make_dataset
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from curation.film.probe import probe
+from curation.video.probe import probe
 from pipelines.commands.main import main
 from tests.bad_media import damage
 from tests.media import Shot, film, make_film, small_bikes

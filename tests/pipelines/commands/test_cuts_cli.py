@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from curation.cuts.cut import Cut
-from curation.film.probe import probe
+from curation.video.probe import probe
 from pipelines.commands.cuts import cuts as cuts_command
 from pipelines.commands.cuts_lines import _as_table
 from tests.media import BIKES_CUTS, film, small_bikes

@@ -16,11 +16,11 @@ import curation.decisions.score_table
 from curation.dataset.storage import Storage
 from curation.decisions import decide as decisions
 from curation.decisions.rules import Rule, Rules, RulesError
+from pipelines.catalog import decide as decide_module
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import open_scores
+from pipelines.catalog.diff import diff
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
-from pipelines.results import decide as decide_module
-from pipelines.results.decide import open_scores
-from pipelines.results.diff import diff
 from tests.pipelines.full_disk import full_disk
 from tests.synthetic import exchange_scores, make_dataset
 
@@ -155,7 +155,7 @@ def test_what_was_decided_can_be_read_back(root: Path) -> None:
 
 def test_neither_deciding_nor_exporting_can_decode_a_frame(root: Path, rules: Path) -> None:
     program = (
-        "import sys; from pipelines.results.decide import decide; from pipelines.results.export import export; "
+        "import sys; from pipelines.catalog.decide import decide; from pipelines.export.shards.write import export; "
         f"decide({str(root)!r}, {{'motion.coarse': {{'min': 0.1}}}}, 'blind'); export({str(root)!r}, 'blind'); "
         "assert not {'av', 'cv2', 'torch'} & sys.modules.keys(), sorted(sys.modules)"
     )

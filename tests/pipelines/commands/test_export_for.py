@@ -12,8 +12,8 @@ import pytest
 from click.testing import CliRunner
 
 from curation.dataset.storage import Storage
+from pipelines.catalog.decide import decide
 from pipelines.commands.main import main
-from pipelines.results.decide import decide
 from tests.synthetic import Row, make_dataset, mp4
 
 KINDS = ("merged", "short", "long", "spatial", "temporal")

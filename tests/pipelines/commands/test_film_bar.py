@@ -10,7 +10,7 @@ from threading import Thread
 import pytest
 
 from curation.cuts import DETECTORS, detector
-from curation.film.probe import probe
+from curation.video.probe import probe
 from pipelines.commands.main import main
 from tests.media import Shot, make_film
 

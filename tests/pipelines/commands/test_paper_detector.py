@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from pipelines.catalog.dataset import Dataset
 from pipelines.commands.curate import command
-from pipelines.dataset import Dataset
 from pipelines.job.spec import SpecError, parse_spec
 from tests.media import small_bikes
 

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from pipelines.catalog.decide import decide
 from pipelines.commands.main import main
-from pipelines.results.decide import decide
 from tests.synthetic import Row, make_dataset, mp4
 
 

@@ -9,10 +9,10 @@ import pyarrow.parquet as pq
 import pytest
 from playwright.sync_api import Browser, BrowserContext, Page
 
-from pipelines.results.decide import decide
+from pipelines.catalog.decide import decide
+from tests.pipelines.catalog.topics import topic_dataset
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, watched
-from tests.pipelines.results.cropping import flawed_dataset
-from tests.pipelines.results.topics import topic_dataset
+from tests.pipelines.export.cropping import flawed_dataset
 from tests.synthetic import make_dataset
 
 SCREEN: Any = {"width": 1400, "height": 900}

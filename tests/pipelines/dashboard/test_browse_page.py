@@ -14,12 +14,12 @@ import uvicorn
 from fastapi import FastAPI
 from playwright.sync_api import Browser, Page, expect
 
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import decide, read_decision
+from pipelines.catalog.edits import Edits
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes
-from pipelines.dataset import Dataset
-from pipelines.results._edits import Edits
-from pipelines.results.decide import decide, read_decision
 from pipelines.service.auth import Failures, Gate
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, free_port, opened

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from playwright.sync_api import Page, expect
 
-from pipelines._selection import open_clips
+from pipelines.api.clips import open_clips
 from tests.pipelines.dashboard.pages import WAIT_MS
 
 

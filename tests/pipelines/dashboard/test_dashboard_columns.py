@@ -4,9 +4,9 @@ from pathlib import Path
 
 from playwright.sync_api import Page, expect
 
-from pipelines._selection import open_clips
-from pipelines.dataset import Dataset
-from pipelines.results.decide import read_decision
+from pipelines.api.clips import open_clips
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import read_decision
 from tests.pipelines.dashboard.pages import WAIT_MS, fetch, opened
 
 

@@ -12,8 +12,8 @@ import pytest
 import yaml
 from playwright.sync_api import Browser, BrowserContext, Page, expect
 
-from pipelines.dataset import Dataset
-from pipelines.results.decide import decide, read_decision
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import decide, read_decision
 from tests.pipelines.dashboard.pages import (
     WAIT_MS,
     exported,

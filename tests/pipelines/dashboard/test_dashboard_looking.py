@@ -9,9 +9,9 @@ from pathlib import Path
 import pyarrow.parquet as pq
 from playwright.sync_api import Page, expect
 
-from pipelines.dataset import Dataset
-from pipelines.results.decide import read_decision
-from pipelines.results.report import write_report
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import read_decision
+from pipelines.report.page import write_report
 from tests.pipelines.dashboard.pages import (
     ATTACK,
     WAIT_MS,

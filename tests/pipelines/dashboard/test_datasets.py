@@ -9,10 +9,10 @@ from starlette.testclient import TestClient
 
 from curation.decisions.rules import parse_rules
 from curation.decisions.score_table import ScoreTable
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, decide, read_decision
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.files import routes
-from pipelines.dataset import Dataset
-from pipelines.results.decide import DatasetError, decide, read_decision
 from tests.synthetic import exchange_scores, make_dataset, move_media
 
 RULES = {"motion.coarse": {"drop_lowest": "50%"}}

@@ -6,8 +6,8 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
-from curation.dataset._entries import Given
-from pipelines.dataset import Dataset
+from curation.dataset.entries import Given
+from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import read_inputs
 from pipelines.job.sources.survey import survey
 from pipelines.job.spec import parse_spec

@@ -14,11 +14,11 @@ import pytest
 
 import workers.source
 from pipelines.job.execution import cluster
-from pipelines.job.execution._executor import Event
-from pipelines.job.execution._pools import pools_for
-from pipelines.job.execution._workplace import Workplace
-from workers._scoring import ScorerActor
+from pipelines.job.execution.executor import Event
+from pipelines.job.execution.pools import pools_for
+from pipelines.job.execution.workplace import Workplace
 from workers.process import _Chain
+from workers.scoring import ScorerActor
 from workers.wire import messages, unpack
 
 

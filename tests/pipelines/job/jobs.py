@@ -3,9 +3,9 @@
 from pathlib import Path
 from typing import Any
 
-from pipelines.dataset import Dataset
-from pipelines.job.execution._executor import Stage
-from pipelines.job.execution._workplace import Work
+from pipelines.catalog.dataset import Dataset
+from pipelines.job.execution.executor import Stage
+from pipelines.job.execution.workplace import Work
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.store.commit import without_timings
 from tests.media import Shot, make_film

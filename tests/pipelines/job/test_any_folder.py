@@ -14,7 +14,7 @@ from model.training.config_file import parse_config
 from model.training.run import run
 from model.training.stage import NonFiniteLoss
 from model.training.starting_point import starting_point
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.service.client import Client, Unreachable
 from tests.media import small_bikes
 from tests.model.smallest_network import smallest_network

@@ -22,10 +22,10 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
-from curation.film.input_policy import VARIABLE, InputPolicy
-from pipelines.dataset import Dataset
-from pipelines.job._errors import Refused
+from curation.fetch.input_policy import VARIABLE, InputPolicy
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import curate
+from pipelines.job.errors import Refused
 from pipelines.job.sources.inputs import InputError
 from tests.media import Shot, make_film
 from tests.media.shots import render
@@ -270,7 +270,7 @@ def test_the_service_fetches_pages_only_if_allowed_and_only_from_allowed_servers
 def test_what_exceeds_a_limit_is_a_row_that_names_it(
     tmp_path: Path, videos: list[bytes], monkeypatch: pytest.MonkeyPatch, limit: str, name: str
 ) -> None:
-    monkeypatch.setattr(f"curation.film._archives.{limit}", 0)
+    monkeypatch.setattr(f"curation.fetch.archives.{limit}", 0)
     path = packed(tmp_path / "in" / name, {"0.mp4": videos[0]})
     if name == "a.parquet":
         pq.write_table(pa.table({"mp4": videos[:1]}), path)

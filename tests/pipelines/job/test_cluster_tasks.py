@@ -13,20 +13,20 @@ import ray
 from click.testing import CliRunner
 
 from curation.dataset.storage import Storage
-from curation.scores import _neighbours
+from curation.scorers.duplicates import neighbours as _neighbours
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, decide
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
-from pipelines.job.execution._workplace import Workplace
+from pipelines.export.trainers.write import _write_task
+from pipelines.job.execution.workplace import Workplace
 from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress
 from pipelines.job.store import _similar, small_sources
-from pipelines.results.decide import DatasetError, decide
-from pipelines.results.trainers.write import _write_task
 from tests.pipelines.job.kill_points import files
 from tests.pipelines.job.test_duplicates_across import many, pairs
 from tests.pipelines.job.test_small_sources import add
 from tests.synthetic import make_dataset
-from workers._tasks import each, threads, using
+from workers.tasks import each, threads, using
 
 pytestmark = [pytest.mark.xdist_group("ray"), pytest.mark.usefixtures("ray_cluster")]
 ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])

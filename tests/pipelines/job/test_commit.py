@@ -15,7 +15,7 @@ from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import FinishedClip, Segment, parquet_bytes, write_segment
 from curation.dataset.storage import Storage
 from curation.source import failed_row
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.store import commit, small_sources
 from pipelines.job.store.commit import Committer, compact, finish_compaction
 from tests.examples import examples

@@ -10,9 +10,9 @@ from click.testing import CliRunner
 
 import clipmill
 from clipmill import CannotScore, Column, Frames, Refused, Scorer, scorer
-from curation.film.input_policy import InputPolicy
+from curation.fetch.input_policy import InputPolicy
+from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
 from pipelines.job.plan import Node, make_plan, measured
 from pipelines.job.spec import read_spec
 from pipelines.job.spec.changes import Scoring
@@ -51,7 +51,7 @@ def length(offset=0):
 
 
 def test_scorers_get_what_they_declare_and_share_the_decode(curate, monkeypatch):
-    monkeypatch.setattr("curation.scores._scorer_stage.sample_clip", None)
+    monkeypatch.setattr("curation.scoring.scorer_stage.sample_clip", None)
     clips = curate(
         quick(lambda keys, motion_coarse: f"{keys} {motion_coarse > 0}", "both", kind="text"),
         quick(lambda frames: str(frames.shape), "keys", kind="label"),
@@ -249,7 +249,7 @@ def test_the_service_takes_only_what_its_operator_offers(curate, videos, project
 @pytest.mark.xdist_group("ray")
 @pytest.mark.usefixtures("ray_cluster")
 def test_a_scorer_reaches_workers_that_do_not_have_its_files(videos, project):
-    from curation._scoring.custom import imported
+    from curation.scoring.custom import imported
 
     light = imported("mine:light")
     for path in project.glob("*.py"):

@@ -13,8 +13,8 @@ import webdataset
 from curation.dataset.schema import CLIPS
 from curation.dataset.schema import SOURCES as SOURCE_ROWS
 from curation.dataset.segment import FinishedClip, Segment, parquet_bytes, write_segment
-from curation.scores import _neighbours
-from pipelines.dataset import Dataset
+from curation.scorers.duplicates import neighbours as _neighbours
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import curate
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.store import _similar

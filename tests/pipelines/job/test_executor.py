@@ -10,10 +10,10 @@ import pyarrow as pa
 import pytest
 import ray
 
-from pipelines.job.execution import _on_ray
-from pipelines.job.execution._executor import Stage, stream
-from pipelines.job.execution._local import LocalExecutor
-from pipelines.job.execution._on_ray import RayExecutor
+from pipelines.job.execution import on_ray as _on_ray
+from pipelines.job.execution.executor import Stage, stream
+from pipelines.job.execution.local import LocalExecutor
+from pipelines.job.execution.on_ray import RayExecutor
 from pipelines.job.preflight import Pool, Refused
 from workers.wire import message, messages
 

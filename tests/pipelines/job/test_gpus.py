@@ -8,19 +8,19 @@ import torch
 from click.testing import CliRunner
 
 from clipmill import Column, Scorer
-from curation._scoring.plan import Task
 from curation.dataset.segment import FinishedClip
+from curation.scoring.plan import Task
+from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
 from pipelines.job.execution._gpus import share_gpus
-from pipelines.job.execution._pools import plan_pools, scoring_pools
-from pipelines.job.execution._work import on_sources
-from pipelines.job.execution._workplace import Workplace
+from pipelines.job.execution.pools import plan_pools, scoring_pools
+from pipelines.job.execution.work import on_sources
+from pipelines.job.execution.workplace import Workplace
 from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress
 from tests.gpus import install_gpus
 from tests.pipelines.job.jobs import job, write_short_films
-from workers._scoring import ScorerActor
+from workers.scoring import ScorerActor
 
 
 def shared(gpus, card_gb=80, **changes):
@@ -55,7 +55,7 @@ def test_a_stage_that_does_not_fit_stays_on_the_cpu():
 @pytest.mark.parametrize(("problem", "device"), [(None, "auto"), ("torch cannot use GPU 0", "cpu")])
 def test_a_gpu_that_is_present_is_used_or_the_job_says_why_not(problem, device, tmp_path, monkeypatch):
     install_gpus(monkeypatch, 24)
-    monkeypatch.setattr("curation._gpu.problem", lambda: problem)
+    monkeypatch.setattr("curation.gpu.problem", lambda: problem)
     monkeypatch.setattr("pipelines.job.execution.cluster.is_chosen", lambda _: False)
     spec, progress = job("a", tmp_path, scores={"text": "craft"}), Progress()
     executor = Workplace(spec, None, Dataset(tmp_path), progress)._executor(on_sources(spec, spec._tasks(), ""), 1, 1)
@@ -65,7 +65,7 @@ def test_a_gpu_that_is_present_is_used_or_the_job_says_why_not(problem, device, 
 
 def test_a_gpu_that_is_asked_for_and_unusable_is_one_line(tmp_path, monkeypatch):
     install_gpus(monkeypatch, 24)
-    monkeypatch.setattr("curation._gpu.problem", lambda: "torch cannot use GPU 0")
+    monkeypatch.setattr("curation.gpu.problem", lambda: "torch cannot use GPU 0")
     videos = write_short_films(tmp_path / "videos", 1)
     options = ["-o", str(tmp_path / "out"), "--address", "local", "--set", "scores.text.gpus=1"]
     result = CliRunner().invoke(main, ["curate", str(videos), *options])
@@ -86,7 +86,7 @@ class Hungry(Scorer):
 
 
 def test_a_scorer_gets_the_gpu_and_half_the_batch_when_it_is_full(monkeypatch):
-    monkeypatch.setattr("curation._gpu.device_problem", lambda _: None)
+    monkeypatch.setattr("curation.gpu.device_problem", lambda _: None)
     clips = [FinishedClip({}, b"", b"") for _ in range(8)]
     ScorerActor([Task(Hungry(), Hungry.columns, {})], device="auto").apply(clips)
     assert [clip.row["seen"] for clip in clips] == ["2 on cuda"] * 8
@@ -95,7 +95,7 @@ def test_a_scorer_gets_the_gpu_and_half_the_batch_when_it_is_full(monkeypatch):
 _TWO_NODES = """
 import os, ray, clipmill
 from ray.cluster_utils import Cluster
-from curation._ray_usage import no_usage_requests
+from curation.ray_usage import no_usage_requests
 
 class Card(clipmill.Scorer):
     columns, gpu_memory_gb = [clipmill.Column("card", "label")], 1

@@ -7,9 +7,9 @@ import pytest
 
 from curation.dataset.segment import FinishedClip, Segment
 from curation.weights.registry import choose
+from pipelines._released import graph, processes
+from pipelines._released.stages import scoring
 from pipelines.job.preflight import plan_pools
-from pipelines.job.released import graph, processes
-from pipelines.job.released.stages import scoring
 from pipelines.job.spec import parse_spec
 from tests.media import film_frames
 from tests.pipelines.job.jobs import job, write_short_films

@@ -19,9 +19,9 @@ from fsspec.implementations.http import HTTPFileSystem
 
 import pipelines.job.sources.inputs
 from curation.errors import CannotDecode
-from curation.film.identity import SAMPLE_BYTES, SAMPLES
-from curation.film.input_policy import VARIABLE, InputPolicy
-from curation.film.location import local_uri
+from curation.fetch.identity import SAMPLE_BYTES, SAMPLES
+from curation.fetch.input_policy import VARIABLE, InputPolicy
+from curation.fetch.location import local_uri
 from pipelines.job.sources.inputs import InputError, SourceFile, find_duplicates, find_sources
 from workers.source import local_copy
 
@@ -212,7 +212,7 @@ def test_films_come_from_a_server_without_ranges_and_by_signed_addresses(folder:
 def test_a_server_that_fails_costs_its_films_and_no_others(
     unwell: str, nobody: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("curation.film.download._PAUSE_S", 0.01)
+    monkeypatch.setattr("curation.fetch.download._PAUSE_S", 0.01)
     failing, nowhere = f"{unwell}/500/a.mp4", f"http://{nobody}/b.mp4"
     both = sorted([SourceFile(failing, None), SourceFile(nowhere, None)])
     assert found(failing, nowhere) == both

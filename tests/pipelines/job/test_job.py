@@ -11,7 +11,7 @@ import pyarrow as pa
 import pytest
 import webdataset
 
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import JobFailed, curate
 from pipelines.job.store.commit import seconds_close
 from tests.bad_media import EXPECTED, write_bad_films
@@ -77,7 +77,7 @@ def test_a_finished_job_run_again_does_no_work(finished: Dataset, films: Path, m
     def work(*_: Any) -> None:
         raise AssertionError("a source was curated again")
 
-    monkeypatch.setattr("pipelines.job.execution._workplace.Workplace.run", work)
+    monkeypatch.setattr("pipelines.job.execution.workplace.Workplace.run", work)
     assert content(curate(job(films, finished.storage.root))) == before
 
 

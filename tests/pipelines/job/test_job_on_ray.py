@@ -13,7 +13,7 @@ import pytest
 import ray
 
 from pipelines.job.curate import curate
-from pipelines.job.execution._executor import Stage
+from pipelines.job.execution.executor import Stage
 from pipelines.job.preflight import Pool
 from pipelines.job.status.live import Progress
 from pipelines.job.store.commit import seconds_close
@@ -68,7 +68,7 @@ def test_sources_that_kill_or_hang_their_process_cost_only_themselves(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ray.cloudpickle.register_pickle_by_value(fragile)
-    monkeypatch.setattr("pipelines.job.execution._work.SourceActor", fragile.FragileActor)
+    monkeypatch.setattr("pipelines.job.execution.work.SourceActor", fragile.FragileActor)
     films = write_short_films(tmp_path / "films", 5)
     names = ["a-kills-always", "b-good", "c-hangs", "d-kills-once", "e-good"]
     for path, name in zip(sorted(films.iterdir()), names, strict=True):

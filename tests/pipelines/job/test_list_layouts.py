@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 
 import pipelines.job.sources.inputs
-from pipelines.job._errors import Refused
+from pipelines.job.errors import Refused
 from pipelines.job.sources.inputs import InputError, SourceFile
 from tests.curation.dataset.saved_lists import workbook
 from tests.damage import DAMAGE, ENDS, Damage, damaged

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from tests.pipelines.job.jobs import content
 from tests.pipelines.namespaces import TwoNodes, two_nodes
 from tests.pipelines.service.service_films import write_films

@@ -19,7 +19,7 @@ import yaml
 from ray.util.metrics import Gauge
 
 from pipelines.job.curate import curate
-from pipelines.job.execution._executor import Stage
+from pipelines.job.execution.executor import Stage
 from pipelines.job.preflight import Pool
 from pipelines.job.spec import parse_spec
 from pipelines.job.status.metrics import Metrics

@@ -16,11 +16,11 @@ from curation.decisions import presets
 from curation.decisions.lacking import lacking, measures
 from curation.weights.compat import ensure_torchvision
 from model.data.shards import CAPTION_COLUMNS
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import decide, open_scores
+from pipelines.catalog.find import Finder, Question, told
 from pipelines.job.curate import curate
 from pipelines.job.spec import Spec, parse_spec
-from pipelines.results.decide import decide, open_scores
-from pipelines.results.find import Finder, Question, told
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
@@ -133,7 +133,9 @@ def test_the_offline_profile_fills_every_column_that_it_has_a_model_for(
 def test_the_paper_profile_runs_on_small_checkpoints(
     films: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("curation.scores.raft.PIXELS", 256 * 144)  # of random weights' flow any size will do
+    monkeypatch.setattr(
+        "curation.scorers.learned_flow.raft.PIXELS", 256 * 144
+    )  # of random weights' flow any size will do
     ensure_torchvision()
     from torchvision.models.optical_flow import raft_small
 

@@ -10,8 +10,8 @@ import pytest
 import yaml
 
 from curation.weights.registry import _present, choose
-from pipelines.dataset import Dataset
-from pipelines.results.decide import read_decision
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import read_decision
 from tests.media import Join, Shot, make_film
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]  # the first run downloads 2.6 GB from the hub

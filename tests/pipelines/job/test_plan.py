@@ -8,11 +8,11 @@ from click.testing import CliRunner
 
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import decide
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
 from pipelines.job.plan import Node, PlanError, make_plan, measured
 from pipelines.job.spec import parse_spec
-from pipelines.results.decide import decide
 
 
 @pytest.fixture

@@ -2,8 +2,8 @@
 
 import math
 
-from pipelines.job.execution._balance import Load, next_sizes, targets
-from pipelines.job.execution._pools import balanced_stages, pools_for
+from pipelines.job.execution.balance import Load, next_sizes, targets
+from pipelines.job.execution.pools import balanced_stages, pools_for
 from pipelines.job.spec import parse_spec
 
 

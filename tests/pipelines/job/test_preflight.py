@@ -28,7 +28,7 @@ def _no_work(monkeypatch: pytest.MonkeyPatch) -> None:
     def work(*_: object) -> None:
         raise AssertionError("work started")
 
-    monkeypatch.setattr("pipelines.job.execution._workplace.stream", work)
+    monkeypatch.setattr("pipelines.job.execution.workplace.stream", work)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pipelines.job.curate import curate
-from pipelines.job.execution import _work
+from pipelines.job.execution import work as _work
 from pipelines.job.score import score
 from pipelines.job.spec import Spec, parse_spec
 from tests.media import Shot, make_film

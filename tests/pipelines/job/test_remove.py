@@ -14,18 +14,18 @@ import clipmill
 from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
 from model.data.shards import find_shards, open_shard, read_member, reindex
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import decide, open_scores, read_decision
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.sets import write_set
+from pipelines.catalog.vectors import nearest
 from pipelines.commands.decide import _is_outdated
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
+from pipelines.export.shards.write import export
 from pipelines.job.curate import curate
 from pipelines.job.store import small_sources
-from pipelines.job.store._output import locked
-from pipelines.results._edits import Edits
-from pipelines.results.decide import decide, open_scores, read_decision
-from pipelines.results.export import export
-from pipelines.results.report import write_report
-from pipelines.results.sets import write_set
-from pipelines.results.vectors import nearest
+from pipelines.job.store.output import locked
+from pipelines.report.page import write_report
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job

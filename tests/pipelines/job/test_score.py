@@ -19,15 +19,15 @@ from curation.dataset import schema
 from curation.dataset.segment import FinishedClip, parquet_bytes
 from curation.decisions.lacking import Measure
 from curation.stored_clip import StoredClipStage
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import bounds_of, decide, open_scores, outdated, read_decision
 from pipelines.commands.main import main
 from pipelines.commands.score import resolve
-from pipelines.dataset import Dataset
 from pipelines.job.curate import curate
 from pipelines.job.preflight import Refused, locked
 from pipelines.job.score import score
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.store import small_sources
-from pipelines.results.decide import bounds_of, decide, open_scores, outdated, read_decision
 from tests.media import film, small_bikes
 from tests.pipelines.job.in_process import InProcess, in_process
 from tests.pipelines.job.jobs import content

@@ -10,7 +10,7 @@ import pytest
 
 from curation.dataset.segment import FinishedClip, Segment, write_segment
 from curation.dataset.storage import Storage
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.store import small_sources
 from pipelines.job.store.commit import Committer, compact, finish_compaction
 from tests.pipelines.job.kill_points import before_each_change, files

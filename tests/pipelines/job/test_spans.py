@@ -10,19 +10,19 @@ from typing import Any
 import pyarrow.parquet as pq
 import pytest
 
-import curation.film.frames
-from curation.clips._spans import Spans
+import curation.video.frames
+from curation.clips.spans import Spans
 from curation.cuts import detector
-from curation.dataset._entries import Entry
-from curation.film.frames import FilmFrames
-from curation.film.probe import probe
-from pipelines.dataset import Dataset
-from pipelines.job._errors import Refused
+from curation.dataset.entries import Entry
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
+from pipelines.catalog.dataset import Dataset
+from pipelines.export.trainers.run import Order, export_for
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job.curate import curate
+from pipelines.job.errors import Refused
 from pipelines.job.spec import Spec
 from pipelines.job.store.commit import seconds_close
-from pipelines.results.trainers.run import Order, export_for
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
@@ -75,14 +75,14 @@ def test_clips_stay_inside_their_spans_and_carry_their_rows_into_rules_and_shard
 def test_only_the_spans_are_decoded_and_their_cuts_are_found(
     video: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    decoded, decode = set(), curation.film.frames.decode
+    decoded, decode = set(), curation.video.frames.decode
 
     def watched(*arguments: Any, **options: Any) -> Any:
         for number, frame in decode(*arguments, **options):
             decoded.add(number)
             yield number, frame
 
-    monkeypatch.setattr(curation.film.frames, "decode", watched)
+    monkeypatch.setattr(curation.video.frames, "decode", watched)
     info = probe(video)
     cuts, _ = Spans(info, [Entry((7.0, 10.0), {})]).cuts(detector(name), FilmFrames(info))
     assert [(cut.frame, cut.time_s) for cut in cuts] == [(210, pytest.approx(8.4))]

@@ -16,8 +16,8 @@ from click.testing import CliRunner, Result
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.dataset import Dataset
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.changes import Scoring

@@ -17,7 +17,7 @@ import pipelines.job.sources.survey
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import connect
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import curate, prepare
 from pipelines.job.preflight import Refused
 from pipelines.job.sources.contents import Contents
@@ -64,7 +64,7 @@ def test_a_rerun_retries_internal_errors_but_not_broken_videos(tmp_path: Path, m
     spec = parse_spec({"input": {"uris": uris}, "output": str(tmp_path / "out"), "scores": {"text": "off"}}, "test")
     with in_process():
         with monkeypatch.context() as patch:
-            patch.setattr("curation.film.remarks.film_streams", lambda container: 1 / 0)
+            patch.setattr("curation.video.remarks.film_streams", lambda container: 1 / 0)
             dataset = curate(spec)
         assert set(dataset.sources()["reason"].to_pylist()) == {"not_a_video", "internal_error"}
         found = survey(prepare(spec)[1], dataset)

@@ -79,7 +79,7 @@ class Rig:
     def _start_cluster(self) -> None:
         from ray.cluster_utils import Cluster
 
-        from curation._ray_usage import no_usage_requests
+        from curation.ray_usage import no_usage_requests
 
         self.dashboard = free_port()  # another one at each attempt: a dashboard that came up late keeps its own
         shared = {"object_store_memory": 256 << 20, "dashboard_agent_listen_port": 0}

@@ -6,7 +6,7 @@ from typing import Any
 from starlette.responses import PlainTextResponse
 from starlette.testclient import TestClient
 
-from curation.film.input_policy import InputPolicy
+from curation.fetch.input_policy import InputPolicy
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from tests.pipelines.fake_ray import FakeRay

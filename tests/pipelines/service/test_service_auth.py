@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from starlette.testclient import TestClient
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
-from curation.film.input_policy import InputPolicy
+from curation.fetch.input_policy import InputPolicy
 from pipelines.commands.main import main
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs

@@ -15,12 +15,12 @@ import pytest
 from click.testing import CliRunner, Result
 
 import pipelines.service.client
-from curation.film.input_policy import InputPolicy
+from curation.fetch.input_policy import InputPolicy
+from pipelines.catalog.decide import decide
 from pipelines.commands.main import main
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.spec.changes import Scoring
 from pipelines.job.status.live import SILENT_S, Progress, describe, read_live, told
-from pipelines.results.decide import decide
 from pipelines.service.client import Client, ServiceError
 from pipelines.service.jobs import Jobs
 from pipelines.service.routes import progress_of

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from curation.film.input_policy import InputPolicy
+from curation.fetch.input_policy import InputPolicy
 from pipelines.service.form import fields, folders, sections
 
 

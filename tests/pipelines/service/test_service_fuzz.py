@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, given
 from hypothesis.errors import Unsatisfiable
 
-from curation.film.input_policy import InputPolicy
+from curation.fetch.input_policy import InputPolicy
 from pipelines.service import auth
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs

@@ -7,7 +7,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from pipelines.dataset import Dataset
+from pipelines.catalog.dataset import Dataset
 from tests.pipelines.job.jobs import content
 from tests.pipelines.service.service_films import write_films
 from tests.pipelines.service.service_rig import Rig

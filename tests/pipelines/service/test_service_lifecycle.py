@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from starlette.testclient import TestClient
 
-from curation.film.input_policy import InputPolicy
+from curation.fetch.input_policy import InputPolicy
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs

@@ -1,0 +1,136 @@
+"""Curate only the time spans that a list names: find the cuts inside them, and plan clips that stay inside them.
+
+A video without spans is one span. Its seconds in are those of its spans.
+"""
+
+import hashlib
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+
+from curation.clips.clip import ClipSpan, Mode
+from curation.clips.plan import Plan, plan
+from curation.cuts.continuity import cuts_and_candidates
+from curation.cuts.cut import Cut, CutDetector, cut_time_s
+from curation.dataset.entries import Entry
+from curation.errors import CannotDecode
+from curation.fetch.identity import ID_BYTES
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo
+from curation.video.window import Window
+
+_CONTEXT_S = 0.5  # a span often starts a frame or two before a cut, which a detector finds only if it sees both shots
+
+
+def id_with_spans(content_id: str, entries: Sequence[Entry]) -> str:
+    """A source's id covers its spans: two copies of a video with different spans are not duplicates."""
+    spans = sorted({repr(entry.span) for entry in entries})
+    if not any(entry.span for entry in entries):
+        return content_id
+    return hashlib.blake2b(
+        f"{content_id}{spans}".encode(), digest_size=ID_BYTES, person=b"clipmill-spans-1"
+    ).hexdigest()
+
+
+class Spans:
+    """The spans of one video. They may overlap; where two give the same clip, the earlier row has it."""
+
+    def __init__(self, info: VideoInfo, entries: Sequence[Entry]) -> None:
+        """Raises CannotDecode if all spans start after the video's end."""
+        self._info = info
+        self._edges = np.append(info.pts, info.end_pts) - np.append(0, np.cumsum(info._gaps))  # gaps are no footage
+        self._ranges: dict[tuple[int, int], dict[str, Any]] = {}  # frames [first, stop) -> what their clips carry
+        self._rows: dict[tuple[int, int], dict[str, Any]] = {}  # the same of each planned clip
+        edges_s, entries = np.append(info.times_s, info.duration_s), entries or [Entry(None, {})]
+        starts_s = [span[0] for span, _ in entries if span]
+        self._outside = sum(start >= info.duration_s for start in starts_s)
+        for span, row in entries:
+            start_s, end_s = span or (0.0, None)
+            if start_s < info.duration_s:
+                first, stop = FilmFrames._nearest(edges_s, np.array([start_s, edges_s[-1] if end_s is None else end_s]))
+                self._ranges.setdefault((int(first), int(stop)), row)
+        self._repeated = len(entries) - self._outside - len(self._ranges)
+        if not self._ranges:
+            raise CannotDecode(
+                "span_outside",
+                f"{info.path}: lasts {info.duration_s:.1f} s, but its first span starts at {min(starts_s):.1f} s; "
+                "if the videos are already cut, set input.span=off",
+            )
+
+    @property
+    def seconds(self) -> float:
+        return float(sum(int(self._edges[b] - self._edges[a]) for a, b in self._ranges) * self._info.time_base)
+
+    def note(self) -> tuple[str, str] | None:
+        """(reason, message) about rows that gave nothing."""
+        if self._outside:
+            return "span_outside", f"{self._outside} of its spans start after its end at {self._info.duration_s:.1f} s"
+        if self._repeated:
+            return "repeated_rows", f"{self._repeated} rows repeat the span of an earlier row, whose caption is used"
+        return None
+
+    def cuts(self, detector: CutDetector, frames: FilmFrames) -> tuple[list[Cut], list[Cut] | None]:
+        """As `cuts_and_candidates`, but nothing is decoded that the spans do not need."""
+        cuts: list[Cut] = []
+        candidates: list[Cut] | None = None
+        for first, stop in self._windows():
+            window = frames if stop - first == self._info.frames else Window(frames, first, stop)
+            found, rejected = cuts_and_candidates(detector, window.info, window)
+            cuts += [self._moved(cut, first) for cut in found]
+            if rejected is not None:
+                candidates = (candidates or []) + [self._moved(cut, first) for cut in rejected]
+        if (0, self._info.frames) not in self._ranges:
+            cuts = [cut for cut in cuts if any(a < cut.end_frame and cut.start_frame < b for a, b in self._ranges)]
+        return cuts, candidates
+
+    def plan(self, cuts: Sequence[Cut], *, mode: Mode, min_s: float, max_s: float) -> Plan:
+        """As `plan`. Its clips are in order of their starts, and may overlap."""
+        info, edges, clips = self._info, self._edges, list[ClipSpan]()
+        whole = transition = short = keyframe = shots = 0
+        for (first, stop), row in sorted(self._ranges.items(), key=lambda each: each[0]):
+            outside = [Cut(b, 0.0, "gradual", a, b, 1.0, 0.0) for a, b in ((0, first), (stop, info.frames)) if a < b]
+            near = [cut for cut in cuts if first <= cut.end_frame and cut.start_frame <= stop]
+            part = plan(info, [*near, *outside], mode=mode, min_s=min_s, max_s=max_s)
+            length = int(edges[stop] - edges[first])
+            transition += part.lost_transition_pts - (int(edges[-1] - edges[0]) - length)
+            short, keyframe, whole = short + part.lost_short_pts, keyframe + part.lost_keyframe_pts, whole + length
+            for clip in part.spans:
+                if (key := (clip.start_frame, clip.end_frame)) in self._rows:
+                    whole -= clip.end_pts - clip.start_pts
+                else:
+                    self._rows[key] = row
+                    clips.append(replace(clip, shot=clip.shot + shots))
+            shots = clips[-1].shot + 1 if clips else 0
+        clips.sort(key=lambda clip: (clip.start_frame, clip.end_frame))
+        a, b, c, d = (float(pts * info.time_base) for pts in (whole, transition, short, keyframe))
+        return Plan(clips, a, b, c, d, transition, short, keyframe)
+
+    def row(self, clip: ClipSpan) -> dict[str, Any]:
+        """The caption and columns of a planned clip."""
+        return self._rows[clip.start_frame, clip.end_frame]
+
+    def _windows(self) -> list[tuple[int, int]]:
+        info, windows = self._info, list[tuple[int, int]]()
+        context = max(2, round(_CONTEXT_S * info.nominal_rate))
+        for first, stop in sorted(each for each in self._ranges if each[0] < each[1]):
+            first, stop = max(0, first - context), min(info.frames, stop + context)
+            if windows and first <= windows[-1][1]:
+                first, stop = windows[-1][0], max(stop, windows.pop()[1])
+            windows.append((first, stop))
+        return windows
+
+    def _moved(self, cut: Cut, by: int) -> Cut:
+        frames = {name: getattr(cut, name) + by for name in ("frame", "start_frame", "end_frame")}
+        return replace(cut, time_s=cut_time_s(self._info, cut.frame + by), **frames)
+
+
+def disjoint(clips: Sequence[ClipSpan]) -> Iterator[list[ClipSpan]]:
+    """Clips in order of their starts, as few lists without overlaps: `cut_clips` takes one in a pass."""
+    layers: list[list[ClipSpan]] = []
+    for clip in clips:
+        if (layer := next((each for each in layers if each[-1].end_frame <= clip.start_frame), None)) is None:
+            layers.append(layer := [])
+        layer.append(clip)
+    return iter(layers)

@@ -1,0 +1,38 @@
+"""The score `continuity`: 1 minus the confidence of the strongest sign of a transition inside a clip.
+
+A candidate too weak to split a shot is still a reason to prefer other clips.
+"""
+
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from curation.cuts.cut import Cut, CutDetector, unseen
+from curation.cuts.judged import JudgedDetector
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo, probe
+
+
+def continuity(candidates: Sequence[Cut], start_frame: int, end_frame: int) -> float:
+    """Of the frames [start_frame, end_frame) of a video with these candidates."""
+    inside = (each.confidence for each in candidates if start_frame < each.end_frame and each.start_frame < end_frame)
+    return round(1.0 - max(inside, default=0.0), 3)
+
+
+def cuts_and_candidates(
+    detector: CutDetector, info: VideoInfo, frames: FilmFrames
+) -> tuple[list[Cut], list[Cut] | None]:
+    """A detector's cuts, and the candidates that it rejected; None where it does not tell them."""
+    if isinstance(detector, JudgedDetector):
+        return detector._detect(info, frames, unseen)
+    return detector.detect(info, frames), None
+
+
+def continuity_of_file(data: bytes | memoryview) -> float:
+    """Of a clip's MP4 file, which is decoded for it. Raises CannotDecode."""
+    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
+        path = Path(folder) / "clip.mp4"
+        path.write_bytes(data)
+        info = probe(path)
+        cuts, rejected = JudgedDetector(steadiness=None)._detect(info, None, unseen)
+    return continuity(cuts + rejected, 0, info.frames)

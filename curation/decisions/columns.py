@@ -1,0 +1,142 @@
+"""What a rule can name besides a score: any scalar column of the clips, and a few that are derived from those."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from curation.dataset import schema
+from curation.decisions import crop as _crop
+from curation.decisions.sampling_rules import BALANCE, SPLIT
+
+BOOLEAN = ("false", "true")
+OTHER = "(other)"
+"""In counts of a text column, all values but the most frequent."""
+RESERVED = frozenset(
+    {
+        "rules",
+        "on_error",
+        "description",
+        "crop",
+        "crop_box",
+        BALANCE,
+        SPLIT,
+        "keep",
+        "reasons",
+        "decision",
+        "place",
+        "missing",
+        "file_row_number",
+        "caption_edited",
+        "manual_tags",
+    }
+)
+"""No score or joined column can have these names: rules files, decisions and shards use them beside the columns."""
+
+
+@dataclass(frozen=True)
+class Column(schema.Score):
+    """A scalar column, described like a score. It has no `_error` and no `_model`; text and booleans are labels."""
+
+    wide: bool = False  # compared as float64: float32 cannot tell 20240101 from 20240100
+    inputs: tuple[str, ...] = ()  # of `formula`, for a column that is not stored
+    formula: Callable[..., np.ndarray] | None = None
+
+    @property
+    def reads(self) -> tuple[str, ...]:
+        """The stored columns that its values come from."""
+        return self.inputs or (self.name,)
+
+    def numbers(self, clips: pa.Table) -> np.ndarray:
+        """Its values as they are compared, NaN where there is no finite one: (rows,)."""
+        given = [np.asarray(clips[name].cast(pa.float64(), safe=False)) for name in self.reads]
+        with np.errstate(all="ignore"):
+            values: np.ndarray = (self.formula(*given) if self.formula else given[0]).astype(precision(self))
+        values[~np.isfinite(values)] = np.nan
+        return values
+
+
+def precision(score: schema.Score | None) -> Any:
+    """The NumPy type in which values and bounds are compared."""
+    return np.float64 if isinstance(score, Column) and score.wide else np.float32
+
+
+def _bits_per_pixel(size: np.ndarray, width: np.ndarray, height: np.ndarray, frames: np.ndarray) -> np.ndarray:
+    return np.asarray(8 * size / (width * height * frames))
+
+
+DERIVED = (
+    Column("aspect_ratio", "number", "", "width / height", inputs=("width", "height"), formula=np.divide),
+    Column("short_side", "number", "px", "the smaller of width and height", inputs=("width", "height"),
+           formula=np.minimum),
+    Column("bits_per_pixel", "number", "bit", "file size, audio included, per pixel and frame",
+           inputs=("media_size", "width", "height", "frames"), formula=_bits_per_pixel),
+    Column("crop_loss", "number", "fraction", "part of the image inside the bars that the crop removes", "low",
+           inputs=("crop_area", "picture_area"), formula=_crop.loss),
+)  # fmt: skip
+
+
+def _of_rectangle(name: str, unit: str, formula: Callable[[np.ndarray, np.ndarray], np.ndarray]) -> Column:
+    def values(*given: np.ndarray) -> np.ndarray:
+        width, height = (np.fmin(side[0], _crop.span(*side)[1]) for side in (given[:3], given[3:]))
+        return formula(width, height)
+
+    inputs = ("width", "clean_left", "clean_right", "height", "clean_top", "clean_bottom")
+    return Column(f"{name}.cropped", "number", unit, f"{name} after `crop: auto`", inputs=inputs, formula=values)
+
+
+CROPPED = (
+    _of_rectangle("width", "px", lambda width, _: width),
+    _of_rectangle("height", "px", lambda _, height: height),
+    _of_rectangle("short_side", "px", np.minimum),
+    _of_rectangle("aspect_ratio", "", np.divide),
+    Column("rate_fps.cropped", "number", "1/s", "rate_fps after `crop: auto`", inputs=("rate_fps", "true_fps"),
+           formula=_crop.delivered_rate),
+)  # fmt: skip
+"""With `crop: auto`, a rule on NAME reads NAME.cropped where there is such a score or column."""
+
+
+def _column(field: pa.Field) -> Column | None:
+    unit, doc = ((field.metadata or {}).get(key, b"").decode() for key in (b"unit", b"doc"))
+    if field.type in (pa.string(), pa.bool_()):
+        return Column(field.name, "label", unit, doc, labels=BOOLEAN if field.type == pa.bool_() else ())
+    if pa.types.is_integer(field.type) or pa.types.is_floating(field.type):
+        # Seconds are pts * time_base: rounded to float32, 1.9999999999999998 satisfies `min: 2`.
+        return Column(field.name, "number", unit, doc, wide=field.type != pa.float32() and unit != "s")
+    return None
+
+
+def filterable(clips: pa.Schema) -> tuple[schema.Score, ...]:
+    """Everything that a rule can name in a table of clips: its scores, then its other scalar and derived columns."""
+    scores = schema.scores_of(clips)
+    taken = {score.column for score in scores} | {"gate"}  # no rule sees a clip that a gate has stopped
+    stored = [column for field in clips if field.name not in taken and (column := _column(field))]
+    return (*scores, *stored, *(each for each in DERIVED if each.name not in clips.names), *CROPPED)
+
+
+WITHOUT_COLUMN = {
+    each.name: each
+    for each in (
+        schema.FOUND,
+        schema.BY_HAND,
+        schema.Score(BALANCE, "label", "", "a budget, and a limit per source, for the clips that pass the other rules"),
+        schema.Score(SPLIT, "label", "", "the fraction of the source videos that is held out for validation"),
+    )
+}
+"""Rules that stand among those on scores, and read no column."""
+BUILT_IN = {each.name: each for each in filterable(schema.CLIPS)} | WITHOUT_COLUMN
+
+_COMMON = ("height", "width", "duration_s", "frames", "rate_fps", "has_audio", "codec", "source_uri")
+
+
+def is_joined(column: schema.Score) -> bool:
+    """Whether a column was computed elsewhere and joined to the dataset."""
+    return isinstance(column, Column) and column.name not in BUILT_IN and not column.name.endswith(("_error", "_model"))
+
+
+def suggested(columns: Iterable[schema.Score]) -> list[str]:
+    """Names of the plain columns that messages and menus offer first: joined, common and derived ones."""
+    joined = [each.name for each in columns if is_joined(each)]
+    return [*joined, *_COMMON, *(each.name for each in DERIVED)]

@@ -1,0 +1,15 @@
+"""Gates: rules that stop a clip during the job, so that later stages do not work on it."""
+
+from collections.abc import Sequence
+
+from curation.dataset.segment import FinishedClip
+from curation.decisions.matching import breaks
+from curation.decisions.rules import Rule
+
+
+def apply_gates(clip: FinishedClip, gates: Sequence[Rule]) -> None:
+    """Record the first gate that the clip breaks, and free its frames. A missing value breaks none."""
+    row = clip.row | {"media_size": len(clip.data)}
+    clip.row["gate"] = row.get("gate") or next((gate.score for gate in gates if breaks(gate, row)), None)
+    if clip.row["gate"]:
+        clip.frames, clip.small = [], None

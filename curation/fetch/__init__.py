@@ -1,0 +1,1 @@
+"""Get a video's bytes: downloads, archives, web pages, and the input policy."""

@@ -1,0 +1,79 @@
+"""Make a local video file of any source: a file, a URL, a member of an archive, numbered frames or a web page."""
+
+import os
+import re
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+from fsspec.implementations.local import LocalFileSystem
+
+from curation.errors import CannotDecode
+from curation.fetch import web_page as _web_page
+from curation.fetch.archives import Archives
+from curation.fetch.frame_folder import write_video
+from curation.fetch.location import file_system, is_unicode
+from curation.fetch.member import member_of
+
+
+@dataclass(frozen=True)
+class Fetched:
+    path: str
+    """Unicode, as messages about it must be."""
+    size: int | None = None
+    """Of the source, where that is not the file's."""
+    columns: Mapping[str, Any] = field(default_factory=dict)
+    """What a web page says about its video."""
+
+
+@contextmanager
+def fetched(uri: str, place: Mapping[str, Any], archives: Archives) -> Iterator[Fetched]:
+    """The source itself, or a copy on this node's disk while the block runs. Raises CannotDecode, Forbidden."""
+    member = member_of(uri)
+    if member is None:
+        fs, path = file_system(uri)
+        if isinstance(fs, LocalFileSystem) and is_unicode(path):
+            yield Fetched(path)
+            return
+    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
+        if member is None:
+            yield _copied(uri, folder)
+        elif member.kind == "frames":
+            if "fps" not in place:
+                raise CannotDecode("no_timestamps", f"{uri}: numbered frames need a frame rate; set input.fps")
+            yield Fetched(path := f"{folder}/frames.mov", write_video(member, place["fps"], path))
+        else:
+            suffix = re.search(r"\.[A-Za-z0-9]{1,5}\Z", member.name)
+            archives.copy(member, place, path := f"{folder}/member{suffix[0] if suffix else ''}")
+            yield Fetched(path)
+
+
+def _copied(uri: str, folder: str) -> Fetched:
+    fs, path = file_system(uri)
+    is_local, is_web = isinstance(fs, LocalFileSystem), path.startswith(("http://", "https://"))
+    name = os.path.basename((uri if is_local else path).partition("?")[0]) or "source"
+    copy = os.path.join(folder, name[-60:])  # a signed address, or an object's key, can be too long for a file
+    if is_local:
+        os.symlink(path, copy)
+        return Fetched(copy)
+    if not _web_page.is_known_page(uri):
+        try:
+            if is_web:
+                from curation.fetch.download import download
+
+                download(fs, path, copy)
+            else:
+                fs.get_file(path, copy)
+        except FileNotFoundError as error:
+            raise CannotDecode("missing", f"{uri}: no such file") from error
+        except PermissionError as error:
+            raise CannotDecode("unreadable", f"{uri}: permission denied") from error
+        except Exception as error:  # HTTP and object stores have their own kinds
+            raise CannotDecode("fetch_failed", f"{uri}: {error or type(error).__name__}") from error
+        if not (is_web and _web_page.is_html(copy)):
+            return Fetched(copy)
+        os.remove(copy)
+    video, columns = _web_page.fetch_page(uri, folder)
+    return Fetched(video, columns=columns)

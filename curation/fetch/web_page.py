@@ -1,0 +1,101 @@
+"""Videos of web pages, fetched by yt-dlp where it is installed."""
+
+import logging
+import os
+import re
+import sys
+from contextvars import ContextVar
+from functools import cache
+from typing import Any
+
+from curation.errors import CannotDecode
+from curation.fetch import input_policy
+from curation.fetch.input_policy import Forbidden, InputPolicy
+from curation.fetch.location import SILENT_S
+
+COLUMNS = (
+    *("id", "title", "description", "license", "uploader", "uploader_id", "channel", "channel_id", "upload_date"),
+    *("webpage_url", "language", "tags", "categories", "view_count", "like_count", "age_limit"),
+)
+"""What is kept of yt-dlp's metadata. The rest describes the download, cookies included."""
+
+_YOUTUBE = re.compile(r"https?://((www|m)\.youtube\.com|youtube\.com|youtu\.be)/", re.I)
+_HTML = re.compile(
+    rb"(\xef\xbb\xbf)?\s*(<\?xml.*?>\s*)?<(!doctype html|html|head|body|meta|title|video|!--)", re.I | re.S
+)
+_trusted: ContextVar[set[str] | None] = ContextVar("trusted", default=None)
+
+
+def is_known_page(uri: str) -> bool:
+    """Without asking its server: public lists name millions of these."""
+    return bool(_YOUTUBE.match(uri))
+
+
+def is_html(path: str) -> bool:
+    with open(path, "rb") as file:
+        return bool(_HTML.match(file.read(4096)))
+
+
+def fetch_page(url: str, folder: str) -> tuple[str, dict[str, Any]]:
+    """Download the page's video into the folder. Returns its path and its `COLUMNS`. Raises CannotDecode."""
+    policy, said = input_policy.from_environment(), f"{url}: is a web page, not a video file"
+    if policy is not None and not policy.pages:
+        raise CannotDecode("web_page", f"{said}; the service fetches pages only with `clipmill serve --allow-yt-dlp`")
+    try:
+        import yt_dlp
+    except ImportError:
+        raise CannotDecode("web_page", f"{said}; to fetch its video: pip install 'clipmill[web]'") from None
+    options = {
+        "paths": {"home": folder},
+        "outtmpl": "video.%(ext)s",
+        "format_sort": ["res", "vcodec:h264"],  # H.264 is copied into clips, where AV1 would be re-encoded
+        "noplaylist": True,
+        "playlist_items": "1:2",
+        "extract_flat": "in_playlist",
+        "skip_unavailable_fragments": False,  # a gap would move all later spans
+        "socket_timeout": SILENT_S,
+        "retries": 3,
+        "fragment_retries": 3,
+        "cachedir": False,
+        "noprogress": True,
+        "logger": _silent(),
+    }
+    token = _trusted.set(None if policy is None else _guard(policy))
+    try:
+        with yt_dlp.YoutubeDL(options | ({} if policy is None else {"proxy": ""})) as fetcher:
+            info = fetcher.extract_info(url, download=False)
+            videos = list(info["entries"]) if "entries" in info else [info]
+            if len(videos) != 1 or videos[0].get("is_live"):
+                raise CannotDecode("web_page", f"{url}: is a playlist or a live stream; name single videos")
+            info = fetcher.process_ie_result(videos[0], download=True)
+    except (yt_dlp.utils.YoutubeDLError, Forbidden, OSError) as error:
+        reason = re.sub(r"\x1b\[[\d;]*m|ERROR: ", "", str(error)).strip().splitlines()[0]
+        raise CannotDecode("fetch_failed", f"{said}, and yt-dlp could not fetch a video from it: {reason}") from error
+    finally:
+        _trusted.reset(token)
+    path = (info.get("requested_downloads") or [{}])[0].get("filepath", "")
+    if not os.path.isfile(path):
+        raise CannotDecode("fetch_failed", f"{said}, and yt-dlp found no video in it")
+    return path, {key: info[key] for key in COLUMNS if info.get(key)}
+
+
+def _silent() -> logging.Logger:
+    """yt-dlp's errors are raised too, and end in the source's row."""
+    return logging.Logger("yt_dlp", logging.CRITICAL)
+
+
+@cache
+def _guard(policy: InputPolicy) -> set[str]:
+    """yt-dlp follows links and redirects with its own client, so the policy is applied to its sockets."""
+    sys.addaudithook(_audit)
+    return input_policy._trusted(policy)
+
+
+def _audit(event: str, arguments: tuple[Any, ...]) -> None:
+    if event not in ("socket.connect", "subprocess.Popen") or (trusted := _trusted.get()) is None:
+        return
+    if event == "subprocess.Popen":
+        if any("://" in str(each) for each in arguments[1]):  # ffmpeg may join files, but not download them
+            raise Forbidden("this video needs an external downloader, which the service does not allow")
+    elif isinstance(to := arguments[1], tuple) and to[0] not in trusted and not input_policy._is_public(to[0]):
+        raise OSError(f"{to[0]} is not a public address")

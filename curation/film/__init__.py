@@ -1,1 +1,0 @@
-"""A film as a file: open it, read its packets and frames, say what it is."""

@@ -1,0 +1,1 @@
+"""Aesthetic scores from embeddings."""

@@ -1,0 +1,24 @@
+"""How good a frame looks, by a head on its embedding."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from curation.errors import CannotScore
+from curation.scorers.embedding.scorer import embeddings
+from curation.scoring.built_in import BuiltIn
+from curation.scoring.column import Column
+from curation.scoring.scorer import ClipInput, Context
+
+
+class Aesthetic(BuiltIn):
+    stage = "images"
+    needs = ("embedding",)
+    columns = (
+        Column("aesthetic", "per_frame", "points, about 1 to 10", "how good the frame looks", "high", role="aesthetic"),
+    )
+
+    def setup(self, context: Context) -> None:
+        self._head = context.models["aesthetic"]
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        return [each if isinstance(each, CannotScore) else self._head.score(each) for each in map(embeddings, clips)]

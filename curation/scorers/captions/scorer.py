@@ -1,0 +1,68 @@
+"""Captions of the middle frame and of the whole clip, their merge, and their flaws."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import pyarrow as pa
+
+from curation.scorers.captions import caption_flaws
+from curation.scoring.built_in import BuiltIn
+from curation.scoring.column import Column, field
+from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context
+
+
+def _caption(kind: str, doc: str, role: str = "", made_of: tuple[str, ...] = (), *more: pa.Field) -> Column:
+    name = f"caption_{kind}"
+    flaw = field(f"{name}_flaw", pa.string(), f"what is wrong with the {kind} caption; null if nothing")
+    date = field(f"{name}_date", pa.string(), f"day on which a server wrote the {kind} caption (UTC)")
+    return Column(name, "text", doc=doc, role=role or name, made_of=made_of, beside=(flaw, date, *more))
+
+
+_CAPTIONS = (
+    _caption("spatial", "caption of the middle frame"),
+    _caption("temporal", "caption of the whole clip"),
+    _caption(
+        "merged",
+        "the captions of frame and clip in one",
+        "caption_merge",
+        ("caption_spatial", "caption_temporal"),
+        field("merge_fallback", pa.string(), "why the merged caption is one of the two; null if it was merged"),
+    ),
+    _caption("short", "caption of the whole clip in one sentence"),
+    _caption("long", "caption of the whole clip in a paragraph"),
+)
+ANY_CAPTION = tuple(column.name for column in _CAPTIONS)
+
+
+class Captions(BuiltIn):
+    stage = "captions"
+    gpu_memory_gb = 2.0
+    expensive = True
+    frames = KEY_FRAMES  # whichever roles run, so that a caption does not depend on the others
+    columns = (
+        *_CAPTIONS,
+        Column(
+            "caption_flaw",
+            "label",
+            doc="the captions' worst flaw: refusal, cut_off, repeats, too_short, preamble",
+            labels=caption_flaws.LABELS,
+            made_of=ANY_CAPTION,
+        ),
+    )
+
+    def model(self, column: Column) -> str:
+        return caption_flaws.NAME
+
+    def setup(self, context: Context) -> None:
+        from curation.scorers.captions.stage import CaptionStage
+
+        captioners = {role.removeprefix("caption_"): model for role, model in context.models.items()}
+        self._captions = CaptionStage(**captioners, threads=context.threads)
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        from curation.scoring.stages import _rows_after
+
+        return _rows_after(self._captions, clips)
+
+    def _spent(self) -> Mapping[str, float]:
+        return self._captions.spent()

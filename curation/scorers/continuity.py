@@ -1,0 +1,26 @@
+"""Whether a clip is one shot."""
+
+from collections.abc import Sequence
+
+from curation.errors import CannotDecode, CannotScore
+from curation.scoring.built_in import SOURCE, BuiltIn
+from curation.scoring.column import Column
+from curation.scoring.scorer import ClipInput
+
+
+class Continuity(BuiltIn):
+    stage = SOURCE
+    batch = 1
+    columns = (Column("continuity", "number", "0 to 1", "confidence that no cut or transition is inside", "high"),)
+
+    def score(self, clips: Sequence[ClipInput]) -> list[float]:
+        from curation.cuts.continuity import continuity_of_file
+
+        known = [getattr(clip._evidence, "continuity", None) for clip in clips]
+        try:
+            return [
+                continuity_of_file(clip.data) if value is None else value
+                for clip, value in zip(clips, known, strict=True)
+            ]
+        except CannotDecode as error:
+            raise CannotScore(error.reason, str(error)) from error

@@ -1,0 +1,1 @@
+"""Fingerprints, and the search for near-duplicates."""

@@ -1,0 +1,108 @@
+"""For each clip, the most similar one that ranks before it, searched within clusters (as SemDeDup, arXiv 2303.09540).
+
+A clip is at home in its nearest cluster, and is compared with those at home in its `PROBES` nearest ones. Either clip
+of a pair can find the other.
+"""
+
+import math
+from collections.abc import Iterator
+
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scorers.duplicates.clusters import Vectors, assign, nearest, train
+
+Records = NDArray[np.void]
+"""Clips as `records` makes them."""
+MATCH = np.dtype([("rank", np.int64), ("other", np.int64), ("cosine", np.float32)])
+
+EXACT_UP_TO = 20_000
+"""So many clips are all compared with each other."""
+PROBES = 10  # chosen by tests/benchmarks/duplicates.py
+PER_CLUSTER = 24  # training vectors; the clusters only have to be of similar size
+_MOST_CLUSTERS = 32_768
+_BLOCK = 2048
+
+
+def cluster_count(homes: int) -> int:
+    """So that finding a clip's clusters costs about as much as searching them."""
+    return max(1, min(_MOST_CLUSTERS, round(math.sqrt(PROBES * homes / 2))))
+
+
+def centroids_in_groups(sample: Vectors, count: int, groups: int) -> NDArray[np.float32]:
+    """Centroids in an order in which similar ones are adjacent, so that a clip's probes fall into few `groups`."""
+    centroids = train(sample, count)
+    return centroids[np.argsort(assign(centroids, train(centroids, groups)), kind="stable")]
+
+
+def record_type(dimensions: int) -> np.dtype[np.void]:
+    """`home`: others search for it. Clips of one `source` are not compared; -1 for no such limit."""
+    facts = [("rank", np.int64), ("source", np.int64), ("home", bool), ("probes", np.int32, (PROBES,))]
+    return np.dtype([*facts, ("vector", np.float16, (dimensions,))], align=True)  # type: ignore[list-item]
+
+
+def records(
+    vectors: Vectors, rank: np.ndarray, source: np.ndarray, home: np.ndarray, centroids: Vectors | None
+) -> Records:
+    """Unit vectors with their clusters. Without centroids there is one cluster."""
+    found = np.zeros(len(vectors), record_type(vectors.shape[1]))
+    found["vector"], found["rank"], found["source"], found["home"] = vectors, rank, source, home
+    probes = np.zeros((len(vectors), 1), np.int32) if centroids is None else nearest(vectors, centroids, PROBES)
+    found["probes"] = -1
+    found["probes"][:, : probes.shape[1]] = probes
+    return found
+
+
+class Homes:
+    """The clips at home in some clusters, and the best match of each so far."""
+
+    def __init__(self, homes: Records, floor: float) -> None:
+        """`floor`: a match needs a cosine above it."""
+        self._homes, self._floor = homes, floor
+        self._members = dict(_by_cluster(homes["probes"][:, :1], homes["rank"]))
+        self.best = _unmatched(homes)
+
+    def compare(self, clips: Records) -> np.ndarray:
+        """Compare these clips with the homes of their probes. Returns their matches, and updates `best`."""
+        best = _unmatched(clips)
+        for cluster, visitors in _by_cluster(clips["probes"], clips["rank"]):
+            for there in _blocks(self._members.get(cluster, visitors[:0])):
+                theirs = self._homes["vector"][there].astype(np.float32)
+                for here in _blocks(visitors):
+                    cosines = clips["vector"][here].astype(np.float32) @ theirs.T
+                    self._note(cosines, clips, here, there, best)
+        return best[best["other"] >= 0]
+
+    def _note(self, cosines: np.ndarray, clips: Records, here: np.ndarray, there: np.ndarray, best: np.ndarray) -> None:
+        if not (close := cosines.max(axis=1) > self._floor).all():
+            cosines, here = cosines[close], here[close]
+        if not len(here):
+            return
+        if (sources := clips["source"][here])[0] >= 0:
+            cosines[sources[:, None] == self._homes["source"][there]] = -1
+        ours, theirs = clips["rank"][here], self._homes["rank"][there]
+        self._improve(best, here, np.where(theirs < ours[:, None], cosines, -1), theirs)
+        self._improve(self.best, there, np.where(ours[:, None] < theirs, cosines, -1).T, ours)
+
+    def _improve(self, best: np.ndarray, rows: np.ndarray, cosines: np.ndarray, ranks: np.ndarray) -> None:
+        better = np.flatnonzero(cosines.max(axis=1) > np.maximum(best["cosine"][rows], self._floor))
+        places = cosines[better].argmax(axis=1)
+        best["other"][rows[better]], best["cosine"][rows[better]] = ranks[places], cosines[better, places]
+
+
+def _unmatched(clips: Records) -> np.ndarray:
+    best = np.zeros(len(clips), MATCH)
+    best["rank"], best["other"] = clips["rank"], -1
+    return best
+
+
+def _by_cluster(probes: np.ndarray, ranks: np.ndarray) -> Iterator[tuple[int, np.ndarray]]:
+    """Each cluster with the rows that name it, by rank: the result must not depend on the order of the files."""
+    rows, columns = np.nonzero(probes >= 0)
+    order = np.lexsort((ranks[rows], clusters := probes[rows, columns]))
+    numbers, starts = np.unique(clusters[order], return_index=True)
+    return zip(numbers.tolist(), np.split(rows[order], starts[1:]), strict=False)
+
+
+def _blocks(rows: np.ndarray) -> Iterator[np.ndarray]:
+    return (rows[start : start + _BLOCK] for start in range(0, len(rows), _BLOCK))

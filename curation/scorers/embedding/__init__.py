@@ -1,0 +1,1 @@
+"""Image and text embeddings."""

@@ -1,0 +1,34 @@
+"""Image embeddings, which search, deduplication, aesthetics and caption similarity are computed from."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from curation.errors import CannotScore
+from curation.scoring.column import Column
+from curation.scoring.frame_model import FrameModel, in_one_call
+from curation.scoring.scorer import ClipInput
+
+
+class Embedding(FrameModel):
+    gpu_memory_gb = 1.0
+    columns = (
+        Column(
+            "embedding",
+            "vector",
+            doc="image embeddings of first, middle and last frame, one after another",
+            role="similarity",
+        ),
+    )
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        found = in_one_call(self._model.embed_images, clips)
+        return [each[[0, len(each) // 2, -1]].ravel() for each in found]  # three, even of a single frame
+
+
+def embeddings(clip: ClipInput) -> np.ndarray | CannotScore:
+    """(3, d): the stored embeddings of a clip."""
+    if clip.row.get("embedding") is None:
+        return CannotScore("no_embedding", "the clip has no embedding")
+    return np.asarray(clip.row["embedding"], np.float32).reshape(3, -1)

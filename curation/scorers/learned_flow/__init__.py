@@ -1,0 +1,1 @@
+"""Motion from a flow network."""

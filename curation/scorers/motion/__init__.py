@@ -1,0 +1,1 @@
+"""Motion from coarse optical flow, and the camera's move."""

@@ -1,0 +1,1 @@
+"""Bars and overlays, and the rectangle without them."""

@@ -1,0 +1,1 @@
+"""Image quality that needs no model."""

@@ -1,0 +1,138 @@
+"""Quality measures that need no model. Frames are (N, H, W) full-range luma.
+
+`sharpness`, `exposure`, `graphics` and `slideshow` take the 2 fps frames of about 512x288 pixels; `repeats` and `shake`
+take every frame, tiny. The constants were chosen on the tuning part of tests/benchmarks/clean.py.
+"""
+
+import itertools
+
+import cv2
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+from numpy.typing import NDArray
+
+from curation.scorers.overlays.bars import Luma, evenly
+
+_FRAMES = 5
+_LONGEST_HOLD = 6  # frames; an image that stays longer is a pause, not a lower frame rate
+_STANDARD_FPS = np.array([5, 6, 8, 10, 12, 12.5, 15, 18, 20, 24, 25, 30, 48, 50, 60])
+
+
+def sharpness(frames: Luma) -> float:
+    """How much of their slope the strongest edges lose to a slight blur: near 0 if blurred already, 0.6 if crisp.
+
+    After Crete et al. 2007, but of the strongest edges only, so that a sharp subject before a soft background is sharp.
+    The worse of the two directions counts, because motion blurs along one.
+    """
+    values = []
+    for frame in evenly(frames, _FRAMES):
+        blurred = cv2.blur(frame, (5, 5))
+        kept = [(_top_slope(blurred, *axis) + 1) / (_top_slope(frame, *axis) + 1) for axis in ((1, 0), (0, 1))]
+        values.append(max(0.0, 1 - max(kept)))
+    return float(np.median(values))
+
+
+def exposure(frames: Luma) -> float:
+    """Distance from all black or all white, 0 to 1: of the highlights from black, or of the shadows from white."""
+    values = []
+    for frame in evenly(frames, _FRAMES):
+        shadows, highlights = np.searchsorted(_histogram(frame).cumsum(), (0.03, 0.97))
+        values.append(min(highlights, 255 - shadows) / 255)
+    return float(np.median(values))
+
+
+def graphics(frames: Luma) -> float:
+    """Fraction of the image that is perfectly flat in one of its three commonest tones, as drawn backgrounds are."""
+    values = []
+    for frame in evenly(frames, _FRAMES):
+        flat = cv2.morphologyEx(frame, cv2.MORPH_GRADIENT, np.ones((5, 5), np.uint8)) <= 1
+        values.append(np.sort(_histogram(frame, flat.view(np.uint8)))[-3:].sum())
+    return float(np.median(values))
+
+
+def slideshow(frames: Luma) -> float:
+    """Fraction of the time in which the clip is a still image, also one that is panned or zoomed. Needs two frames."""
+    gap = min(2, len(frames) - 1)
+    starts = evenly(np.arange(len(frames) - gap), 4)
+    return float(np.mean([_unexplained(cv2.pyrDown(frames[k]), cv2.pyrDown(frames[k + gap])) < 3 for k in starts]))
+
+
+def repeats(frames: Luma) -> tuple[NDArray[np.bool_], float]:
+    """Which frames repeat the one before, and their fraction of the frames around which something moves."""
+    # Differences of two levels are compression noise, which has a rhythm of its own.
+    change = np.array([cv2.mean(cv2.subtract(cv2.absdiff(a, b), 2))[0] for a, b in itertools.pairwise(frames)])
+    most = sliding_window_view(np.pad(change, _LONGEST_HOLD), _LONGEST_HOLD).max(axis=1)
+    around = np.minimum(most[: len(change)], most[_LONGEST_HOLD + 1 :])
+    moving = around > 0.03
+    repeated = moving & (change < 0.12 * around)
+    # A converted frame rate repeats regularly (25 in 30: every sixth frame); motion that pauses does not.
+    near_one = np.convolve(repeated, np.ones(9))[4:-4] > 0
+    if moving.sum() < max(12, 0.25 * len(change)) or near_one[moving].mean() < 0.7:
+        return np.zeros(len(frames), bool), 0.0
+    return np.insert(repeated, 0, False), float(repeated.sum() / moving.sum())
+
+
+def true_fps(rate_fps: float, repeated: float) -> float:
+    """The frame rate without the repeated frames; a standard rate where one is near."""
+    if repeated < 0.1:
+        return rate_fps
+    measured = rate_fps * (1 - repeated)
+    nearest = float(_STANDARD_FPS[np.abs(_STANDARD_FPS - measured).argmin()])
+    if abs(nearest / measured - 1) > 0.06:
+        return round(measured, 1)
+    ntsc = nearest % 3 == 0 and abs(rate_fps * 1.001 - round(rate_fps)) < 0.005
+    return nearest / 1.001 if ntsc else nearest
+
+
+def shake(frames: Luma, rate_fps: float) -> float:
+    """Median distance of the camera from its smoothed path, in percent of the frame. Frames must not repeat."""
+    step = max(1, round(rate_fps / 15))
+    frames, fps = frames[::step], rate_fps / step
+    whole = _jitter(frames, fps)
+    if whole < 0.3:
+        return whole
+    # A dancer before a plain wall looks like shake, but not at both ends of the frame.
+    thirds = np.array_split(frames, 3, axis=1 + int(frames.shape[2] > frames.shape[1]))
+    return min(whole, max(0.3, 2 * min(_jitter(thirds[0], fps), _jitter(thirds[2], fps)) / 3))
+
+
+def _jitter(frames: Luma, fps: float) -> float:
+    window = cv2.createHanningWindow((64, 64), cv2.CV_32F)
+    squares = [cv2.resize(frame, (64, 64)).astype(np.float32) for frame in frames]
+    found = [cv2.phaseCorrelate(a, b) for a, b in itertools.pairwise((s - s.mean()) * window for s in squares)]
+    sure = np.flatnonzero([response > 0.25 for _, response in found])
+    if len(sure) < 5:
+        return 0.0
+    shifts = np.array([shift for shift, _ in found])[sure]
+    speed = np.column_stack([np.interp(np.arange(len(found)), sure, axis) for axis in shifts.T])
+    jitter = (speed - cv2.GaussianBlur(speed, (1, 0), sigmaX=1, sigmaY=0.15 * fps)).cumsum(axis=0)
+    jitter -= cv2.GaussianBlur(jitter, (1, 0), sigmaX=1, sigmaY=0.15 * fps)
+    return float(np.median(np.linalg.norm(jitter, axis=1)) / 64 * 100)
+
+
+def _histogram(image: Luma, mask: Luma | None = None) -> NDArray[np.float32]:
+    fractions: NDArray[np.float32] = cv2.calcHist([image], [0], mask, [256], [0, 256]).ravel() / image.size
+    return fractions
+
+
+def _top_slope(frame: Luma, x: int, y: int) -> float:
+    """Mean of the steepest 0.5 % of the differences between neighbouring pixels."""
+    height, width = frame.shape
+    steeper = _histogram(cv2.absdiff(frame[y:, x:], frame[: height - y, : width - x]))[:0:-1].cumsum()
+    return float(np.minimum(steeper / 0.005, 1).sum())
+
+
+def _unexplained(before: Luma, after: Luma) -> float:
+    """The largest local change, in levels, that neither a pan and zoom of the whole image nor noise explains."""
+    corners = cv2.goodFeaturesToTrack(before, 40, 0.02, 12)
+    if corners is not None and len(corners) >= 4:
+        tracked = cv2.calcOpticalFlowPyrLK(before, after, corners, None, winSize=(15, 15))[0]
+        warp, agree = cv2.estimateAffinePartial2D(corners, tracked, ransacReprojThreshold=0.5, maxIters=50)
+        if warp is not None and agree.mean() > 0.5 and abs(warp[0, 0] - 1) < 0.3:  # a wild fit would compare nothing
+            before = cv2.warpAffine(before, warp, before.shape[::-1], after.copy(), borderMode=cv2.BORDER_TRANSPARENT)
+    tolerance = cv2.morphologyEx(after, cv2.MORPH_GRADIENT, np.ones((3, 3), np.uint8)) // 5 + 2
+    return float(
+        cv2.blur(cv2.subtract(cv2.absdiff(before, after), tolerance).astype(np.float32), (11, 11))[4:-4, 4:-4].max(
+            initial=0
+        )
+    )

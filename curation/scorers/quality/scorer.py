@@ -1,0 +1,53 @@
+"""Blur, exposure, shake, repeated frames, stills and graphics, measured inside the clean rectangle."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from curation.errors import CannotScore
+from curation.scoring.built_in import SOURCE, BuiltIn
+from curation.scoring.column import Column
+from curation.scoring.scorer import SMALL_FRAMES, ClipInput
+
+
+class Quality(BuiltIn):
+    stage = SOURCE
+    frames = SMALL_FRAMES
+    needs = ("picture_area", "crop_area")
+    columns = (
+        Column("sharpness", doc="steepness of the strongest edges at 288p; blurred below 0.3", better="high"),
+        Column("exposure", doc="distance from all black or all white, 0 to 1", better="high"),
+        Column("graphics", "number", "fraction of the image", "perfectly flat, as in title cards and slides", "low"),
+        Column("split_screen", "number", "fraction of the side", "longest fixed straight line across the image", "low"),
+        Column("slideshow", "number", "fraction of the time", "a still image, also if panned or zoomed", "low"),
+        Column("shake", "number", "% of the frame", "median distance of the camera from its smoothed path", "low"),
+        Column("repeated_frames", "number", "fraction of the frames", "regular repeats, as of 25 fps in 30", "low"),
+        Column("true_fps", "number", "1/s", "frame rate without the repeated frames", "high"),
+    )
+
+    @property
+    def name(self) -> str:
+        return "image_quality"
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        return [self._score(clip) for clip in clips]
+
+    def _score(self, clip: ClipInput) -> Any:
+        from curation.scorers.evidence import clean_box, evidence_of
+        from curation.scorers.overlays.bars import Box, split_screen
+        from curation.scorers.quality import _measures as quality
+
+        seen = evidence_of(clip)
+        box = clean_box(clip.row, *seen.frames.shape[1:])
+        if box is None or box.area < 0.5 * seen.picture.area:  # a scrap between titles says little about the clip
+            box = seen.picture
+        frames = box.of(seen.frames)
+        measures = (quality.sharpness, quality.exposure, quality.graphics, split_screen)
+        values = {measure.__name__: round(measure(frames), 4) for measure in measures}
+        if min(len(frames), len(seen.run)) < 2:
+            missing = CannotScore("too_short", "motion shows between two frames")
+            return {column.name: values.get(column.name, missing) for column in self.columns}
+        run = Box(*(edge * seen.run.shape[1] // seen.frames.shape[1] for edge in box)).of(seen.run)
+        repeated, fraction = quality.repeats(run)
+        fps = quality.true_fps(clip.row["rate_fps"], fraction)
+        values |= {"slideshow": quality.slideshow(frames), "shake": round(quality.shake(run[~repeated], fps), 3)}
+        return values | {"repeated_frames": fraction, "true_fps": fps}

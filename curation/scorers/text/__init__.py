@@ -1,0 +1,1 @@
+"""Text area and watermarks."""

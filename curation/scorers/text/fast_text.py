@@ -1,0 +1,99 @@
+"""The default text detector: PP-OCR at a small size, run only on those frames of a clip that show something new.
+
+The constants were chosen on the tuning part of tests/benchmarks/clean_text.py, which compares it with CRAFT.
+"""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import cv2
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scorers.text.text_area import Polygon, PPOCRTextArea, _compiled_file, reduced_to
+from curation.scorers.text.text_look import LOOK_PX
+from curation.weights.packaged import _PP_OCR_RECOGNIZER
+
+_GLANCE_PX = 224 * 128  # a third of the cost
+_LINE_PX, _LONGEST_PX = 48, 320  # what the recognizer takes
+_SURE = 0.85  # probability of a character; patterns, faces and wheels are read as less probable ones
+_MARGIN = 0.04  # of a line's height on each side: PP-OCR's boxes cut off ascenders and descenders
+
+
+class _In16Bits(PPOCRTextArea):
+    _exact = False  # bfloat16, where the CPU has it, is 1.6 times as fast and moves a box by a pixel or so
+
+
+class FastTextArea(_In16Bits):
+    """`detect` takes the frames of one clip. `large`: see `boxes`."""
+
+    name = "pp_ocr_v6_small_fast"
+
+    def __init__(
+        self,
+        *,
+        weights: Sequence[Path] | None = None,
+        device: str = "cpu",
+        threads: int = 1,
+        canvas_px: int = LOOK_PX,
+        large: float = 0.1,
+    ) -> None:
+        super().__init__(weights=weights, threads=threads, canvas_px=canvas_px, surely=0.5)
+        self._glance = _In16Bits(weights=weights, threads=threads, canvas_px=_GLANCE_PX)
+        self._large = large
+        self._recognizer = str(weights[1] if weights and len(weights) > 1 else _PP_OCR_RECOGNIZER.path()), threads
+
+    def boxes(self, frame: NDArray[np.uint8]) -> list[Polygon]:
+        """Most false boxes are large, so a line higher than `large` of the frame's short side must be readable."""
+        found = []
+        for box in super().boxes(frame):
+            centre, (width, height), angle = cv2.minAreaRect(box)
+            if abs(angle) > 45:
+                width, height, angle = height, width, angle - 90 * np.sign(angle)
+            line = min(width, height)
+            if line < self._large * min(frame.shape[:2]) or self._is_readable(frame, centre, width, height, angle):
+                found.append(cv2.boxPoints((centre, np.add((width, height), 2 * _MARGIN * line), angle)))
+        return found
+
+    def detect(self, frames: Sequence[NDArray[np.uint8]]) -> list[list[Polygon]]:
+        """The middle frame's boxes also serve for frames that look the same. Raises CannotScore: `too_small`."""
+        if not len(frames):
+            return []
+        middle = frames[len(frames) // 2]
+        known = self.boxes(middle)
+        found = []
+        for frame in frames:
+            if frame is middle or _looks_the_same(frame, middle):
+                found.append(known)
+            else:
+                found.append(self.boxes(frame) if known or self._glance.suspects(frame) else [])
+        return found
+
+    def _is_readable(
+        self, frame: NDArray[np.uint8], centre: tuple[float, float], width: float, height: float, angle: float
+    ) -> bool:
+        if height > 1.5 * width:  # vertical text, which the recognizer reads on its side
+            width, height, angle = height, width, angle + 90
+        scale = _LINE_PX / height
+        length = int(np.clip(16 * round(width * scale / 16), _LINE_PX, _LONGEST_PX))
+        warp = cv2.getRotationMatrix2D(centre, angle, scale)
+        warp[:, 2] += np.subtract((length / 2, _LINE_PX / 2), centre)
+        smooth = cv2.GaussianBlur(frame, (0, 0), 0.4 / scale)
+        line = cv2.warpAffine(smooth, warp, (length, _LINE_PX), borderMode=cv2.BORDER_REPLICATE)
+        return self._characters(line) >= 2 or self._characters(line[:, ::-1]) >= 2  # selfies are mirrored
+
+    def _characters(self, line: np.ndarray) -> int:
+        batch = (line[..., ::-1].astype(np.float32) / 127.5 - 1).transpose(2, 0, 1)[None]
+        steps = _compiled_file(*self._recognizer, exact=False)([np.ascontiguousarray(batch)])[0][0]
+        best = steps.argmax(axis=1)
+        is_new = (best > 0) & (np.diff(best, prepend=0) != 0)  # CTC: 0 is blank, and a repeat is the same character
+        return int(np.count_nonzero(steps.max(axis=1)[is_new] > _SURE))
+
+
+def _looks_the_same(a: NDArray[np.uint8], b: NDArray[np.uint8]) -> bool:
+    """Whether no word-sized area gained or lost much fine detail, as it does when text appears or goes."""
+    if a.shape != b.shape:
+        return False
+    greys = (reduced_to(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY), LOOK_PX) for frame in (a, b))
+    first, second = (cv2.blur(cv2.absdiff(grey, cv2.blur(grey, (5, 5))), (48, 12)) for grey in greys)
+    return bool(cv2.absdiff(first, second).max() < 6)

@@ -1,1 +1,0 @@
-"""What is measured on a clip: one file a score."""

@@ -1,0 +1,193 @@
+"""Users' scorers: import one by name, check its declaration, and pack its code so that it reaches every worker."""
+
+import importlib
+import inspect
+import os
+import pickle
+import re
+import site
+import sys
+import sysconfig
+import traceback
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from importlib.metadata import entry_points
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import cloudpickle
+
+from curation.scoring.built_in import SOURCE, inputs_of
+from curation.scoring.column import TYPES, Column
+from curation.scoring.scorer import ClipInput, Context, Frames, Scorer
+
+ENTRY_POINTS = "clipmill.scorers"
+_NAME = r"[a-z][a-z0-9_]{0,62}"
+_OURS = ("clipmill", "curation", "workers", "pipelines")
+
+
+class ScorerError(ValueError):
+    """A scorer that cannot be imported or is declared wrongly. One line, with the way out."""
+
+
+def installed() -> list[str]:
+    """The scorers that installed packages offer. None is imported."""
+    return sorted(entry_points(group=ENTRY_POINTS).names)
+
+
+def imported(reference: str) -> Any:
+    """What `module:name` or the name of an entry point stands for. This runs its code. Raises ScorerError."""
+    module, colon, name = reference.partition(":")
+    if not colon and reference not in installed():
+        known = ", ".join(installed()) or "none"
+        raise ScorerError(f"no installed package offers it (installed: {known}); write module:name for your own")
+    if module == "__main__":
+        raise ScorerError("it was defined in a script or notebook; run that again, or move the scorer into a module")
+    try:
+        if not colon:
+            return entry_points(group=ENTRY_POINTS)[reference].load()
+        with first_on_path(os.getcwd()):
+            return getattr(importlib.import_module(module), name)
+    except (Exception, SystemExit) as error:  # whatever the user's module does when it is imported
+        if isinstance(error, ModuleNotFoundError) and f"{module}.".startswith(f"{error.name}."):
+            raise ScorerError(f"no module {module} in the current folder, on PYTHONPATH or installed") from None
+        raise ScorerError(f"cannot be imported: {described(error)}") from None
+
+
+def described(error: BaseException) -> str:
+    """An exception in one line, with the last place in the user's own code."""
+    frames = traceback.extract_tb(error.__traceback__)
+    own = [each for each in frames if each.filename == "<dynamic-code>" or _is_local(each.filename)]  # cloudpickle's
+    where = f" (in {own[-1].name}, line {own[-1].lineno})" if own else ""
+    text = " ".join(str(error).encode("utf-8", "replace").decode().split())
+    return f"{type(error).__name__}: {text[:300]}{where}"
+
+
+def reference_of(given: Any) -> str:
+    """`module:name` of a scorer object or class, as a spec records it."""
+    module = getattr(given, "__module__", "__main__")
+    names = (name for name, value in getattr(sys.modules.get(module), "__dict__", {}).items() if value is given)
+    name = next((name for name in names if not name.startswith("_")), None)
+    if name is None:  # made on the spot: importing its class would lose its arguments
+        return f"__main__:{_instance(given).name}"
+    return f"{module}:{name}"
+
+
+class Packed(Scorer):
+    """A user's scorer as its declaration and its pickled code, which only the process that runs it unpacks."""
+
+    def __init__(self, given: Any) -> None:
+        """Raises ScorerError."""
+        scorer = _instance(given)
+        for key in inspect.get_annotations(Scorer):
+            setattr(self, key, getattr(scorer, key))
+        self.columns = [replace(each, _needs=inputs_of(scorer, each)) for each in scorer.columns]
+        self.weights = [Path(path).expanduser().absolute() for path in scorer.weights]
+        self.stage = None if scorer.stage == SOURCE else scorer.stage
+        self.loads_model = type(scorer).setup is not Scorer.setup
+        self._name, self._models = scorer.name, {each.name: scorer.model(each) for each in scorer.columns}
+        self._folder = _import_root(sys.modules.get(scorer.__module__))
+        self._code = _pickled(scorer, self._folder)
+
+    @property
+    def name(self) -> str:
+        return self._name
+
+    def model(self, column: Column) -> str:
+        return self._models[column.name]
+
+    def setup(self, context: Context) -> None:
+        if self._folder:
+            sys.path.insert(0, self._folder)  # for imports inside its methods; a `model.py` there must win over ours
+        self._scorer: Scorer = pickle.loads(self._code)
+        self._scorer.setup(context)
+
+    def score(self, clips: Sequence[ClipInput]) -> Sequence[Any]:
+        return self._scorer.score(clips)
+
+    def _spent(self) -> Mapping[str, float]:
+        return self._scorer._spent()
+
+
+def _instance(given: Any) -> Scorer:
+    try:
+        scorer = given() if isinstance(given, type) and issubclass(given, Scorer) else given
+    except Exception as error:  # the user's constructor
+        raise ScorerError(f"cannot be created without arguments; name an instance ({described(error)})") from None
+    if not isinstance(scorer, Scorer):
+        raise ScorerError("is not a scorer; decorate a function with @clipmill.scorer, or subclass clipmill.Scorer")
+    if problem := next(_problems(scorer), None):
+        raise ScorerError(problem)
+    return scorer
+
+
+def _problems(scorer: Scorer) -> Iterator[str]:
+    for key, kind in (("columns", Column), ("needs", str), ("weights", str | Path)):
+        value = getattr(scorer, key)
+        if not isinstance(value, list | tuple) or not all(isinstance(each, kind) for each in value):
+            yield f"{key} must be a list of {'clipmill.Column' if kind is Column else 'strings'}"
+    if not scorer.columns:
+        yield 'declares no column; set columns = [clipmill.Column("name")]'
+    for name in (*(column.name for column in scorer.columns), scorer.name):
+        if not re.fullmatch(_NAME, name):
+            yield f"{name!r} cannot be a name; use lowercase letters, digits and _"
+    for column in scorer.columns:
+        for key, known in (("kind", [*TYPES]), ("better", ["high", "low", None]), ("frames", ["any", "mean"])):
+            if getattr(column, key) not in known:
+                yield f"{key} is {getattr(column, key)!r}; write one of {', '.join(map(repr, known))}"
+    if not isinstance(scorer.frames, Frames | None):
+        yield "frames must be a clipmill.Frames"
+    if not isinstance(scorer.batch, int) or scorer.batch < 1:
+        yield "batch must be a whole number from 1 up"
+    if not scorer.cpus > 0 or not (scorer.timeout_s is None or 0 < scorer.timeout_s <= 86400):
+        yield "cpus must be above 0, and timeout_s above 0 and at most a day, or None"
+    if type(scorer).score is Scorer.score:
+        yield "has no method score(self, clips)"
+
+
+def _pickled(scorer: Scorer, folder: str | None) -> bytes:
+    """With the code that it uses from the user's own modules, which other nodes do not have."""
+    modules = [each for name, each in list(sys.modules.items()) if name != "__main__" and _is_in(each, name, folder)]
+    try:
+        for module in modules:
+            cloudpickle.register_pickle_by_value(module)
+        return bytes(cloudpickle.dumps(scorer))
+    except (pickle.PicklingError, TypeError, ValueError, RuntimeError) as error:
+        raise ScorerError(f"cannot be sent to workers ({error}); create such objects in Scorer.setup") from None
+    finally:
+        for module in modules:
+            cloudpickle.unregister_pickle_by_value(module)
+
+
+def _is_in(module: Any, name: str, folder: str | None) -> bool:
+    plain = type(module) is ModuleType and module.__name__ == name and name.partition(".")[0] not in _OURS
+    file = (vars(module).get("__file__") or "") if plain and folder else ""
+    return file.endswith(".py") and file.startswith(f"{folder}{os.sep}") and _is_local(file)
+
+
+def _import_root(module: ModuleType | None) -> str | None:
+    """The folder from which a module was imported; None if it is installed."""
+    file = getattr(module, "__file__", None)
+    if module is None or not file or file.startswith("<"):
+        return os.getcwd()
+    depth = module.__name__.count(".") + hasattr(module, "__path__")
+    return str(Path(file).absolute().parents[depth]) if _is_local(file) else None
+
+
+def _is_local(file: str) -> bool:
+    """Whether it is neither a library's nor ours."""
+    ours = [str(Path(__file__).parents[2] / name) for name in _OURS]
+    others = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages(), *ours]
+    return not file.startswith(("<", *(folder + os.sep for folder in others)))
+
+
+@contextmanager
+def first_on_path(folder: str) -> Iterator[None]:
+    """Look for modules in this folder first, as `python -m` would."""
+    sys.path.insert(0, folder)
+    try:
+        yield
+    finally:
+        sys.path.remove(folder)

@@ -1,0 +1,139 @@
+"""What a scorer is. Built-in scorers (`curation/scorers/`) and users' own implement the same class."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scoring.column import Column
+
+
+@dataclass(frozen=True)
+class Frames:
+    """The frames that a scorer looks at.
+
+    `Frames()` and `Frames(fps=2, short_side=128)`, or smaller, come from the decode that the job does anyway.
+    Anything else decodes the clip again.
+
+    Attributes:
+        fps: frames per second; None for the first, middle and last frame.
+        short_side: in pixels, at most. Frames are never enlarged.
+    """
+
+    fps: float | None = None
+    short_side: int = 480
+
+    def __post_init__(self) -> None:
+        if self.short_side < 2 or (self.fps is not None and not self.fps > 0):
+            raise ValueError(f"{self}: fps must be above 0, and short_side at least 2")
+
+
+KEY_FRAMES, SMALL_FRAMES = Frames(), Frames(fps=2.0, short_side=128)
+"""The frames of the shared decode, which travel with a clip."""
+
+
+def covers(shared: Frames, wanted: Frames | None) -> bool:
+    """Whether the wanted frames can be made from the shared ones."""
+    return wanted is not None and wanted.fps == shared.fps and wanted.short_side <= shared.short_side
+
+
+@dataclass(frozen=True)
+class ClipInput:
+    """What a scorer gets of one clip.
+
+    Attributes:
+        frames: (N, H, W, 3) RGB, upright; N is 0 if the scorer asks for none.
+        times: (N,) seconds from the clip's start.
+        data: the clip as an MP4 file, with its audio.
+        row: the clip's columns so far, by their names in Parquet. A missing value is None or absent.
+    """
+
+    frames: NDArray[np.uint8]
+    times: NDArray[np.float64]
+    data: bytes | memoryview
+    row: Mapping[str, Any]
+    _evidence: Any = field(default=None, repr=False)  # curation.scorers.evidence, in the source stage
+
+
+@dataclass(frozen=True)
+class Context:
+    """What `Scorer.setup` is told.
+
+    Attributes:
+        device: `cuda` or `cpu`.
+        threads: CPU threads that the scorer may use.
+        columns: those of its columns that are wanted, by their names in Parquet.
+        weights: the local paths of `Scorer.weights`.
+        models: the loaded model of each `Column.role`.
+    """
+
+    device: str = "cpu"
+    threads: int = 1
+    columns: Sequence[str] = ()
+    weights: Sequence[Path] = ()
+    models: Mapping[str, Any] = field(default_factory=dict)
+
+
+class Scorer:
+    """Measures clips. A subclass sets `columns`, overrides the other attributes as needed and implements `score`."""
+
+    columns: Sequence[Column] = ()
+    frames: Frames | None = None
+    needs: Sequence[str] = ()
+    """Columns that it reads from `ClipInput.row`. It runs after their scorers, and again when they do."""
+    version: str | int = 1
+    """Change it when the values change: stored values of another version are scored again."""
+    weights: Sequence[str | Path] = ()
+    """Files or folders. They are checked before work starts, and their hash is part of the version."""
+    cpus: float = 1.0
+    gpu_memory_gb: float = 0.0
+    """Above 0, it runs on a GPU where there is one. The weights of a `Column.role` are counted on top."""
+    batch: int = 8
+    """Clips per call of `score`, at most; halved when the GPU runs out of memory."""
+    timeout_s: float | None = 300.0
+    """Of one call of `score`. With a limit the scorer has a process of its own, which can hang or crash alone."""
+    expensive: bool = False
+    """It runs after the cheap scorers; with `scores.expensive: kept`, only on clips that their rules keep."""
+    stage: str | None = None
+    """Scorers of one stage share their actors. By default each has a stage of its own, called by its name."""
+    _only_with: str | None = None  # a role: where the job has it off, so is this scorer
+
+    @property
+    def name(self) -> str:
+        """By default that of its first column."""
+        return self.columns[0].column
+
+    def model(self, column: Column) -> str:
+        """What is recorded in `<column>_model`, for a column without a role."""
+        return f"{self.name}@{self.version}"
+
+    def setup(self, context: Context) -> None:
+        """Load the model. Called once in each worker, before `score`."""
+
+    def score(self, clips: Sequence[ClipInput]) -> Sequence[Any]:
+        """One result per clip: the value, or a dict by column name if there are several columns.
+
+        `CannotScore(reason, message)` in place of a result or a value records that the clip has none, and why.
+        """
+        raise TypeError(f"{type(self).__name__} has no method score(self, clips)")
+
+    def _frames_with(self, choices: Mapping[str, Any]) -> Frames | None:
+        """`frames` in a job with these models, before they are loaded."""
+        return self.frames
+
+    def _needs_exact(self, choices: Mapping[str, Any]) -> bool:
+        """False if luma frames up to half a second from the first, middle and last one do as well as these."""
+        return True
+
+    def _load(self, choice: Any, context: Context) -> Any:
+        """The model of a role."""
+        from curation.weights.registry import load
+
+        return load(choice, device=context.device)
+
+    def _spent(self) -> Mapping[str, float]:
+        """Costs other than CPU time since the last call, by column of the table of sources."""
+        return {}

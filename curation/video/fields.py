@@ -1,0 +1,143 @@
+"""Film whose frames hold two fields, taken one after the other: shown as one picture, all that moves is combed.
+
+Cameras, and most stations, also mark film as interlaced whose fields were taken at once. Only the pictures tell.
+"""
+
+import dataclasses
+import functools
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TypeVar
+from weakref import WeakKeyDictionary
+
+import numpy as np
+from av.video.frame import VideoFrame
+
+from curation.video.decode import decode
+from curation.video.filter import Filter
+from curation.video.probe import VideoInfo
+from curation.video.telecine import FIELDS, Cadence, Field, FieldChanges
+
+JUDGE = "idet"
+"""Who says whether film is interlaced: ffmpeg's filter."""
+_PROGRESSIVE = 1  # of libav's AVFieldOrder; 0 is unknown, as in DV
+_WITHOUT_FIELDS = ("vp8", "vp9", "av1")
+_STRETCHES, _FRAMES = 8, 10  # that are looked at, spread over the film
+_VIDEO_FPS = 30 / 1.001  # what film is telecined to
+_RATE_OFF = 0.03  # a clock in milliseconds is off by this much
+_TELECINED, _TELECINED_SHARE = 2, 0.1  # stretches from which on every frame is looked at: in many too little moves
+_DEINTERLACED = "mode=send_frame:parity=auto:deint=interlaced"
+
+_Found = TypeVar("_Found")
+
+
+@dataclass(frozen=True)
+class Fields:
+    """What the fields of a film's frames are."""
+
+    interlaced: bool = False  # most of the film that moves is combed
+    telecined: Field | None = None  # a good part of it was film at 24 pictures a second; the field that comes first
+
+
+def is_interlaced(info: VideoInfo) -> bool:
+    """Whether most of the film that moves is combed. Costs nothing where the film says that it is progressive."""
+    return fields(info).interlaced
+
+
+def _once(look: Callable[[VideoInfo], _Found]) -> Callable[[VideoInfo], _Found]:
+    """The same, remembered for as long as the film's index is in use."""
+    known = WeakKeyDictionary[VideoInfo, _Found]()
+
+    @functools.wraps(look)
+    def remembered(info: VideoInfo) -> _Found:
+        if info not in known:
+            known[info] = look(info)
+        return known[info]
+
+    return remembered
+
+
+@_once
+def fields(info: VideoInfo) -> Fields:
+    """What the pictures tell, in a few stretches. Costs nothing where the film says that it is progressive."""
+    if info.field_order == _PROGRESSIVE or info.codec in _WITHOUT_FIELDS:
+        return Fields()
+    starts = np.linspace(0, max(0, info.frames - _FRAMES), _STRETCHES).astype(np.int64)
+    wanted = np.unique(np.minimum(starts[:, None] + np.arange(_FRAMES), info.frames - 1))
+    judges, stretches = list[_Judge](), list[FieldChanges]()
+    # Parts of a film may have other rates: DVDs join telecined film to film that only says how to show it as video.
+    at_video_rate = np.abs(np.diff(info.times_s) * _VIDEO_FPS - 1) < _RATE_OFF
+    last = -1
+    for number, frame in decode(info, wanted):
+        if info.field_order == 0 and not frame.interlaced_frame:
+            return Fields()
+        if number in info._breaks:
+            last = -2
+        if not judges or number != last + 1:
+            judges.append(_Judge())
+        judges[-1].see(frame)
+        if at_video_rate[number : number + 1].any():
+            if not stretches or number != last + 1 or len(stretches[-1]) == 2 * _FRAMES:
+                stretches.append(FieldChanges())
+            stretches[-1].see(frame)
+        last = number
+    interlaced = sum(each.combed for each in judges) > sum(each.whole for each in judges)
+    firsts = [each.first_field() for each in stretches]
+    first = max(FIELDS, key=firsts.count)
+    telecined = firsts.count(first) >= max(1, min(_TELECINED, len(stretches)), _TELECINED_SHARE * len(stretches))
+    return Fields(interlaced or telecined, first if telecined else None)
+
+
+@_once
+def cadence(info: VideoInfo) -> Cadence | None:
+    """What each frame of telecined film gives, for which all of it is decoded; None of other film."""
+    first = fields(info).telecined
+    if first is None:
+        return None
+    changes, numbers = FieldChanges(), list[int]()
+    for number, frame in decode(info, loop_filter=False):
+        changes.see(frame)
+        numbers.append(number)
+
+    def of_film(values: np.ndarray) -> np.ndarray:
+        """With zeros for frames that cannot be decoded."""
+        whole = np.zeros(info.frames, values.dtype)
+        whole[numbers] = values
+        return whole
+
+    return Cadence(*map(of_film, dataclasses.astuple(changes.cadence(first))))
+
+
+class _Judge:
+    """Counts the combed frames of a stretch, with ffmpeg's idet. Frames in which nothing moves are neither."""
+
+    def __init__(self) -> None:
+        self.combed = self.whole = 0.0
+        self._filter: Filter | None = None
+
+    def see(self, frame: VideoFrame) -> None:
+        self._filter = self._filter or Filter(frame, JUDGE)
+        for seen in self._filter.push(frame):
+            count = {
+                name: float(seen.metadata[f"lavfi.idet.multiple.{name}"]) for name in ("tff", "bff", "progressive")
+            }
+            self.combed, self.whole = count["tff"] + count["bff"], count["progressive"]
+
+
+class Deinterlacer:
+    """Makes one whole picture of the two fields of each frame (bwdif), at the frame's own time."""
+
+    def __init__(self) -> None:
+        self._filter: Filter | None = None
+        self._pts: list[int] = []
+
+    def push(self, frame: VideoFrame | None) -> list[VideoFrame]:
+        """What comes out when a frame goes in: it needs the next one, and None at the end."""
+        if frame is not None:
+            self._filter = self._filter or Filter(frame, "bwdif", _DEINTERLACED)
+            assert frame.pts is not None
+            self._pts.append(frame.pts)
+        made = [] if self._filter is None else self._filter.push(frame)
+        for each in made:
+            each.pts = self._pts.pop(0)
+        return made

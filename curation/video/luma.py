@@ -1,0 +1,136 @@
+"""Luma frames for the crop and quality scores, collected from decoding passes that run anyway."""
+
+import math
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+
+import cv2
+import numpy as np
+from av.video.frame import VideoFrame
+from numpy.typing import NDArray
+
+from curation.video.color import gray_levels
+from curation.video.frames import FilmFrames, _fit, _turned
+from curation.video.planes import eight_bits, stored_planes
+from curation.video.probe import VideoInfo
+
+_DETAIL_PX = 512 * 288  # the text detector finds letters of 3 % of the height; at 384x216 it misses them
+_SOURCE_FRAMES = 48
+_DETAIL_FRAMES = 120  # bounds the memory of clips longer than a minute
+_KEPT_BYTES = 352 << 20  # ten minutes at 30 fps; the rest of a longer video is decoded again
+_KEPT_UP_TO_S = 900  # a longer video would be decoded again for the most part, so nothing of it is kept
+_RUN_S, _RUN_FRAMES = 6.0, 360
+_FULL_RANGE = np.clip((np.arange(256) - 16) * 255 / 219, 0, 255).round().astype(np.uint8)
+
+
+class SourceLuma:
+    """Frames spread over a whole source, and what its clips will need, so that they need no second decode.
+
+    Attributes:
+        detail, run: as in `ClipLuma`, by frame number, from the start of the source until `_KEPT_BYTES` are held.
+    """
+
+    def __init__(self, info: VideoInfo, grid_pts: np.ndarray | None = None) -> None:
+        """`grid_pts`: of the 2 fps frames, if the pass decodes every frame. Without it nothing is kept for clips."""
+        self._info, self._size = info, _detail_size(info)
+        self._stride = max(round(info.nominal_rate / 2), math.ceil(info.frames / _SOURCE_FRAMES))
+        self._on_grid = set() if grid_pts is None else set(np.searchsorted(info.pts, grid_pts).tolist())
+        self._room = 0 if grid_pts is None or info.duration_s > _KEPT_UP_TO_S else _KEPT_BYTES
+        self._seen: dict[int, NDArray[np.uint8]] = {}
+        self.detail: dict[int, NDArray[np.uint8]] = {}
+        self.run: dict[int, NDArray[np.uint8]] = {}
+
+    def see(self, number: int, frame: VideoFrame) -> None:
+        """Call it with every decoded frame."""
+        if number // self._stride not in self._seen:
+            self._seen[number // self._stride] = _luma(frame, self._info, self._size)
+        if self._room > 0:
+            self.run[number] = _luma(frame, self._info, _run_size(self._size))
+            self._room -= self.run[number].nbytes
+            if number in self._on_grid:
+                self.detail[number] = _luma(frame, self._info, self._size)
+                self._room -= self.detail[number].nbytes
+
+    def frames(self) -> NDArray[np.uint8]:
+        """(N, H, W) the first frame that was decoded of each stretch, in order."""
+        return _stacked(self._seen)
+
+
+class ClipLuma:
+    """A clip's 2 fps frames in detail, and a run of consecutive frames from its middle at a quarter of the size.
+
+    Attributes:
+        wanted: numbers of the frames that must still be decoded.
+    """
+
+    def __init__(
+        self, info: VideoInfo, shown: np.ndarray, grid_pts: np.ndarray, source: SourceLuma | None = None
+    ) -> None:
+        """`shown`: numbers of the source's frames that the clip shows. `source` gives up what it has of them."""
+        grid = np.searchsorted(info.pts, grid_pts) if len(grid_pts) > 1 else shown[[0, -1]]
+        count = max(2, min(_RUN_FRAMES, round(_RUN_S * info.nominal_rate)))
+        self._info, self._size = info, _detail_size(info)
+        self._on_grid = set(grid[:: math.ceil(len(grid) / _DETAIL_FRAMES)].tolist())
+        self._in_run = set(shown[max(0, (len(shown) - count) // 2) :][:count].tolist())
+        self._detail = _taken(source.detail, self._on_grid) if source else {}
+        self._run = _taken(source.run, self._in_run) if source else {}
+        self.wanted = (self._on_grid - self._detail.keys()) | (self._in_run - self._run.keys())
+
+    def see(self, number: int, frame: VideoFrame) -> None:
+        """Call it with every decoded frame."""
+        if number not in self.wanted:  # the decoder may have made up its references
+            return
+        if number in self._on_grid:
+            self._detail[number] = _luma(frame, self._info, self._size)
+        if number in self._in_run:
+            self._run[number] = _luma(frame, self._info, _run_size(self._size))
+
+    def frames(self) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
+        """The 2 fps frames and the run, each (N, H, W)."""
+        return _stacked(self._detail), _stacked(self._run)
+
+    def key_frames(self) -> list[NDArray[np.uint8]]:
+        """The first, middle and last of the 2 fps frames as grey RGB, in the video's shape and never enlarged."""
+        numbers, size = sorted(self._detail), _fit(self._info.display_size, min(self._size))
+        chosen = (numbers[0], numbers[len(numbers) // 2], numbers[-1]) if numbers else ()
+        return [cv2.cvtColor(cv2.resize(self._detail[number], size), cv2.COLOR_GRAY2RGB) for number in chosen]
+
+
+def collecting(frames: FilmFrames, clips: Sequence[ClipLuma]) -> AbstractContextManager[None]:
+    """A block in which one `frames.prefetch` fills the clips in."""
+    return frames._observed([clip.see for clip in clips], (number for clip in clips for number in clip.wanted))
+
+
+def _taken(frames: dict[int, NDArray[np.uint8]], numbers: set[int]) -> dict[int, NDArray[np.uint8]]:
+    return {number: frames.pop(number) for number in numbers if number in frames}
+
+
+def _run_size(detail: tuple[int, int]) -> tuple[int, int]:
+    return detail[0] // 4, detail[1] // 4
+
+
+def _stacked(frames: dict[int, NDArray[np.uint8]]) -> NDArray[np.uint8]:
+    return np.stack([frames[key] for key in sorted(frames)]) if frames else np.zeros((0, 0, 0), np.uint8)
+
+
+def _detail_size(info: VideoInfo) -> tuple[int, int]:
+    """The same area for every video, so that thresholds hold for all; in the text detector's steps of 32."""
+    aspect = min(max(info.display_size[0] / info.display_size[1], 1 / 6), 6)
+    height = math.sqrt(_DETAIL_PX / aspect)
+    return 32 * round(height * aspect / 32), 32 * round(height / 32)
+
+
+def _luma(frame: VideoFrame, info: VideoInfo, size: tuple[int, int]) -> NDArray[np.uint8]:
+    """Upright and full-range, at `size` (width, height)."""
+    width, height = size[::-1] if info.rotation in (90, 270) else size
+    stored = stored_planes(frame)
+    if stored is None:
+        return _turned(frame.to_ndarray(format="gray", width=width, height=height, interpolation="AREA"), info)
+    plane = stored[0][0]
+    if plane.shape[1] > 2 * width:  # 16 samples a pixel: the cost does not grow with the resolution
+        plane = cv2.resize(plane, (2 * width, 2 * height))
+    plane = eight_bits(cv2.resize(plane, (width, height)), stored[1])
+    full = int(frame.color_range) == 2 or frame.format.name.startswith("yuvj")
+    plane = plane if full else cv2.LUT(plane, _FULL_RANGE)
+    levels = gray_levels(int(frame.color_trc))
+    return _turned(plane if levels is None else cv2.LUT(plane, levels), info)

@@ -1,0 +1,272 @@
+"""A study: subsets of a dataset, a trial for each subset and seed, what came out, and a page about it.
+
+    STUDY/study.json               what was asked, and what is compared; written once all trials are laid out
+    STUDY/train.yaml               what every trial trains, with every default
+    STUDY/NAME/held-out.txt        clips that nobody trains on; NAME is the axis, or `decisions`
+    STUDY/NAME/SUBSET-SEED/        the trials (`model.evaluation.trial`)
+    STUDY/NAME/videos/SUBSET/      what their models made of the held-out clips
+    STUDY/results.json, report.html
+
+The same call goes on with a study that was stopped; what is asked differently is refused.
+"""
+
+import json
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any
+
+import pyarrow.compute as pc
+
+from curation.decisions.rules import write_share
+from pipelines.ablation.draws import Draw, DrawError, draw
+from pipelines.ablation.subsets import SHARES, ablate
+from pipelines.ablation.trials import Load, Progress, Start, TrialError, last_word, run_trials
+from pipelines.ablation.verdict import Verdict, judge
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, read_decision
+from pipelines.export.shards.write import export
+
+SCORES = {"fvd": False, "psnr_db": True, "frame_distance": False}
+"""What a trial can measure, and whether more is better. The first one that there is decides."""
+
+
+class StudyError(ValueError):
+    """A study that cannot be made or gone on with. The message is one plain sentence with the way out."""
+
+
+@dataclass(frozen=True)
+class Asked:
+    """What a study compares, and how."""
+
+    dataset: str
+    axes: tuple[str, ...] = ()
+    decisions: tuple[str, ...] = ()
+    train: str | None = None
+    """A run file of `clipmill train`; None: the tiny model."""
+    recipe: str | None = None
+    """What stands in it."""
+    seeds: int = 3
+    held_out: int = 64
+    clips: int | None = None
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """Subsets that are compared with each other: those of an axis, or decisions."""
+
+    name: str
+    nested: bool
+    subsets: dict[str, str]
+    """Name -> the decision whose clips it has. The first one is what the others are measured against."""
+    shards: dict[str, str]
+    """Name -> the decision in whose shards they are."""
+    size: int = 0
+    held_out: int = 0
+    films_apart: bool = True
+    """As `Draw.films_apart`."""
+
+
+@dataclass(frozen=True)
+class Study:
+    """Everything but the results."""
+
+    folder: Path
+    asked: Asked
+    comparisons: tuple[Comparison, ...]
+    load: Load
+    at_once: int
+    epochs: float
+    unusable: str
+
+    def trial(self, comparison: Comparison, subset: str, seed: int) -> Path:
+        """The folder of a trial."""
+        return self.folder / comparison.name / f"{subset}-{seed}"
+
+    def trials(self) -> list[Path]:
+        """All of them, seed by seed, so that a study that is stopped early has compared something."""
+        return [
+            self.trial(each, subset, seed)
+            for seed in range(self.asked.seeds)
+            for each in self.comparisons
+            for subset in each.subsets
+        ]
+
+
+def prepare(asked: Asked, folder: Path, start: Start, say: Callable[[str], None] = lambda text: None) -> Study:
+    """Lay a study out, or open the one that is there. Nothing is trained yet.
+
+    Raises:
+        StudyError: it was asked differently, or there are too few clips.
+        TrialError: what is to be trained does not fit the clips or the memory.
+        RulesError, DatasetError, SchemaError: a dataset, an axis or a decision that cannot be used.
+    """
+    if (there := _opened(folder)) is not None:
+        if there.asked != asked:
+            then, now = asdict(there.asked), asdict(asked)
+            changed = {name: f"{then[name]} then, {now[name]} now" for name in now if then[name] != now[name]}
+            if "recipe" in changed:
+                changed["recipe"] = "the run file says something else"
+            differ = "; ".join(f"{name}: {how}" for name, how in changed.items())
+            raise StudyError(f"{folder} holds a study that was asked differently ({differ}); choose another --output")
+        return there
+    dataset = Dataset(asked.dataset)
+    comparisons = [_axis(dataset, axis) for axis in asked.axes]
+    if asked.decisions:
+        comparisons.append(_decisions(dataset, asked.decisions))
+    say("writing the clips")
+    places = {}
+    for name in dict.fromkeys(decision for each in comparisons for decision in each.shards.values()):
+        if not export(dataset, name)["clips"]:
+            raise DatasetError(f"{dataset}: decision {name!r} keeps no clip whose media is there")
+        places[name] = os.path.abspath(dataset.storage.url(f"shards/{name}")) if dataset.storage.is_local else (
+            dataset.storage.url(f"shards/{name}")
+        )  # fmt: skip
+    say("timing a few steps")
+    survey = _survey(asked.train, list(places.values()), folder, start)
+    usable = frozenset(survey["usable"])
+    table = dataset.clips(["clip_id"])
+    film = dict(zip(table["clip_id"].to_pylist(), table["source_id"].to_pylist(), strict=True))
+    laid_out = []
+    for each in comparisons:
+        subsets = {name: _kept(dataset, decision) & usable for name, decision in each.subsets.items()}
+        try:
+            drawn = draw(
+                subsets, film, seeds=asked.seeds, held_out=asked.held_out, most=asked.clips, batch=survey["batch"]
+            )
+        except DrawError as error:
+            raise StudyError(f"{each.name}: {error}") from None
+        _lay_out(each, drawn, places, folder)
+        facts = {"size": drawn.size, "held_out": len(drawn.held_out), "films_apart": drawn.films_apart}
+        laid_out.append(Comparison(**asdict(each) | facts))
+    load = Load(survey["steps"], survey["train_s"], max(each.held_out for each in laid_out), survey["video_s"])
+    epochs = survey["samples"] / min(each.size for each in laid_out)
+    made = Study(folder, asked, tuple(laid_out), load, survey["at_once"], epochs, survey["unusable"])
+    said = asdict(made)
+    del said["folder"]
+    _write(folder / "study.json", json.dumps({"version": 1, **said}, indent=1) + "\n")
+    return made
+
+
+def _opened(folder: Path) -> Study | None:
+    """The study in a folder, if there is one. Raises StudyError for a damaged one."""
+    path = folder / "study.json"
+    if not path.exists():
+        return None
+    try:
+        said = json.loads(path.read_text())
+        del said["version"]
+        lists = {name: tuple(said["asked"][name]) for name in ("axes", "decisions")}
+        asked = Asked(**said.pop("asked") | lists)
+        comparisons = tuple(Comparison(**each) for each in said.pop("comparisons"))
+        return Study(folder=folder, asked=asked, comparisons=comparisons, load=Load(**said.pop("load")), **said)
+    except (ValueError, KeyError, TypeError) as error:
+        raise StudyError(f"{path}: damaged ({error}); remove {folder}, or choose another --output") from None
+
+
+def _axis(dataset: Dataset, axis: str) -> Comparison:
+    """The paper's nested subsets of a score. All of their clips are in the shards of the one that drops nothing."""
+    made = [summary["name"] for summary in ablate(dataset, axis)]
+    names = [write_share(share).removesuffix("%") if share else "all" for share in SHARES]
+    return Comparison(axis.replace(":", "-"), True, dict(zip(names, made, strict=True)), dict.fromkeys(names, made[0]))
+
+
+def _decisions(dataset: Dataset, names: Sequence[str]) -> Comparison:
+    for name in names:
+        read_decision(dataset, name)  # says which there are
+    return Comparison("decisions", False, {name: name for name in names}, {name: name for name in names})
+
+
+def _survey(train: str | None, shards: list[str], folder: Path, start: Start) -> dict[str, Any]:
+    """What the model's side says of the clips and of the cost. Raises TrialError with what it refuses."""
+    _write(folder / "asked.json", json.dumps({"train": train, "shards": shards}))
+    (folder / "survey.json").unlink(missing_ok=True)
+    process = start("survey", folder.absolute(), 0)
+    try:
+        code = process.wait()
+    except BaseException:
+        process.terminate()
+        raise
+    if code:
+        raise TrialError(last_word(folder, code))
+    return dict(json.loads((folder / "survey.json").read_text()))
+
+
+def _lay_out(comparison: Comparison, drawn: Draw, places: dict[str, str], folder: Path) -> None:
+    """Write the trials of a comparison."""
+    root = folder.absolute() / comparison.name
+    _write(root / "held-out.txt", "\n".join(drawn.held_out) + "\n")
+    first = next(iter(comparison.subsets))
+    for subset, seeds in drawn.clips.items():
+        for seed, clips in enumerate(seeds):
+            _write(root / f"{subset}-{seed}" / "clips.txt", "\n".join(clips) + "\n")
+            trial = {
+                "train": "../../train.yaml",
+                "shards": [places[comparison.shards[subset]]],
+                "only": "clips.txt",
+                "held_out_shards": [places[comparison.shards[first]]],
+                "held_out": "../held-out.txt",
+                "seed": seed,
+                "videos": f"../videos/{subset}",
+            }
+            _write(root / f"{subset}-{seed}" / "trial.json", json.dumps(trial, indent=1) + "\n")
+
+
+def _kept(dataset: Dataset, decision: str) -> frozenset[str]:
+    table = dataset.read_table(f"decisions/{decision}.parquet", ["clip_id", "keep"])
+    return frozenset(table.filter(pc.field("keep"))["clip_id"].to_pylist())
+
+
+def _write(path: Path, text: str) -> None:
+    """A file that is whole or absent."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    partial = path.with_name(f".{path.name}.partial")
+    partial.write_text(text, encoding="utf-8")
+    partial.rename(path)
+
+
+# ---- results ---------------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """What came out of a comparison."""
+
+    comparison: Comparison
+    by: str
+    """The score that decides."""
+    scores: dict[str, dict[str, list[float]]]
+    """Score -> subset -> one number a seed."""
+    verdict: Verdict
+
+    @property
+    def best(self) -> str | None:
+        """The subset to take, if the study shows one."""
+        return None if self.verdict.best is None else list(self.comparison.subsets)[self.verdict.best]
+
+
+def run(study: Study, start: Start, at_once: int, show: Callable[[Progress], None]) -> list[Outcome]:
+    """Run what is left of the trials, and write results.json. Raises TrialError."""
+    run_trials(study.trials(), study.load, start, at_once, show)
+    found = [_outcome(study, each) for each in study.comparisons]
+    said = [asdict(each) | {"best": each.best} for each in found]
+    _write(study.folder / "results.json", json.dumps(said, indent=1) + "\n")
+    return found
+
+
+def _outcome(study: Study, comparison: Comparison) -> Outcome:
+    results = {
+        subset: [
+            json.loads((study.trial(comparison, subset, seed) / "result.json").read_text())
+            for seed in range(study.asked.seeds)
+        ]
+        for subset in comparison.subsets
+    }
+    everywhere = [name for name in SCORES if all(name in each for seeds in results.values() for each in seeds)]
+    if not everywhere:
+        raise StudyError(f"{study.folder}: the trials of {comparison.name} have no score in common; see their logs")
+    scores = {name: {subset: [r[name] for r in seeds] for subset, seeds in results.items()} for name in everywhere}
+    by = everywhere[0]
+    verdict = judge(list(scores[by].values()), higher_is_better=SCORES[by], nested=comparison.nested)
+    return Outcome(comparison, by, scores, verdict)

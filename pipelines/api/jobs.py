@@ -1,0 +1,120 @@
+"""`clipmill.curate` and `clipmill.score`: jobs from Python, with scorers as objects and errors as exceptions."""
+
+import json
+import os
+import warnings
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import nullcontext
+from functools import partial
+from typing import Any
+
+from curation.fetch.location import local_uri
+from curation.scoring.custom import ScorerError, reference_of
+from curation.scoring.scorer import Scorer
+from pipelines.api.clips import Clips, open_clips
+from pipelines.catalog.dataset import Dataset
+from pipelines.job import curate as curating
+from pipelines.job import score as scoring
+from pipelines.job.custom_scorers import with_scorers
+from pipelines.job.errors import JobFailed, Refused
+from pipelines.job.spec import Spec, parse_spec
+from pipelines.job.spec.changes import resolve
+from pipelines.job.spec.presets import with_preset
+from pipelines.job.status.failed_scores import failed_everywhere, failed_scores
+from pipelines.job.status.progress import Display, total_failure
+
+Place = str | os.PathLike[str]
+AnyScorer = Scorer | type[Scorer] | str
+
+
+def curate(
+    videos: Place | Iterable[Place],
+    output: Place,
+    *,
+    scorers: Sequence[AnyScorer] = (),
+    preset: str | None = None,
+    address: str | None = None,
+    progress: bool = True,
+    **spec: Any,
+) -> Clips:
+    """Cut videos into clips and score them, as `clipmill curate` does. Calling it again resumes the job.
+
+    Args:
+        videos: files, folders, globs, lists or URLs.
+        output: the dataset's folder or URL.
+        scorers: your own, as objects, classes, `module:name` or names of entry points.
+        preset: ready-made rules for the job's decision.
+        address: of a Ray cluster.
+        progress: show it on standard error.
+        spec: other keys of a job spec, e.g. `models={"profile": "small"}` or `gates={"black": {"max": 0.5}}`.
+
+    Returns:
+        All clips. `.decision("default")` gives those that the job's rules keep.
+
+    Raises:
+        SpecError, Refused: something is wrong before work starts.
+        JobFailed: the dataset cannot be written, no video can be read, or a score failed on every clip.
+        ClusterError: Ray cannot be started or reached.
+    """
+    names, objects = _named(scorers)
+    uris = [local_uri(os.fspath(each)) for each in ([videos] if isinstance(videos, str | os.PathLike) else videos)]
+    data = spec | {"input": {**spec.get("input", {}), "uris": uris}, "output": os.fspath(output), "scorers": names}
+    job = parse_spec(data, "curate")
+    job = with_preset(job, preset, warnings.warn) if preset else job
+    return _run(curating.curate, with_scorers(job, objects), address, progress)
+
+
+def score(
+    dataset: Place,
+    *,
+    scorers: Sequence[AnyScorer] = (),
+    decision: str | None = None,
+    address: str | None = None,
+    progress: bool = True,
+    **changes: Mapping[str, Any],
+) -> Clips:
+    """Add scores to the clips of a dataset, as `clipmill score` does. Arguments and errors are those of `curate`.
+
+    Args:
+        decision: score only the clips that it keeps.
+        changes: to the sections `scores`, `models` and `resources` of its spec, e.g. `models={"profile": "offline"}`.
+    """
+    names, objects = _named(scorers)
+    job = resolve(os.fspath(dataset), tuple(_assignments({**changes, **({"scorers": names} if names else {})})))
+    return _run(partial(scoring.score, decision=decision), with_scorers(job, objects, only=names), address, progress)
+
+
+def _assignments(changes: Mapping[str, Any], above: str = "") -> Iterable[str]:
+    for key, value in changes.items():
+        if isinstance(value, Mapping):
+            yield from _assignments(value, f"{above}{key}.")
+        else:
+            yield f"{above}{key}={json.dumps(value, default=os.fspath)}"
+
+
+def _named(scorers: Sequence[AnyScorer]) -> tuple[list[str], dict[str, Any]]:
+    """The scorers as a spec names them, and those that are objects by these names."""
+    if isinstance(scorers, str) or not isinstance(scorers, Sequence):
+        raise Refused("scorers: takes a list")
+    try:
+        names = [each if isinstance(each, str) else reference_of(each) for each in scorers]
+    except ScorerError as error:
+        raise Refused(f"scorers: {error}") from None
+    if twice := [name for name in names if names.count(name) > 1]:
+        raise Refused(f"scorers: {twice[0]} is given twice")
+    return names, {name: each for name, each in zip(names, scorers, strict=True) if not isinstance(each, str)}
+
+
+def _run(job: Callable[..., Dataset], spec: Spec, address: str | None, progress: bool) -> Clips:
+    with Display() if progress else nullcontext(lambda _: None) as show:
+        dataset = job(spec, address, show)
+    if reasons := total_failure(dataset.sources()):
+        raise JobFailed(f"no video could be used ({reasons}); see {dataset}/sources")
+    failed = failed_scores(dataset)
+    if problem := failed_everywhere(failed):
+        raise JobFailed(problem)
+    for name, each in failed.items():
+        if each.failures:
+            count = sum(each.reasons[reason] for reason in each.failures)
+            warnings.warn(f"{name} failed on {count} of {each.clips} clips ({each.failures[0]})", stacklevel=3)
+    return open_clips(spec.output)

@@ -1,0 +1,1 @@
+"""An open dataset: its clips, queries, decisions, edits and search."""

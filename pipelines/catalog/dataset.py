@@ -1,0 +1,128 @@
+"""A dataset directory: where its files are, and its tables as a reader may see them at any time.
+
+    job.yaml                  the resolved spec
+    sources/part-*.parquet    one row per source; a source is part of the dataset once its row is here
+    clips/part-*.parquet      one row per clip; rows of sources that are not committed do not count
+    media/*.tar               the clips' bytes; a clip's row says in which, and where
+
+While a job runs, `sources/` grows by small files (`part-live-*.parquet`), `clips/` and `media/` by one file per segment
+(`part-<source_id>-<k>`). At the end `pipelines.job.store.commit.compact` gives all three their canonical form.
+"""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.extra_columns import conformed, merged_schema
+from curation.dataset.schema import CLIPS, SOURCES
+from curation.dataset.storage import Storage
+from workers.tasks import each
+
+COMPACTION = "clips/.compaction.json"
+NEXT = ".next-"
+"""The plan of a compaction, and the prefix of its new files until it is done: see `pipelines.job.store.commit`."""
+SCORED = ".scored-"
+"""Scores that `clipmill score` has measured and that are not yet among the clips' rows: see `pipelines.job.score`."""
+
+
+class Dataset:
+    """One dataset, at a local path or an fsspec URL."""
+
+    def __init__(self, root: str | Path) -> None:
+        self.storage = Storage(root)
+
+    def __str__(self) -> str:
+        return self.storage.root
+
+    def sources(self) -> pa.Table:
+        """One row per source (`schema.SOURCES`), sorted by uri. Of two rows for a uri the one written last counts."""
+        table = pa.concat_tables([SOURCES.empty_table(), *self.source_parts(SOURCES.names)])
+        written = pa.array(range(table.num_rows), pa.int64())
+        order = [("source_uri", "ascending"), ("written", "ascending")]
+        table = table.append_column("written", written).sort_by(order).drop_columns("written")
+        uris = table["source_uri"]
+        last = pc.not_equal(uris.slice(1), uris.slice(0, max(0, len(uris) - 1))).to_pylist() + [True] * bool(len(uris))
+        return table.filter(pa.array(last, pa.bool_()))
+
+    def source_parts(self, columns: list[str]) -> Iterator[pa.Table]:
+        """These columns of the files of `sources/`, one after the other as they were written: where there are two rows
+        for a uri, the later one counts. Columns that an older file lacks are empty."""
+        for name in sorted(self.part_files("sources"), key=lambda name: (name.startswith("part-live-"), name)):
+            yield self._read(f"sources/{name}", SOURCES, columns)
+
+    def clip_schema(self) -> pa.Schema:
+        """`schema.CLIPS` and the extra columns of any file of `clips/`: users' scores and joined columns. Where files
+        describe a column differently, the newer ones count. Reads the footer of every file."""
+        names = sorted(self.part_files("clips"), key=len)  # compacted files, which are older, have the short names
+        calls = ((self.storage.uri, names[start : start + 256]) for start in range(0, len(names), 256))
+        return merged_schema(each(_schema_of, calls))
+
+    def _part_schema(self, name: str) -> pa.Schema:
+        with self.storage.fs.open(self.storage.path(f"clips/{name}"), "rb") as file:
+            return pq.read_schema(file)
+
+    def clips(self, columns: list[str] | None = None) -> pa.Table:
+        """One row per clip of the committed sources (`clip_schema`), sorted by source and time."""
+        names = None if columns is None else list(dict.fromkeys([*columns, "source_id", "start_pts"]))
+        whole = CLIPS if names and set(names) <= set(CLIPS.names) else self.clip_schema()
+        tables = [self.clip_part(name, names, whole) for name in self.part_files("clips")]
+        if not tables:
+            return whole.empty_table().select(names or whole.names)
+        table = pa.concat_tables(tables)
+        table = table.filter(pc.is_in(table["source_id"], pa.array(sorted(self.committed_ids()), pa.string())))
+        return table.sort_by([("source_id", "ascending"), ("start_pts", "ascending")])
+
+    def clip_part(self, name: str, columns: list[str] | None = None, schema: pa.Schema | None = None) -> pa.Table:
+        """These columns, by default all, of one file of `clips/`. Columns of `schema` that the file lacks are empty.
+
+        `schema`: by default `schema.CLIPS` and the file's own extra columns.
+        """
+        return self._read(f"clips/{name}", schema, columns)
+
+    def clip_bytes(self, row: dict[str, Any]) -> bytes:
+        """The mp4 of a clip, given its row."""
+        return self.storage.read_range(f"media/{row['media_file']}", row["media_offset"], row["media_size"])
+
+    def committed_ids(self) -> set[str]:
+        """Ids of the sources whose clips count."""
+        table = self.sources()
+        return set(table.filter(pc.equal(table["status"], "ok"))["source_id"].to_pylist())
+
+    def part_files(self, folder: str) -> list[str]:
+        """Names of the folder's Parquet parts: every row once, also while a compaction is under way."""
+        if folder == "clips" and (planned := self.compaction()) is not None:
+            there = set(self.storage.list("clips"))
+            return [NEXT + name if NEXT + name in there else name for name in planned["rename"]]
+        return [name for name in self.storage.list(folder) if name.startswith("part-") and name.endswith(".parquet")]
+
+    def compaction(self) -> dict[str, list[str]] | None:
+        """The compaction of `clips/` that has been decided on and not been finished, if there is one."""
+        try:
+            plan: dict[str, list[str]] = json.loads(self.storage.read(COMPACTION))
+        except FileNotFoundError:
+            return None
+        return plan
+
+    def read_table(self, name: str, columns: list[str] | None = None) -> pa.Table:
+        """One Parquet file of the dataset."""
+        return pq.read_table(arrow_file(self.storage.read(name)), columns=columns)
+
+    def _read(self, name: str, whole: pa.Schema | None, columns: list[str] | None) -> pa.Table:
+        """Columns of `whole` from a Parquet file, which may be older than some of them."""
+        file = pq.ParquetFile(arrow_file(self.storage.read(name)))
+        stored = file.schema_arrow  # once: every call converts the whole schema
+        whole, there = whole or merged_schema([stored]), set(stored.names)
+        schema = pa.schema([whole.field(name) for name in dict.fromkeys(columns)], whole.metadata) if columns else whole
+        many = file.metadata.num_rows > 1000  # for a few, handing a hundred columns to threads doubles the time
+        return conformed(file.read([name for name in schema.names if name in there], use_threads=many), schema)
+
+
+def _schema_of(root: str, names: list[str]) -> pa.Schema:
+    dataset = Dataset(root)
+    return merged_schema(dataset.storage.each(dataset._part_schema, names))

@@ -1,0 +1,179 @@
+"""Manual changes to clips: captions, tags, and keeping or dropping. The dashboard, commands and Python share these."""
+
+import fcntl
+import re
+import threading
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from curation.dataset.schema import BY_HAND, clip_caption
+from curation.decisions.rules import DECISION_NAME, Rule, Rules, parse_rules
+from curation.decisions.score_table import ScoreTable
+from curation.scorers.captions.kinds import _EDITED
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, bounds_of, names, outdated, read_decision, write_decision
+from pipelines.catalog.edits import CAPTION, TAG, Change, Edits, Values, counted
+
+_LONGEST_CAPTION = 20_000
+_MOST_CHOICES = 20_000  # they are listed in the decision's YAML, which is parsed whenever the decision is used
+_CHOOSING = threading.Lock()
+
+Originals = Mapping[str, str | None]
+"""By clip id, the caption that a clip has without an edit."""
+
+
+class Conflict(DatasetError):
+    """Somebody else changed a caption since it was shown. `caption` is theirs."""
+
+    def __init__(self, caption: str) -> None:
+        super().__init__("this caption was changed elsewhere; save again to replace that version")
+        self.caption = caption
+
+
+def original(row: Mapping[str, Any]) -> str | None:
+    """The caption of a clip's row, without any edit."""
+    return clip_caption({**row, _EDITED: None})
+
+
+def _stored(text: str | None, unedited: str | None) -> str | None:
+    """What is stored for a caption: nothing if it is empty or the same as without the edit."""
+    if text is None:
+        return None
+    if not isinstance(text, str) or len(text) > _LONGEST_CAPTION or re.search("[\ud800-\udfff]", text):
+        raise DatasetError(f"a caption is Unicode text of at most {_LONGEST_CAPTION} characters, got {text!r:.60}")
+    return None if text.strip() in ("", (unedited or "").strip()) else text.strip()
+
+
+def set_captions(
+    edits: Edits, captions: Mapping[str, str | None], originals: Originals, seen: str | None = None
+) -> Change | None:
+    """Edit captions; None or an empty one restores the original. Raises Conflict if the caption is no longer `seen`."""
+
+    def values() -> Values:
+        for clip_id, text in captions.items() if seen is not None else ():
+            now = edits.value(CAPTION, clip_id) or originals[clip_id] or ""
+            if now not in (seen, text):
+                raise Conflict(now)
+        return {(CAPTION, clip_id): _stored(text, originals[clip_id]) for clip_id, text in captions.items()}
+
+    return edits.commit("edit caption" if any(captions.values()) else "restore caption", values)
+
+
+class Replacement(NamedTuple):
+    """Search and replace. With `regex`, `old` is a Python regular expression and `new` may name its groups."""
+
+    old: str
+    new: str
+    regex: bool = False
+    ignore_case: bool = False
+
+    def preview(self, edits: Edits, originals: Originals) -> dict[str, tuple[str, str]]:
+        """Before and after, by clip id, of the captions that it changes. Raises DatasetError."""
+        if not self.old:
+            raise DatasetError("say which text to replace")
+        found = {}
+        try:
+            pattern = re.compile(self.old if self.regex else re.escape(self.old), re.IGNORECASE * self.ignore_case)
+            new = self.new if self.regex else self.new.replace("\\", r"\\")
+            for clip_id, unedited in originals.items():
+                before = edits.value(CAPTION, clip_id) or unedited
+                if before and (after := pattern.sub(new, before).strip()) != before.strip():
+                    if not after:
+                        raise DatasetError(f"this would leave clip {clip_id} without a caption; nothing was changed")
+                    found[clip_id] = before, after
+        except (re.error, IndexError, OverflowError) as error:
+            raise DatasetError(f"cannot replace {self.old!r} by {self.new!r}: {error}") from None
+        return found
+
+    def apply(self, edits: Edits, originals: Originals) -> Change | None:
+        def values() -> Values:
+            changed = self.preview(edits, originals)
+            return {(CAPTION, key): _stored(after, originals[key]) for key, (_, after) in changed.items()}
+
+        return edits.commit(f"replace {self.old!r} by {self.new!r}", values)
+
+
+def set_tag(edits: Edits, clip_ids: Sequence[str], tag: str, on: bool = True) -> Change | None:
+    """Add a tag to clips, or remove it."""
+    if not re.fullmatch(DECISION_NAME, tag):  # rules name tags as they name sets
+        raise DatasetError(f"{tag!r} cannot name a tag: use letters, digits, and - _ . after the first letter")
+    values = {(TAG + tag, clip_id): "" if on else None for clip_id in clip_ids}
+    return edits.commit(f"{'tag' if on else 'untag'} {tag}", lambda: values)
+
+
+def undo(edits: Edits, number: int | None = None) -> str:
+    """Take back a change, by default the last one that still has an effect. Returns what was done, in words."""
+    changes = {each.number: each for each in edits.refresh().changes}
+    if number is None:
+        undone = {each.undoes for each in changes.values()}
+        open_ = (key for key in reversed(changes) if changes[key].undoes is None and key not in undone)
+        number = next((key for key in open_ if edits.inverse(key)), None)
+        if number is None:
+            raise DatasetError("there is no caption or tag change to undo")
+    if number not in changes:
+        raise DatasetError(f"there is no change {number}; `clipmill edit history` lists them")
+    change = changes[number]
+    made = edits.commit(f"undo {number}", lambda: edits.inverse(change.number), number)
+    since = change.clips - (made.clips if made else 0)
+    left = f"; left alone, because changed again since: {since}" * bool(since)
+    return f"undone: {change.action} ({counted(change.clips - since)}){left}"
+
+
+def choice_words(choices: Mapping[str, str]) -> str:
+    """Such as "kept 2 clips, dropped 1 clip"."""
+    words = {"keep": "kept {}", "drop": "dropped {}", "": "left {} to the rules"}
+    counts = Counter(choices.values())
+    return ", ".join(text.format(counted(counts[key])) for key, text in words.items() if counts[key]) or "no clips"
+
+
+def with_manual(rules: Rules, choices: Mapping[str, str]) -> tuple[Rules, dict[str, str]]:
+    """Rules with clips to `keep`, `drop` or leave to the rules (""), and what the choices for these clips were."""
+    old = next((rule for rule in rules.rules if rule.score == BY_HAND.name), Rule(BY_HAND.name))
+    before = dict.fromkeys(old.keep, "keep") | dict.fromkeys(old.drop, "drop")
+    after = before | dict(choices)
+    keep, drop = (tuple(key for key, choice in after.items() if choice == which) for which in ("keep", "drop"))
+    if len(keep) + len(drop) > max(_MOST_CHOICES, len(before)):
+        raise DatasetError(
+            f"a decision holds up to {_MOST_CHOICES} manual choices, not {len(keep) + len(drop)}: use a filter, or tag "
+            "the clips and add the rule `found: {not_in: [TAG]}`"
+        )
+    manual = [Rule(BY_HAND.name, keep=keep, drop=drop)] * bool(keep or drop)
+    others = (rule for rule in rules.rules if rule is not old)
+    return replace(rules, rules=(*others, *manual)), {key: before.get(key, "") for key in choices}
+
+
+class Chosen(NamedTuple):
+    """The decision as saved, the clips' earlier choices, and a warning if more than these clips changed."""
+
+    decision: dict[str, Any]
+    before: dict[str, str]
+    warning: str
+
+
+def choose(dataset: Dataset, scores: ScoreTable, name: str, choices: Mapping[str, str]) -> Chosen:
+    """Save manual choices into a decision, beside those that it has. A dataset's first decision is created."""
+    with _alone(dataset):
+        rules, warning = Rules(), ""
+        if names(dataset):
+            record = read_decision(dataset, name)
+            rules = parse_rules(record, scores=scores.filterable)
+            if outdated(scores, bounds_of(scores, record), record):
+                warning = f"the dataset has changed since {name} was saved; its rules now apply to the current clips"
+        rules, before = with_manual(rules, choices)
+        return Chosen(write_decision(dataset, scores, rules, name), before, warning)
+
+
+@contextmanager
+def _alone(dataset: Dataset) -> Iterator[None]:
+    """Exclude other threads, and on a local dataset other processes, between reading a decision and saving it."""
+    with _CHOOSING:
+        if not dataset.storage.is_local:
+            yield
+            return
+        dataset.storage.local("edits").mkdir(exist_ok=True)
+        with dataset.storage.local("edits/.choices.lock").open("a") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            yield

@@ -1,0 +1,180 @@
+"""Manual caption edits and tags: an append-only journal beside the clips, which no job or rescoring touches.
+
+    edits/00000001.parquet ...    one change each: clip_id, field, value, before; what it was and when in the metadata
+
+A field is `caption` or `tag:NAME`; a null value removes it. The last row of a clip and field counts. A change is worked
+out from the journal so far and can only take the next number, so of two writers at once the later one starts over and
+nothing is overwritten. Undo is a change too.
+"""
+
+import fcntl
+import json
+import re
+import threading
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.segment import parquet_bytes
+from curation.decisions.score_table import SchemaError
+from curation.scorers.captions.kinds import _EDITED
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.formatting import count
+
+CAPTION, TAG = "caption", "tag:"
+TAGS = "manual_tags"  # in a clip's row; `tags` is a common column of the lists that videos come with
+_ROWS = pa.schema([(name, pa.string()) for name in ("clip_id", "field", "value", "before")])
+_FILE = re.compile(r"\d{8}\.parquet")
+_ABOUT = b"clipmill_edit"
+
+Values = Mapping[tuple[str, str], str | None]
+"""New values by field and clip id."""
+
+
+@dataclass(frozen=True)
+class Change:
+    """One entry of the journal. `undoes`: the number of the change that it takes back."""
+
+    number: int
+    action: str
+    time: str
+    clips: int
+    undoes: int | None = None
+
+    @property
+    def words(self) -> str:
+        return f"{self.action} ({counted(self.clips)})"
+
+
+def counted(clips: int) -> str:
+    return f"{count(clips)} clip{'s' * (clips != 1)}"
+
+
+class Edits:
+    """A dataset's edits as of the last `refresh`. Safe to share between threads."""
+
+    def __init__(self, dataset: Dataset) -> None:
+        self._dataset, self._lock = dataset, threading.RLock()
+        self._stamps: dict[str, tuple[Any, ...]] = {}
+        self._fields: dict[str, dict[str, str]] = {}
+        self.changes: list[Change] = []
+
+    def refresh(self) -> "Edits":
+        """Read the changes that are new. Raises SchemaError for a damaged file."""
+        with self._lock:
+            stamps = {name: each for name, each in self._dataset.storage.stamps("edits").items() if _FILE.match(name)}
+            if not self._stamps.items() <= stamps.items():  # `forget` has rewritten some
+                self._stamps, self._fields, self.changes = {}, {}, []
+            new = [name for name in stamps if name not in self._stamps]
+            for name, table in zip(new, self._dataset.storage.each(self._read, new), strict=True):
+                columns = (table[key].to_pylist() for key in ("clip_id", "field", "value"))
+                for clip_id, field, value in zip(*columns, strict=True):
+                    values = self._fields.setdefault(field, {})
+                    if value is None:
+                        values.pop(clip_id, None)
+                    else:
+                        values[clip_id] = value
+                about = json.loads(table.schema.metadata[_ABOUT])
+                self.changes.append(Change(int(name[:8]), about["action"], about["time"], len(table), about["undoes"]))
+                self._stamps[name] = stamps[name]
+        return self
+
+    def _read(self, name: str) -> pa.Table:
+        data = self._dataset.storage.read(f"edits/{name}")
+        try:
+            table = pq.ParquetFile(arrow_file(data)).read(_ROWS.names, use_threads=False)
+            if table.schema.equals(_ROWS) and _ABOUT in (table.schema.metadata or {}):
+                return table
+        except (ValueError, OSError):
+            pass
+        raise SchemaError(f"{self._dataset}: edits/{name} is damaged; restore it, or delete it to lose that one change")
+
+    def value(self, field: str, clip_id: str) -> str | None:
+        return self._fields.get(field, {}).get(clip_id)
+
+    def captions(self) -> pa.Table:
+        """`clip_id` and `caption_edited` of the edited clips."""
+        with self._lock:
+            edited = self._fields.get(CAPTION, {})
+            schema = pa.schema([("clip_id", pa.string()), (_EDITED, pa.string())])
+            return pa.table([list(edited), list(edited.values())], schema)
+
+    def tags(self) -> dict[str, int]:
+        """The number of clips by tag; 0 for a tag that was used once and is on no clip now."""
+        with self._lock:
+            return {key[len(TAG) :]: len(ids) for key, ids in sorted(self._fields.items()) if key.startswith(TAG)}
+
+    def tagged(self, tag: str) -> pa.Array:
+        """Ids of the clips with this tag."""
+        with self._lock:
+            return pa.array(list(self._fields.get(TAG + tag, ())), pa.string())
+
+    def overlay(self, rows: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+        """The rows, each with `caption_edited` and `manual_tags`."""
+        tags = self.tags()
+        return [
+            row
+            | {_EDITED: self.value(CAPTION, row["clip_id"])}
+            | {TAGS: [tag for tag in tags if self.value(TAG + tag, row["clip_id"]) is not None]}
+            for row in rows
+        ]
+
+    def commit(self, action: str, values: Callable[[], Values], undoes: int | None = None) -> Change | None:
+        """Append a change; None if it would change nothing. `values` is called again after another writer was first."""
+        with self._lock:
+            while True:
+                self.refresh()
+                rows = [
+                    {"clip_id": clip_id, "field": field, "value": value, "before": before}
+                    for (field, clip_id), value in values().items()
+                    if value != (before := self.value(field, clip_id))
+                ]
+                if not rows:
+                    return None
+                number = self.changes[-1].number + 1 if self.changes else 1
+                about = {"action": action, "time": datetime.now(UTC).isoformat(timespec="seconds"), "undoes": undoes}
+                table = pa.Table.from_pylist(rows, _ROWS.with_metadata({_ABOUT: json.dumps(about)}))
+                try:
+                    self._create(f"edits/{number:08d}.parquet", parquet_bytes(table))
+                except FileExistsError:
+                    continue
+                return next(each for each in reversed(self.refresh().changes) if each.number == number)
+
+    def _create(self, name: str, data: bytes) -> None:
+        """Write a whole file where there is none. Raises FileExistsError."""
+        storage = self._dataset.storage
+        if not storage.is_local:
+            storage.create(name, data)
+            return
+        storage.local("edits").mkdir(exist_ok=True)
+        with storage.local("edits/.lock").open("a") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if storage.exists(name):
+                raise FileExistsError(name)
+            storage.write(name, data)
+
+    def inverse(self, number: int) -> Values:
+        """What takes a change back. Values that were changed again since stay as they are."""
+        rows = self._read(f"{number:08d}.parquet").to_pylist()
+        return {
+            (row["field"], row["clip_id"]): row["before"]
+            for row in rows
+            if self.value(row["field"], row["clip_id"]) == row["value"]
+        }
+
+
+def forget(dataset: Dataset, clip_ids: Sequence[str] | pa.Array) -> None:
+    """Erase these clips from every change. Emptied files stay, so that no number is used twice."""
+    edits, gone = Edits(dataset), pa.array(clip_ids, pa.string())
+    for name in filter(_FILE.match, dataset.storage.list("edits")):
+        table = edits._read(name)
+        rest = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))
+        if len(rest) < len(table):
+            dataset.storage.write(f"edits/{name}", parquet_bytes(rest))
+    dataset.storage.remove_leftovers("edits")

@@ -1,0 +1,263 @@
+"""Finding clips by what they show: by words, by a clip or a picture that they are like, and by what they are not.
+
+    finder = Finder(dataset, open_clip_table(dataset))
+    found = finder.find(Question(words="a dog runs on a beach", without=["text overlay"]), most=20)
+
+Pictures are asked through the clips' embeddings, with both towers of the model that made them. Where there are none, or
+that model is not here, words are looked for in the captions, and `Found.notes` says so.
+"""
+
+import operator
+import re
+import shlex
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field, replace
+from threading import Lock
+from typing import Any, BinaryIO
+
+import numpy as np
+from PIL import Image, ImageOps, UnidentifiedImageError
+
+from curation.dataset.data_files import read_yaml
+from curation.dataset.schema import CAPTIONS, FOUND
+from curation.decisions.rules import parse_rules
+from curation.decisions.score_table import ScoreTable, text
+from curation.errors import CannotScore
+from curation.scorers.captions.merge import content_words
+from curation.weights.packaged import WeightsUnavailable
+from curation.weights.registry import choose, formerly, load, load_texts, name_of
+from pipelines.catalog._cutoff import CAPTION_CUTOFF, cutoff
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, check_name, write_decision
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.sets import write_set
+from pipelines.catalog.vectors import Clips, Nearest, model_of, nearest
+
+_MOST_WORDS = 60  # each has a bit of a whole number
+_WITHOUT = 0.5  # how much what is not wanted counts against what is
+_PICTURE_PX = 512  # of which the models see less: a photograph of 50 million pixels need not become as many numbers
+
+
+@dataclass(frozen=True)
+class Question:
+    """What is looked for.
+
+    Attributes:
+        words: what the clip shows.
+        like: ids of clips that it is like.
+        pictures: files that it is like, or RGB frames (H, W, 3) as `read_picture` gives them.
+        without: what it does not show, in words.
+        captions: look for the words in captions, though there may be embeddings.
+    """
+
+    words: str = ""
+    like: Sequence[str] = ()
+    pictures: Sequence[str | np.ndarray] = ()
+    without: Sequence[str] = ()
+    captions: bool = False
+
+
+@dataclass(frozen=True)
+class Found:
+    """Places in `scores`, the likest first, how like each is (1: as like as can be), and what a person should know."""
+
+    places: list[int]
+    likeness: list[float]
+    notes: list[str] = field(default_factory=list)
+    cutoff: float = -1.0
+    """The likeness from which a clip counts as a match."""
+
+    def _matches(self, least: float | None = None) -> "Found":
+        """Those at or above the cut-off, or `least` in its place."""
+        least = self.cutoff if least is None else least
+        count = bisect_right(self.likeness, -least, key=operator.neg)
+        return Found(self.places[:count], self.likeness[:count], self.notes, least)
+
+
+class Finder:
+    """Answers questions about one dataset; what the first needs to open is kept for the others."""
+
+    def __init__(self, dataset: Dataset, scores: Clips, say: Callable[[str], None] = lambda line: None) -> None:
+        """`say`: told what takes a while."""
+        self._dataset, self._scores, self._say = dataset, scores, say
+        self._model, self._edits = model_of(scores), Edits(dataset)
+        self._nearest: Nearest | None = None
+        self._towers: Any = None
+        self._opening, self._loading = Lock(), Lock()
+
+    def prepare(self, question: Question | None = None) -> None:
+        """Open the clips' vectors now, and the model that such a question needs, so that it need not wait for them.
+        From any thread, while the dataset is asked for other things."""
+        question = question or Question()
+        if not question.captions and self._no_pictures(question) is None:
+            self._vectors()
+
+    def find(self, question: Question, most: int) -> Found:
+        """Up to `most` clips. Raises DatasetError for a question that this dataset cannot answer."""
+        if not (question.words.strip() or question.like or question.pictures):
+            raise DatasetError("say what to look for: text, a clip or an image")
+        why = "as asked" if question.captions else self._no_pictures(question)
+        if why is None:
+            return self._by_pictures(question, most)
+        if question.like or question.pictures:
+            raise DatasetError(f"cannot search by similarity: {why}")
+        found = self._by_captions(question, most)
+        return found if question.captions else replace(found, notes=[f"searched in captions: {why}"])
+
+    def _no_pictures(self, question: Question) -> str | None:
+        """Why the clips' pictures cannot be asked; None where they can."""
+        if self._model is None:
+            command = f"clipmill score {shlex.quote(str(self._dataset))} --set models.profile=offline"
+            return f"no clip has an embedding; `{command}` makes them"
+        if question.words.strip() or question.without or question.pictures:
+            try:
+                self._open_towers(images=bool(question.pictures))
+            except (WeightsUnavailable, ValueError, OSError) as error:
+                return f"{self._model} is not here ({error})"
+        return None
+
+    def _open_towers(self, *, images: bool) -> None:
+        """Load the model of the embeddings, as the dataset's job names it; what embeds texts alone is there sooner. The
+        vectors are opened meanwhile. Raises WeightsUnavailable or ValueError."""
+        with self._loading:
+            if self._towers is not None and (hasattr(self._towers, "embed_images") or not images):
+                return
+            models = (read_yaml(self._dataset.storage.read("job.yaml")) or {}).get("models", {})
+            role = models.get("roles", {}).get("similarity", {})
+            given = {key: value for key, value in role.items() if value is not None}
+            if "implementation" not in given and (former := formerly("similarity", str(self._model))):
+                given["implementation"] = former
+            choice = choose(models.get("profile", "off"), {"similarity": given} if given else {}).get("similarity")
+            if choice is None or name_of(choice) != self._model:
+                raise WeightsUnavailable(f"job.yaml names {'no model' if choice is None else name_of(choice)}")
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(self._vectors)
+                self._towers = load(choice) if images else load_texts(choice)
+
+    def _vectors(self) -> Nearest:
+        with self._opening:
+            if self._nearest is None:
+                assert self._model is not None
+                self._nearest = nearest(self._scores, self._model, str(self._dataset), self._say)
+            return self._nearest
+
+    def _by_pictures(self, question: Question, most: int) -> Found:
+        wanted = [*map(self._clip, question.like), *map(self._picture, question.pictures)]
+        if question.words.strip():
+            wanted.append(self._towers.embed_texts([question.words])[0])
+        vector = np.mean(wanted, axis=0)
+        if question.without:
+            vector = vector - _WITHOUT * self._towers.embed_texts(list(question.without)).mean(axis=0)
+        vector = np.asarray(vector / max(float(np.linalg.norm(vector)), 1e-12), np.float32)
+        places, likeness = self._vectors().search(vector, most)
+        kinds = {"text": bool(question.words.strip()), "example": bool(question.like or question.pictures)}
+        least = cutoff(str(self._model), float(likeness.max(initial=-1)), negative=bool(question.without), **kinds)
+        return Found(places.tolist(), likeness.astype(float).round(4).tolist(), cutoff=least)
+
+    def _clip(self, clip_id: str) -> np.ndarray:
+        """The vector of a clip."""
+        rows = self._scores.con.execute("SELECT place FROM clips WHERE clip_id = ?", [clip_id]).fetchall()
+        vector = self._vectors().vector(rows[0][0]) if rows else None
+        if vector is None:
+            what = "is not there" if not rows else f"has no embedding by {self._model}"
+            raise DatasetError(f"{self._dataset}: clip {clip_id} {what}")
+        return vector
+
+    def _picture(self, picture: str | np.ndarray) -> np.ndarray:
+        """The vector of a picture."""
+        frame = read_picture(picture, picture) if isinstance(picture, str) else picture
+        try:
+            return np.asarray(self._towers.embed_images([frame])[0])
+        except CannotScore as error:
+            raise DatasetError(f"{picture if isinstance(picture, str) else 'the image'}: {error}") from None
+
+    def _by_captions(self, question: Question, most: int) -> Found:
+        """Clips whose captions have the most, and the rarest, of the words."""
+        tests = [_holds(word) for word in _terms(question.words)[:_MOST_WORDS]]
+        refused = [" AND ".join(_holds(word) for word in _terms(phrase)) for phrase in question.without]
+        kept = "".join(f" AND NOT ({each})" for each in refused if each)
+        bits = " + ".join(f"({test}::UTINYINT::BIGINT << {bit})" for bit, test in enumerate(tests))
+        edited, source, own = self._edits.refresh().captions(), "clips", "caption_{}"
+        if len(edited):  # an edit replaces all of a clip's captions
+            self._scores.con.register("edited", edited)
+            source, own = "clips LEFT JOIN edited USING (clip_id)", "coalesce(caption_edited, caption_{})"
+        lower = ", ".join(f"lower({own.format(kind)}) AS {kind}" for kind in CAPTIONS)  # once, not for each word
+        sql = f"SELECT place, {bits} AS held FROM (SELECT place, {lower} FROM {source}) WHERE held > 0{kept}"
+        rows = self._scores.con.execute(sql).fetchnumpy()
+        held = (np.asarray(rows["held"], np.int64)[:, None] >> np.arange(len(tests)) & 1).astype(bool)
+        rarity = np.log1p(self._scores.starts[-1] / np.maximum(held.sum(0), 1))
+        likeness = held @ rarity / rarity.sum()
+        best = np.lexsort((rows["place"], -likeness))[:most]
+        return Found(rows["place"][best].tolist(), likeness[best].round(4).tolist(), cutoff=CAPTION_CUTOFF)
+
+
+def read_picture(file: str | BinaryIO, name: str) -> np.ndarray:
+    """The RGB frame (H, W, 3) of a picture, upright, not much larger than the models look at it. Raises DatasetError,
+    which calls the file `name`."""
+    try:
+        with Image.open(file) as picture:
+            picture.draft("RGB", (_PICTURE_PX, _PICTURE_PX))  # a JPEG is decoded at about this size
+            upright = ImageOps.exif_transpose(picture).convert("RGB")
+    except FileNotFoundError:
+        raise DatasetError(f"{name} is neither the id of a clip nor an image") from None
+    except UnidentifiedImageError:
+        raise DatasetError(f"{name} is not an image that can be read") from None
+    except (OSError, SyntaxError, ValueError, Image.DecompressionBombError) as error:  # SyntaxError: a broken PNG
+        raise DatasetError(f"{name} cannot be read as an image: {error}") from None
+    scale = _PICTURE_PX / min(upright.size)
+    if scale < 1:
+        upright = upright.resize(
+            [round(side * scale) for side in upright.size], Image.Resampling.LANCZOS, reducing_gap=3
+        )
+    return np.asarray(upright)
+
+
+def _terms(phrase: str) -> list[str]:
+    """The stems of a phrase's content words; of one in another alphabet its words as they are."""
+    return sorted(content_words(phrase)) or phrase.lower().split()
+
+
+def _holds(word: str) -> str:
+    """SQL that says whether one of a clip's captions, in lower case, has a word that begins so. (To join the captions
+    first would take three times as long.)"""
+    inside, first = text(f" {word}" if word.isascii() else word), text(word)
+    tests = [f"contains({kind}, {inside}) OR starts_with({kind}, {first})" for kind in CAPTIONS]
+    return f"coalesce({' OR '.join(tests)}, false)"
+
+
+_TOLD = ("clip_id", "source_uri", "start_s", "duration_s", "thumbnail_size", *(f"caption_{kind}" for kind in CAPTIONS))
+
+
+def told(clips: Clips, places: Sequence[int]) -> list[dict[str, Any]]:
+    """What is said of clips that were found, in the order given."""
+    return _read_columns(clips, places, _TOLD)
+
+
+def _read_columns(clips: Clips, places: Sequence[int], columns: Sequence[str]) -> list[dict[str, Any]]:
+    """A few columns of a few clips, with `place`, in the order given."""
+    wanted = np.asarray(places, np.int64)
+    files = np.searchsorted(clips.starts, wanted, "right") - 1
+    found: dict[int, dict[str, Any]] = {}
+    for number in np.unique(files):
+        start, source, place = 0, "clips", "place"
+        if clips.files:
+            start, place = int(clips.starts[number]), "file_row_number"
+            source = f"read_parquet({text(clips.files[number])}, file_row_number = true)"
+        rows = ", ".join(str(each - start) for each in wanted[files == number])
+        pattern = "|".join(map(re.escape, ("clip_id", *columns)))
+        there = f"COLUMNS({text(f'^({pattern})$')})"  # those that are: an older file lacks some
+        result = clips.con.execute(f"SELECT {place}, {there} FROM {source} WHERE {place} IN ({rows})")
+        names = [column[0] for column in result.description or []][1:]
+        for row, *values in result.fetchall():
+            found[start + row] = dict.fromkeys(columns) | dict(zip(names, values, strict=True), place=start + row)
+    return [found[place] for place in places]
+
+
+def save_found(dataset: Dataset, scores: ScoreTable, found: Found, name: str) -> dict[str, Any]:
+    """Keep what was found as a set of clips (`pipelines.catalog.sets`), and as a decision that keeps this set alone.
+    Returns what `write_decision` does, and raises what it raises."""
+    check_name(name)
+    write_set(dataset, name, [row["clip_id"] for row in told(scores, found.places)], found.likeness)
+    return write_decision(dataset, scores, parse_rules({FOUND.name: {"in": [name]}}), name)

@@ -1,0 +1,240 @@
+"""Clips filtered and sorted by any column, source, verdict or search, as places in a `ScoreTable`."""
+
+import operator
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from difflib import get_close_matches
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.dataset.schema import CAPTIONS, Score, clip_caption
+from curation.decisions.columns import BOOLEAN, precision
+from curation.decisions.decide import marked, outcome
+from curation.decisions.reasons import DROPPED_BY_HAND, KEPT_BY_HAND, Bound
+from curation.decisions.score_table import ScoreTable, high_column
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.find import Found, Question, _read_columns
+
+_CONDITION = re.compile(r"\s*([\w.\-]+)\s*(>=|<=|!=|!~|==|=|>|<|~)\s*(.*?)\s*", re.S)
+_COMPARE = {">=": operator.ge, "<=": operator.le, ">": operator.gt, "<": operator.lt, "=": operator.eq}
+_CAPTIONS = [f"caption_{kind}" for kind in CAPTIONS]
+_FEW = 1000  # clips whose rows are picked out of the files; for more, whole columns are faster
+MANUAL = ("caption", "edited", "tag")
+"""What conditions can name besides columns: the caption as exported, whether it is edited, and the clip's tags."""
+
+
+@dataclass(frozen=True)
+class Query:
+    """Which clips, in which order.
+
+    Attributes:
+        where: conditions such as `height>=720`, `camera=static`, `caption~dog`; all must hold.
+        source: a source's id, URI or file name.
+        verdict: `kept`, `dropped` or one reason, such as `text_area above`.
+        search: text; only clips above the search's cut-off are listed, by default the most similar first.
+        sort: a column, descending with `-` before it. Clips without a value come last.
+        min_similarity: replaces the search's cut-off.
+    """
+
+    where: Sequence[str] = ()
+    source: str = ""
+    verdict: str = ""
+    search: str = ""
+    sort: str = ""
+    min_similarity: float | None = None
+
+
+@dataclass
+class Listing:
+    places: np.ndarray
+    similarity: np.ndarray | None = None  # of a search, by place
+    notes: list[str] = field(default_factory=list)
+    cutoff: float | None = None
+
+
+def listed(
+    scores: ScoreTable, edits: Edits, bounds: Sequence[Bound], query: Query, find: Callable[[Question, int], Found]
+) -> Listing:
+    """Answer a query; `bounds` give the verdicts. Raises DatasetError."""
+    wanted = np.ones(scores.clips, bool)
+    for condition in query.where:
+        wanted &= _holds(scores, edits, condition)
+    if query.source:
+        wanted &= of_source(scores, source_id(scores, query.source))
+    if query.verdict:
+        wanted &= _with_verdict(scores, bounds, query.verdict)
+    result = Listing(np.flatnonzero(wanted))
+    if query.search.strip():
+        matches = find(Question(query.search), max(1, scores.clips))._matches(query.min_similarity)
+        places = np.asarray(matches.places, np.int64)
+        similarity = np.full(scores.clips, np.nan, np.float32)
+        similarity[places] = matches.likeness
+        result = Listing(places[wanted[places]], similarity, matches.notes, matches.cutoff)
+    if query.sort:
+        result.places = ordered(scores, edits, result.places, query.sort)
+    return result
+
+
+def ordered(scores: ScoreTable, edits: Edits, places: np.ndarray, sort: str) -> np.ndarray:
+    """The places in the order of a column, descending with `-` before it. Equal values keep their order."""
+    descending, name = sort.startswith("-"), sort.removeprefix("-")
+    if name in ("edited", "tag"):
+        raise DatasetError(f"clips cannot be sorted by {name}, only filtered")
+    values = None if name == "caption" else values_of(scores, name)
+    if values is None:
+        texts = captions(scores, edits) if name == "caption" else _texts(scores, column_of(scores, name))
+        order = pc.array_sort_indices(texts.take(places), "descending" if descending else "ascending")
+        return places[np.asarray(order)]
+    return places[np.argsort(-values[places] if descending else values[places], kind="stable")]
+
+
+def sort_values(scores: ScoreTable, result: Listing, sort: str) -> tuple[np.ndarray | None, list[str]]:
+    """What to show beside sorted clips: numbers by place, or the name of a text column to read, or neither."""
+    name = sort.removeprefix("-")
+    if name in ("", "caption"):
+        return result.similarity, []
+    numbers = values_of(scores, name)
+    return numbers, [column_of(scores, name).column] * (numbers is None)
+
+
+def column_of(scores: ScoreTable, name: str) -> Score:
+    """The score or column of that name, with dots or underscores. Raises DatasetError."""
+    for each in scores.filterable:
+        if name in (each.name, each.column):
+            return each
+    known = [each.name for each in scores.filterable] + list(MANUAL)
+    near = get_close_matches(name, known, 3)
+    hint = f"did you mean {' or '.join(near)}?" if near else "`clipmill browse DATASET --columns` lists them"
+    raise DatasetError(f"no column is called {name!r}; {hint}")
+
+
+def values_of(scores: ScoreTable, name: str) -> np.ndarray | None:
+    """A numeric column by place, NaN without a value; of a per-frame score its maximum. None for text."""
+    column = column_of(scores, name)
+    return None if column.kind == "label" else scores.column(high_column(scores.score(column.name), "any"))
+
+
+def _texts(scores: ScoreTable, column: Score) -> pa.ChunkedArray:
+    parts = [table[column.column].cast(pa.large_string()) for _, table in scores.stream([column.column])]
+    return pa.chunked_array([chunk for part in parts for chunk in part.chunks], pa.large_string())
+
+
+def captions(scores: ScoreTable, edits: Edits | None = None) -> pa.ChunkedArray:
+    """Every clip's caption by place, as `clip_caption` chooses it; without `edits`, the unedited one."""
+    edited, chunks = edits.captions() if edits else None, []
+    for _, table in scores.stream(["clip_id", *_CAPTIONS]):
+        kinds = [pc.if_else(pc.equal(table[name], ""), None, table[name]) for name in _CAPTIONS]
+        if edited:
+            kinds.insert(0, edited.column(1).take(pc.index_in(table["clip_id"], edited["clip_id"])))
+        chunks += pc.coalesce(*kinds).cast(pa.large_string()).chunks
+    return pa.chunked_array(chunks, pa.large_string())
+
+
+def clip_ids(scores: ScoreTable, places: np.ndarray) -> list[str]:
+    """The ids of these clips."""
+    found: list[str] = _texts(scores, column_of(scores, "clip_id")).take(places).to_pylist()
+    return found
+
+
+def originals(scores: ScoreTable, places: np.ndarray) -> dict[str, str | None]:
+    """The unedited captions of these clips, by clip id."""
+    if len(places) <= _FEW:
+        rows = _read_columns(scores, places.tolist(), ["clip_id", *_CAPTIONS])
+        return {row["clip_id"]: clip_caption(row) for row in rows}
+    return dict(zip(clip_ids(scores, places), captions(scores).take(places).to_pylist(), strict=True))
+
+
+def places_of(scores: ScoreTable, ids: Sequence[str]) -> np.ndarray:
+    """The places of clips. Raises DatasetError for an id that is not in the dataset."""
+    found = pc.index_in(pa.array(ids, pa.large_string()), _texts(scores, column_of(scores, "clip_id")))
+    if found.null_count:
+        raise DatasetError(f"no clip has the id {ids[found.to_pylist().index(None)]!r}")
+    return np.asarray(found, np.int64)
+
+
+def _among(scores: ScoreTable, ids: pa.Array | pa.ChunkedArray) -> np.ndarray:
+    return np.asarray(pc.is_in(_texts(scores, column_of(scores, "clip_id")), ids.cast(pa.large_string())), bool)
+
+
+def _holds(scores: ScoreTable, edits: Edits, condition: str) -> np.ndarray:
+    """Which clips satisfy a condition. A clip without a value satisfies only `!=` and `!~`."""
+    match = _CONDITION.fullmatch(condition)
+    if match is None:
+        raise DatasetError(f"{condition!r} is not a condition; write e.g. height>=720, camera=static or caption~dog")
+    name, sign, value = match.groups()
+    negated, sign = sign.startswith("!"), {"==": "="}.get(sign, sign).removeprefix("!")
+    numbers = None if name in MANUAL else values_of(scores, name)
+    allowed = ("=",) if name in ("tag", "edited") else ("=", "~") if numbers is None else tuple(_COMPARE)
+    if sign not in allowed:
+        signs = [*allowed, *(f"!{each}" for each in allowed if each in ("=", "~"))]
+        raise DatasetError(f"{condition}: {name} takes {', '.join(signs)}")
+    if numbers is not None:
+        found = _COMPARE[sign](numbers, _number(value, precision(column_of(scores, name)), condition))
+    elif name == "tag":
+        _check(value, list(edits.tags()), condition)
+        found = _among(scores, edits.tagged(value))
+    elif name == "edited":
+        _check(value, BOOLEAN, condition)
+        found = _among(scores, edits.captions()["clip_id"]) == (value == "true")
+    else:
+        if name != "caption" and sign == "=" and (labels := column_of(scores, name).labels):
+            _check(value, labels, condition)
+        texts = captions(scores, edits) if name == "caption" else _texts(scores, column_of(scores, name))
+        texts = texts.fill_null("")
+        found = pc.equal(texts, value) if sign == "=" else pc.match_substring(texts, value, ignore_case=True)
+    return np.asarray(found, bool) != negated
+
+
+def _number(text: str, kind: type[np.floating], condition: str) -> np.floating:
+    try:
+        with np.errstate(over="ignore"):
+            number = kind(float(text))
+    except ValueError:
+        number = kind("nan")
+    if not np.isfinite(number):
+        raise DatasetError(f"{condition}: {text!r} is not a number")
+    return number
+
+
+def _check(value: str, known: Sequence[str], what: str) -> None:
+    if value not in known:
+        raise DatasetError(f"{what}: there is no {value!r}; there are: {', '.join(known) or 'none yet'}")
+
+
+def source_id(scores: ScoreTable, name: str) -> str:
+    """The id of the source with this id, URI or file name. Raises DatasetError."""
+    sql = """SELECT source_id, min(source_uri) FROM sources WHERE source_id IS NOT NULL
+        AND (source_id = $1 OR source_uri = $1 OR ends_with(source_uri, '/' || $1)
+            OR ends_with(split_part(source_uri, '::', 1), '/' || $1)) GROUP BY 1 ORDER BY 2 LIMIT 3"""
+    found = scores.con.execute(sql, [name]).fetchall()
+    if not found:
+        raise DatasetError(f"no source has the id, URI or file name {name!r}")
+    if len(found) > 1:
+        raise DatasetError(f"several sources are called {name!r}; give one in full, such as {found[0][1]}")
+    return str(found[0][0])
+
+
+def of_source(scores: ScoreTable, source: str) -> np.ndarray:
+    """Which clips are from the source with this id: bool (clips,)."""
+    ((number,),) = scores.con.execute("SELECT hash(?::VARCHAR)", [source]).fetchall()
+    return np.asarray(scores.source == np.uint64(number))
+
+
+def verdicts(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, int]:
+    """The number of clips that are kept, are dropped, and have each reason."""
+    result = outcome(scores, bounds)
+    counts = {"kept": result.kept[0], "dropped": result.all[0] - result.kept[0]}
+    return counts | {each.text: result.total(result.has([each]))[0] for each in result.reasons}
+
+
+def _with_verdict(scores: ScoreTable, bounds: Sequence[Bound], verdict: str) -> np.ndarray:
+    with marked(scores, bounds) as marks:
+        if verdict in ("kept", "dropped"):
+            return np.asarray(marks.keeps == (verdict == "kept"))
+        reasons = {each.text: each for each in marks.reasons}
+        _check(verdict, ["kept", "dropped", *dict.fromkeys([*reasons, KEPT_BY_HAND, DROPPED_BY_HAND])], "verdict")
+        return marks.has(reasons[verdict]) if verdict in reasons else np.zeros(scores.clips, bool)

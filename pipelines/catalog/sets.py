@@ -1,0 +1,44 @@
+"""Sets of clips by name, which the rule `found` asks for. What `clipmill find` has found becomes one.
+
+sets/NAME.parquet    clip_id, likeness; the most alike first
+"""
+
+import re
+from collections.abc import Sequence
+
+import pyarrow as pa
+
+from curation.dataset.segment import parquet_bytes
+from curation.decisions.rules import DECISION_NAME, RulesError
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.edits import Edits
+
+SET: pa.Schema = pa.schema(
+    [
+        pa.field("clip_id", pa.string(), metadata={"doc": "as in clips/"}),
+        pa.field("likeness", pa.float32(), metadata={"doc": "to what was asked for"}),
+    ]
+)
+
+
+def write_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Sequence[float]) -> None:
+    """Write a set of clips, in the place of one of the same name. Raises RulesError for what is no name."""
+    if not re.fullmatch(DECISION_NAME, name):
+        raise RulesError(f"{name!r} cannot name a set of clips: use letters, digits, and - _ . after the first letter")
+    dataset.storage.write(f"sets/{name}.parquet", parquet_bytes(pa.table([clip_ids, likeness], SET)))
+
+
+def read_set(dataset: Dataset, name: str) -> pa.Array:
+    """The clip ids of a set, and those with a tag of that name. Raises RulesError, naming the sets there are."""
+    edits = Edits(dataset).refresh()
+    try:
+        listed = dataset.read_table(f"sets/{name}.parquet", ["clip_id"])["clip_id"].combine_chunks()
+        return pa.concat_arrays([listed, edits.tagged(name)])
+    except FileNotFoundError:
+        if name in edits.tags():
+            return edits.tagged(name)
+        there = [*(each.removesuffix(".parquet") for each in dataset.storage.list("sets")), *edits.tags()]
+        raise RulesError(
+            f"rules.found: no set of clips is called {name!r}; there are: {', '.join(there) or 'none yet'} "
+            "(`clipmill find --save` writes one)"
+        ) from None

@@ -1,0 +1,1 @@
+"""WebDataset shards: samples, their layout, their media and the dataset card."""

@@ -1,0 +1,167 @@
+"""One shard and its index: written unless it is there. Runs as a Ray task where the export has a cluster."""
+
+import hashlib
+import io
+import json
+import tarfile
+import zlib
+from collections.abc import Callable
+from contextlib import closing
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from curation.dataset import schema
+from curation.dataset.arrow_memory import arrow_file
+from pipelines.catalog.dataset import Dataset
+from pipelines.export.shards._media import fetch, why
+from pipelines.export.shards._samples import BLOCK, POINTERS, Sample
+
+_SELECTED_BY = {
+    "rate_fps": pa.float64(), "width": pa.int32(), "height": pa.int32(), "motion_coarse": pa.float64(),
+    "camera": pa.string(), "elevation_deg": pa.float64(),
+}  # fmt: skip
+"""Keys of a sample's JSON that the index repeats, so that a trainer can select clips without reading the tar."""
+INDEX: pa.Schema = pa.schema(
+    [
+        pa.field("clip_id", pa.string(), metadata={"doc": "key of the sample"}),
+        pa.field("duration_s", pa.float64(), metadata={"doc": "length of the clip", "unit": "s"}),
+        pa.field("frames", pa.int32(), metadata={"doc": "frames in the clip"}),
+        *[
+            pa.field(f"{kind}_{what}", pa.int64(), metadata={"doc": f"{doc} of the .{kind} member", "unit": "B"})
+            for kind in ("mp4", "json", "txt")
+            for what, doc in (("offset", "first byte in the tar"), ("size", "bytes"))
+        ],
+        *[
+            pa.field(f"{kind}_crc32", pa.uint32(), metadata={"doc": f"CRC-32 of the .{kind} member"})
+            for kind in ("mp4", "json", "txt")
+        ],
+        *[pa.field(key, kind, metadata={"doc": "as in the .json member"}) for key, kind in _SELECTED_BY.items()],
+        pa.field("captions", pa.list_(pa.string()), metadata={"doc": "its caption_* keys that hold text"}),
+    ],
+    metadata={"clipmill_schema": str(schema.VERSION)},
+)
+
+Errors = list[dict[str, Any]]
+
+
+def write_shard(
+    root: str, stem: str, samples: list[Sample], verify: bool, written: Callable[[int], None] = lambda clips: None
+) -> tuple[dict[str, Any], Errors]:
+    """Write one shard and its index unless both are there. Returns its entry of index.json, and rows of `ERRORS`."""
+    dataset = Dataset(root)
+    if dataset.storage.is_local and not dataset.storage.exists("decisions"):
+        raise OSError(f"{root} is not shared by all nodes of the cluster; use shared storage or a URL")
+    errors: Errors = []
+    digest, older = hashlib.sha256(), hashlib.sha256()
+    for sample in samples:
+        clip_id, file, offset, size = (sample.row[key] for key in ("clip_id", *POINTERS[:3]))
+        digest.update(repr((clip_id, size)).encode() + sample.meta + sample.caption)
+        older.update(repr((clip_id, file, offset, size)).encode() + sample.meta + sample.caption)
+    # Clips move when small films come to share a file. Earlier releases wrote down where they were.
+    done = _complete(dataset, stem, (digest.hexdigest(), older.hexdigest()), verify)
+    if done is None:
+        done = _write(dataset, stem, samples, digest.hexdigest(), errors, written)
+    return done, errors
+
+
+def _complete(dataset: Dataset, stem: str, digests: tuple[str, ...], verify: bool) -> dict[str, Any] | None:
+    """The entry of a shard that is complete and made from the same clips, else None.
+
+    A shard in which clips are missing counts as incomplete: their media may be back.
+    """
+    storage = dataset.storage
+    if not (storage.exists(f"{stem}.tar") and storage.exists(f"{stem}.index.parquet")):
+        return None
+    index = arrow_file(storage.read(f"{stem}.index.parquet"))
+    try:
+        table = pq.read_table(index)
+        metadata = table.schema.metadata or {}
+        entry: dict[str, Any] = json.loads(metadata.get(b"clipmill_shard", b"{}"))
+    except (ValueError, OSError):  # it is in memory: nothing else than damage
+        return None
+    if metadata.get(b"clipmill_plan", b"").decode() not in digests or entry.pop("errors", 1):
+        return None
+    if storage.fs.size(storage.path(f"{stem}.tar")) != entry["filesize"]:
+        return None
+    return entry if not verify or _intact(dataset, f"{stem}.tar", table.to_pylist()) else None
+
+
+def _intact(dataset: Dataset, name: str, rows: list[dict[str, Any]]) -> bool:
+    """Whether a shard's members are those that its index holds the checksums of."""
+    with dataset.storage.fs.open(dataset.storage.path(name), "rb") as file:
+        for row in rows:
+            for kind in ("mp4", "json", "txt"):
+                file.seek(row[f"{kind}_offset"] - BLOCK)
+                header, content = file.read(BLOCK), file.read(row[f"{kind}_size"])
+                if zlib.crc32(content) != row[f"{kind}_crc32"]:
+                    return False
+                try:
+                    member = tarfile.TarInfo.frombuf(header, "utf-8", "surrogateescape")
+                except tarfile.HeaderError:
+                    return False
+                if (member.name, member.size) != (f"{row['clip_id']}.{kind}", len(content)):
+                    return False
+    return True
+
+
+def _write(
+    dataset: Dataset, stem: str, samples: list[Sample], digest: str, errors: Errors, written: Callable[[int], None]
+) -> dict[str, Any]:
+    storage = dataset.storage
+    rows: list[dict[str, Any]] = []
+    us, failed = 0, 0  # microseconds, as everywhere: their sum does not depend on how clips fall into shards
+    storage.remove(f"{stem}.index.parquet")
+    with (
+        storage.new_file(f"{stem}.tar") as file,
+        tarfile.open(fileobj=_Counting(file), mode="w|", format=tarfile.USTAR_FORMAT) as tar,  # type: ignore[call-overload]
+        closing(fetch(dataset, samples)) as fetched,
+    ):
+        for sample, data in zip(samples, fetched, strict=True):
+            clip_id = sample.row["clip_id"]
+            if isinstance(data, Exception):
+                failed += 1
+                reason, message = why(sample.row["media_file"], data)
+                errors.append(
+                    {"clip_id": clip_id, "media_file": sample.row["media_file"], "reason": reason}
+                    | {"message": message}
+                )
+                continue
+            row = {key: sample.row[key] for key in ("clip_id", "duration_s", "frames")} | _selected_by(sample.meta)
+            for kind, content in (("mp4", data), ("json", sample.meta), ("txt", sample.caption)):
+                member = tarfile.TarInfo(f"{clip_id}.{kind}")
+                member.size, member.mode, member.mtime = len(content), 0o644, 0
+                row |= {f"{kind}_offset": tar.offset + BLOCK, f"{kind}_size": len(content)}
+                row[f"{kind}_crc32"] = zlib.crc32(content)
+                tar.addfile(member, io.BytesIO(content))
+            rows.append(row)
+            if sample.repair:
+                written(len(rows))
+            us += round(sample.row["duration_s"] * 1e6)
+    leaf = stem.rpartition("/")[2]
+    size = int(storage.fs.size(storage.path(f"{stem}.tar")))
+    entry = {"url": f"{leaf}.tar", "nsamples": len(rows), "filesize": size}
+    entry |= {"seconds": us / 1e6, "index": f"{leaf}.index.parquet"}
+    table = pa.Table.from_pylist(rows, INDEX)
+    notes = {"clipmill_plan": digest, "clipmill_shard": json.dumps(entry | {"errors": failed})}
+    buffer = io.BytesIO()
+    pq.write_table(table.replace_schema_metadata({**(INDEX.metadata or {}), **notes}), buffer, compression="zstd")
+    storage.write(f"{stem}.index.parquet", buffer.getvalue())
+    return entry
+
+
+def _selected_by(meta: bytes) -> dict[str, Any]:
+    """The columns of the index that repeat a sample's JSON."""
+    values = json.loads(meta)
+    if not isinstance(values.get("elevation_deg"), int | float):  # a user's column, which can hold anything
+        values["elevation_deg"] = None
+    captions = [key for key, text in values.items() if key.startswith("caption_") and text and isinstance(text, str)]
+    return {key: values.get(key) for key in _SELECTED_BY} | {"captions": captions}
+
+
+class _Counting:
+    """A file that only writes, for tarfile's stream mode."""
+
+    def __init__(self, file: Any) -> None:
+        self.write = file.write

@@ -1,0 +1,266 @@
+"""WebDataset shards of a decision: the kept clips' bytes, copied out of the media tars by offset.
+
+    shards/NAME/000000.tar            per clip <clip_id>.mp4, .json, .txt, in this order (USTAR, no dates, no owners)
+    shards/NAME/000000.index.parquet  one row per clip (`INDEX`): where its three members' bytes are in the tar
+    shards/NAME/index.json            the shards with their sizes, written last: an export without it is not complete
+    shards/NAME/errors.parquet        clips that could not be exported and why (`ERRORS`); only when there are any
+    shards/NAME/README.md             a dataset card
+
+For a decision with a validation split, all but the card are in shards/NAME/train and shards/NAME/validation.
+
+Order: ascending clip_id. A clip_id is a hash, so neighbours come from unrelated sources: the order is a shuffle, and
+the same one every time. A shard is closed before it would exceed the target size or number of clips. With the
+layout `append` this holds for the clips that each export adds (`pipelines.export.shards.layout`).
+
+`.json` holds the clip's row of `curation.dataset.schema.CLIPS` without the embedding and the columns that point into
+the media tars, plus `decision`: all of its captions among them, from which the trainer chooses. `.txt` is the caption
+that goes with the clip (`curation.dataset.schema.clip_caption`) and is always there, empty when the clip has none, so
+that every sample has the same three members and `to_tuple("mp4", "txt")` works on all of them.
+
+`datasets.load_dataset("webdataset", data_dir="shards/NAME", data_files="*.tar")` takes the type of every key from the
+first samples. So where a clip lacks a value that others of the export have, its `.json` has one of that type: ""
+for a text, NaN for a number (as Python's json writes it). A column that no clip has is null everywhere.
+
+No frame is decoded, except of HDR clips, of those that `crop: auto` repairs, and where one codec, size or rate is asked
+for. Those are re-encoded; their `.json` has the delivered size and rate, and `crop_box` (left, top, width, height)
+says where they lie in the stored frame.
+
+Running an export again writes the same bytes and skips shards that are complete. That they still hold what was written
+is looked at on demand only: who carries a large export on does not want to read again what is done.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+import duckdb
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from curation.dataset import schema
+from curation.dataset.storage import Storage
+from curation.decisions.crop import CONVERTED, limit_of
+from curation.decisions.score_table import text
+from curation.decisions.split import SPLITS
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, check_name, open_clips, read_decision
+from pipelines.catalog.splits import splits_of
+from pipelines.export.shards._media import MediaChanged as MediaChanged
+from pipelines.export.shards._media import clip_media as clip_media
+from pipelines.export.shards._samples import Sample, samples
+from pipelines.export.shards._shard import INDEX as INDEX
+from pipelines.export.shards._shard import write_shard
+from pipelines.export.shards.card import NAMES as CARDS
+from pipelines.export.shards.card import write_card
+from pipelines.export.shards.layout import MARKER, RELATIVE, appends, placed, plan
+from pipelines.export.shards.video_format import FORMAT, VideoFormat, chosen_format, codec_warnings
+from workers.tasks import each
+
+ERRORS: pa.Schema = pa.schema(
+    [
+        pa.field("clip_id", pa.string()),
+        pa.field("media_file", pa.string()),
+        pa.field(
+            "reason", pa.string(), metadata={"doc": "media_missing, media_changed, media_unreadable, undecodable"}
+        ),
+        pa.field("message", pa.string(), metadata={"doc": "the reason for a person"}),
+    ],
+    metadata={"clipmill_schema": str(schema.VERSION)},
+)
+
+
+@dataclass(frozen=True)
+class Exported:
+    """How far an export is: clips and bytes that are in shards, clips that could not be, and clips in all."""
+
+    clips: int
+    errors: int
+    bytes: int
+    total: int
+
+
+def export(
+    dataset: str | Dataset,
+    name: str,
+    *,
+    shard_bytes: int = 500 * 10**6,
+    shard_clips: int = 1000,
+    layout: str = "auto",
+    codec: str | None = None,
+    size: tuple[int, int] | None = None,
+    fps: int | None = None,
+    even_motion: bool = False,
+    verify: bool = False,
+    show: Callable[[Exported], None] = lambda done: None,
+) -> dict[str, Any]:
+    """Write the shards of decision `name`. Returns what index.json holds; with splits, the sum of both, and each
+    under `splits`.
+
+    `layout`: `sorted` by clip_id, or `append`, which leaves clips in their shards; `auto` keeps the existing one.
+    `codec` (`h264` or `stored`), `size` (width, height), `fps`, `even_motion`: one format for all clips. Without any of
+    these, that of the existing export stays. If some readers cannot decode the clips, the result has `warnings`.
+    `verify`: read shards that are there against their checksums, and write those again that are damaged.
+    `show` is told after every shard and re-encoded clip. What it raises ends the export; the same call resumes it.
+
+    Raises:
+        DatasetError: there is no such dataset or decision.
+        OSError: the shards cannot be written; those already complete stay and are not written again.
+    """
+    where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
+    decision = read_decision(where, check_name(name))
+    by_hand = decision["rules"].get(schema.BY_HAND.name, {}).get("clips", {})
+    top, splits = f"shards/{name}", splits_of(decision)
+    storage = where.storage
+    append = appends(storage, name, layout)
+    video = chosen_format(storage, top, codec, size, fps, even_motion)
+    rows = storage.stamps("clips")
+    con, kept = kept_clips(where, name)
+    total = count_kept(where, name, con, kept)
+    folders = {split: f"{top}/{split}" for split in splits} or {"": top}
+    for folder in (top, *(f"{top}/{split}" for split in SPLITS)):
+        storage.remove(f"{folder}/index.json")
+        storage.remove_leftovers(folder)
+        if folder not in folders.values():  # from when the decision had splits, or had none
+            _remove_others(storage, folder, set())
+    if append:
+        storage.write(f"{top}/{MARKER}", b"")
+    else:
+        storage.remove(f"{top}/{MARKER}")
+    shards: dict[str, list[dict[str, Any]]] = {split: [] for split in folders}
+    lost = dict.fromkeys(folders, 0)
+    done = Exported(0, 0, 0, total)
+    show(done)
+
+    def written(clips: int) -> None:
+        show(replace(done, clips=done.clips + clips))
+
+    codecs = Counter[str]()
+
+    def counted(sample: Sample) -> Sample:
+        codecs[sample.row["codec"]] += 1
+        return sample
+
+    hdr = con.sql(f"SELECT 1 FROM clips WHERE tone_mapping IN {CONVERTED} LIMIT 1").fetchall()
+    copies = limit_of(decision) is None and video == VideoFormat() and not hdr
+    for split, folder in folders.items():
+        con.register("placed", there := placed(storage, folder, append))
+        first = pc.max(there["shard"]).as_py() + 1 if len(there) else 0
+        chosen = map(counted, samples(con, kept, decision, video, RELATIVE * append, split))
+        planned = plan(chosen, shard_bytes, shard_clips, first)
+        calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned)
+        about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
+        made = each(write_shard, calls, local=partial(write_shard, written=written), number=about)
+        with _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):
+            for shard, failed in made:
+                for error in failed:
+                    errors.append(error)
+                if shard["nsamples"]:
+                    shards[split].append(shard)
+                done = Exported(
+                    done.clips + shard["nsamples"],
+                    done.errors + len(failed),
+                    done.bytes + bool(shard["nsamples"]) * shard["filesize"],
+                    total,
+                )
+                show(done)
+        lost[split] = errors.count
+    if done.errors and not rows.items() <= storage.stamps("clips").items():
+        # A job has ended meanwhile and moved the clips of small films. The shards that are whole stay.
+        con.close()
+        return export(where, name, shard_bytes=shard_bytes, shard_clips=shard_clips, verify=verify, show=show)
+    for split, folder in folders.items():
+        wanted = {shard[key] for shard in shards[split] for key in ("url", "index")}
+        _remove_others(storage, folder, wanted | ({"errors.parquet"} if lost[split] else set()))
+    with con:
+        write_card(storage, con, name, decision)
+
+    def summary(listed: list[dict[str, Any]], failures: int) -> dict[str, Any]:
+        return {
+            # The first three keys are what webdataset's own index files have, so that its tools read this one.
+            "__kind__": "wids-shard-index-v1",
+            "wids_version": 1,
+            "shardlist": listed,
+            "decision": name,
+            "clips": sum(shard["nsamples"] for shard in listed),
+            "seconds": round(sum(shard["seconds"] for shard in listed), 6),
+            "bytes": sum(shard["filesize"] for shard in listed),
+            "errors": failures,
+            "by_hand": {"kept": by_hand.get("kept", 0), "dropped": by_hand.get("dropped_alone", 0)},
+            "order": "append" if append else "clip_id",
+        }
+
+    indexes = {split: summary(shards[split], lost[split]) for split in folders}
+    for split, folder in folders.items():
+        storage.write(f"{folder}/index.json", (json.dumps(indexes[split], indent=1) + "\n").encode())
+    warned = {"warnings": said} if (said := codec_warnings(codecs, str(where), name)) else {}
+    if not splits:
+        return indexes[""] | warned
+    listed = [
+        one | {key: f"{split}/{one[key]}" for key in ("url", "index")} for split in splits for one in shards[split]
+    ]
+    return summary(listed, done.errors) | {"splits": indexes} | warned
+
+
+def _remove_others(storage: Storage, folder: str, wanted: set[str]) -> None:
+    for stale in set(storage.list(folder)) - {*wanted, MARKER, FORMAT, *CARDS}:
+        storage.remove(f"{folder}/{stale}")
+
+
+class _Errors:
+    """errors.parquet, written as errors come: a dataset without its media has one for every clip."""
+
+    def __init__(self, dataset: Dataset, name: str) -> None:
+        self.count = 0
+        self._dataset, self._name = dataset, name
+        self._held: list[dict[str, Any]] = []
+        self._open = ExitStack()
+        self._writer: pq.ParquetWriter | None = None
+
+    def __enter__(self) -> _Errors:
+        return self
+
+    def append(self, error: dict[str, Any]) -> None:
+        self.count += 1
+        self._held.append(error)
+        if len(self._held) >= 50_000:
+            self._flush()
+
+    def _flush(self) -> None:
+        if self._writer is None:
+            file = self._open.enter_context(self._dataset.storage.new_file(self._name))
+            self._writer = self._open.enter_context(pq.ParquetWriter(file, ERRORS, compression="zstd"))
+        self._writer.write_table(pa.Table.from_pylist(self._held, ERRORS))
+        self._held = []
+
+    def __exit__(self, *failure: Any) -> None:
+        if self._held and failure[0] is None:
+            self._flush()
+        self._open.__exit__(*failure)
+
+
+def kept_clips(dataset: Dataset, name: str) -> tuple[duckdb.DuckDBPyConnection, str]:
+    """A connection with the relation `clips`, and the relation of the decision's rows."""
+    con = open_clips(dataset)
+    if dataset.storage.is_local:
+        return con, f"read_parquet({text(dataset.storage.path(f'decisions/{name}.parquet'))})"
+    con.register("decision", dataset.read_table(f"decisions/{name}.parquet"))
+    return con, "decision"
+
+
+def count_kept(dataset: Dataset, name: str, con: duckdb.DuckDBPyConnection, kept: str) -> int:
+    """How many clips the decision keeps. Raises DatasetError when some of them are gone."""
+    known, found = con.execute(
+        f"SELECT count(*), count(c.clip_id) FROM {kept} d LEFT JOIN clips c USING (clip_id) WHERE d.keep"
+    ).fetchall()[0]
+    if known != found:
+        raise DatasetError(
+            f"{dataset}: decision {name!r} keeps {known - found} clips that the dataset no longer has: decide again"
+        )
+    return int(known)

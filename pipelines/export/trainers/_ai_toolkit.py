@@ -1,0 +1,42 @@
+"""ai-toolkit reads a folder of clips and captions for each entry of `datasets` in a job's configuration.
+
+https://github.com/ostris/ai-toolkit: `DatasetConfig` in toolkit/config_modules.py, and toolkit/buckets.py. It spreads
+`num_frames` over the whole clip, which changes the speed of a clip of any other length: so each bucket is an entry.
+`resolution` is the side of a square whose area no frame exceeds.
+"""
+
+import math
+from collections.abc import Sequence
+from pathlib import Path
+
+import yaml
+
+from pipelines.export.trainers._destination import Destination
+from pipelines.export.trainers.target import LTX_2, WAN, WAN_5B, Bucket, Model, Trainer
+
+
+def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None) -> dict[str, str]:
+    """`datasets.yaml`."""
+    assert model is not None
+    entries = [
+        {
+            "folder_path": str(folder / bucket.name),
+            "caption_ext": "txt",
+            "resolution": [math.ceil(math.sqrt(bucket.width * bucket.height))],
+            "num_frames": bucket.frames,
+            "fps": model.rate_fps,
+            "shrink_video_to_frames": True,
+            "do_audio": model == LTX_2,
+        }
+        for bucket in buckets
+    ]
+    return {"datasets.yaml": yaml.safe_dump({"datasets": entries}, sort_keys=False, allow_unicode=True)}
+
+
+TRAINER = Trainer(
+    "ai-toolkit",
+    (WAN, WAN_5B, LTX_2),
+    configure,
+    "replace `datasets` in your ai-toolkit job with the contents of '{folder}/datasets.yaml', and start run.py",
+    keeps_sound=True,
+)

@@ -1,0 +1,95 @@
+"""The folder that an export writes to, on this machine or in an object store."""
+
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from curation.dataset.storage import Storage
+from pipelines.catalog.decide import DatasetError
+
+_PARTIAL = ".partial-"  # in the folder itself: trainers take every file beside the clips for a clip
+
+
+class Destination:
+    """Files by their names relative to the folder. Text is read once, as every request to a store is slow.
+
+    `str()` and `/` give paths for a trainer's configuration. Trainers read local files, so for a URL these are relative
+    paths into a downloaded copy of the same name.
+    """
+
+    def __init__(self, folder: Path | str) -> None:
+        try:
+            self.storage = Storage(folder)
+        except (ImportError, ValueError) as error:
+            raise DatasetError(f"{folder}: cannot export there ({error})") from None
+        base = Path(self.storage.base)
+        self.path = base.resolve() if self.storage.is_local else Path(base.name)
+        self._texts: dict[str, str | None] = {}
+
+    def __str__(self) -> str:
+        return str(self.path)
+
+    def __truediv__(self, name: str) -> Path:
+        return self.path / name
+
+    def entries(self) -> list[str]:
+        """Files and folders at the top, without the leftovers of a killed export."""
+        paths = self.storage.fs.ls(self.storage.path(), detail=False) if self.storage.exists() else []
+        return sorted(name for name in map(os.path.basename, paths) if name and not name.startswith(_PARTIAL))
+
+    def clips(self, folders: Iterable[str]) -> list[str]:
+        """The mp4 files in these folders, without the suffix."""
+        ls = self.storage.list
+        if self.storage.is_local:  # also symbolic links
+            return [f"{each}/{path.stem}" for each in folders for path in sorted((self / each).glob("*.mp4"))]
+        return [f"{each}/{name[:-4]}" for each in folders for name in ls(each) if name.endswith(".mp4")]
+
+    def text(self, name: str) -> str | None:
+        """A text file; None if there is none."""
+        if name not in self._texts:
+            try:
+                self._texts[name] = self.storage.read(name).decode().replace("\r\n", "\n")
+            except FileNotFoundError:
+                self._texts[name] = None
+            except UnicodeDecodeError:
+                raise DatasetError(f"{self.storage.url(name)}: not UTF-8; save it in that encoding") from None
+        return self._texts[name]
+
+    def captions(self, clips: list[str]) -> dict[str, str]:
+        """The caption of each of these clips that has one."""
+        texts = self.storage.each(self.text, [f"{clip}.txt" for clip in clips])
+        return {clip: text for clip, text in zip(clips, texts, strict=True) if text is not None}
+
+    def prepare(self) -> None:
+        """Create the folder, and delete the leftovers of a killed export."""
+        if self.storage.is_local:
+            self.path.mkdir(parents=True, exist_ok=True)
+            for path in self.path.glob(f"{_PARTIAL}*"):
+                path.unlink()
+
+    def put(self, name: str, data: bytes | str) -> None:
+        """Write a file atomically."""
+        if isinstance(data, str):
+            self._texts[name], data = data, data.encode()
+        if not self.storage.is_local:
+            self.storage.write(name, data)
+            return
+        path = self / name
+        partial = self / f"{_PARTIAL}{path.name}"
+        try:
+            partial.write_bytes(data)
+            path.parent.mkdir(exist_ok=True)
+            partial.replace(path)
+        except OSError:
+            with suppress(OSError):
+                partial.unlink()
+            raise
+
+    def remove(self, name: str) -> None:
+        """Delete a file, and its folder if that is then empty."""
+        self.storage.remove(name)
+        self._texts[name] = None
+        if self.storage.is_local:
+            with suppress(OSError):
+                (self / name).parent.rmdir()

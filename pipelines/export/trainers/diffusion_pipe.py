@@ -1,0 +1,40 @@
+"""diffusion-pipe reads a folder of clips and captions for each `[[directory]]` of its data set file.
+
+https://github.com/tdrussell/diffusion-pipe/blob/main/examples/dataset.toml, and cosmos_dataset.toml beside it for
+`size_buckets`. It resamples frames to the model's rate, drops clips shorter than the shortest bucket, and takes a file
+of the folder that is no caption for a picture: so nothing else lies there.
+"""
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+
+from pipelines.export.trainers._destination import Destination
+from pipelines.export.trainers.target import (
+    HUNYUAN_VIDEO,
+    LTX_2,
+    LTX_VIDEO,
+    WAN,
+    WAN_5B,
+    Bucket,
+    Model,
+    Trainer,
+)
+
+
+def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None) -> dict[str, str]:
+    """`dataset.toml`."""
+    parts = [
+        f"[[directory]]\npath = {json.dumps(str(folder / bucket.name), ensure_ascii=False)}\n"
+        f"size_buckets = [{list(bucket)}]  # width, height, frames\nnum_repeats = 1\n"
+        for bucket in buckets
+    ]
+    return {"dataset.toml": "\n".join(parts)}
+
+
+TRAINER = Trainer(
+    "diffusion-pipe",
+    (WAN, WAN_5B, HUNYUAN_VIDEO, LTX_2, LTX_VIDEO),
+    configure,
+    'set dataset = "{folder}/dataset.toml" in diffusion-pipe\'s configuration, and start train.py',
+)

@@ -1,0 +1,61 @@
+"""Which lengths the clips of a dataset are cut to, and how each is cut: long pieces first.
+
+A clip of 116 frames and the lengths 29 and 81 gives 81 + 29, although four of 29 would keep six frames more: a model
+learns long motion only from long clips. A few lengths are enough: each is one more bucket that has to fill a batch.
+"""
+
+from collections import Counter
+from itertools import combinations
+
+from pipelines.export.trainers.target import Model
+
+MOST = 3
+"""Lengths that are chosen unless others are asked for."""
+_REACH = 0.1  # of the clips must be as long as the longest length, so that its bucket is not nearly empty
+
+Lengths = tuple[int, ...]
+"""In frames, rising."""
+
+
+def pack(frames: int, lengths: Lengths) -> list[int]:
+    """The lengths, the longest first, that a clip is cut to; none, when it is shorter than each."""
+    pieces = []
+    for length in reversed(lengths):
+        number, frames = divmod(frames, length)
+        pieces += [length] * number
+    return pieces
+
+
+def kept(clips: Counter[int], lengths: Lengths) -> int:
+    """Frames that these lengths keep. `clips`: how many clips there are of each number of frames."""
+    return sum(number * sum(pack(frames, lengths)) for frames, number in clips.items())
+
+
+def choose(clips: Counter[int], model: Model, most: int = MOST) -> Lengths:
+    """Up to `most` lengths that fit these clips: the longest that enough of them reach, and those that lose least.
+
+    Of two sets that keep the same to a hundredth of the footage, that with fewer lengths, then that with longer ones.
+    """
+    total = sum(frames * number for frames, number in clips.items())
+    return max(
+        (chosen for number in range(1, most + 1) for chosen in _sets(clips, model, number)),
+        key=lambda lengths: (round(100 * kept(clips, lengths) / max(1, total)), -len(lengths), lengths[::-1]),
+    )
+
+
+def extend(clips: Counter[int], model: Model, known: Lengths) -> Lengths:
+    """The lengths of an earlier export, with one more if lengths chosen anew would keep a twentieth more."""
+    total = sum(frames * number for frames, number in clips.items())
+    if 20 * (kept(clips, choose(clips, model)) - kept(clips, known)) < total:
+        return known
+    others = (tuple(sorted({*known, length})) for length in range(model.shortest, model.longest + 1, model.frame_step))
+    return max(others, key=lambda lengths: (kept(clips, lengths), lengths))
+
+
+def _sets(clips: Counter[int], model: Model, number: int) -> list[Lengths]:
+    """The sets of so many lengths with the longest one that enough clips reach."""
+    allowed = range(model.shortest, model.longest + 1, model.frame_step)
+    reached = [n for n in allowed if sum(k for frames, k in clips.items() if frames >= n) >= _REACH * clips.total()]
+    longest = max(reached, default=model.shortest)
+    shorter = range(model.shortest, longest, model.frame_step)
+    return [(*others, longest) for others in combinations(shorter, number - 1)]

@@ -1,0 +1,239 @@
+"""What an export for a trainer will hold, from the data set's tables alone: pieces, buckets, and what is left out."""
+
+import math
+import shlex
+import zlib
+from collections import Counter
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from itertools import accumulate
+from typing import Any, NamedTuple
+
+from curation.clips.clip import Stretch
+from curation.dataset.schema import CAPTIONS
+from curation.decisions.crop import CONVERTED, INPUTS, limit_of, repair_of, uncropped
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, check_name, read_decision
+from pipelines.catalog.splits import splits_of
+from pipelines.export.shards.write import count_kept, kept_clips
+from pipelines.export.trainers import sizes
+from pipelines.export.trainers.captions import Captioner
+from pipelines.export.trainers.lengths import MOST, Lengths, choose, extend, kept, pack
+from pipelines.export.trainers.sizes import Size
+from pipelines.export.trainers.target import AS_CUT, Bucket, Model
+
+_COLUMNS = (
+    *("clip_id", "source_uri", "start_s", "duration_s", "frames", "width", "height", "has_audio"),
+    *("media_file", "media_offset", "media_size", "tone_mapping"),
+    *(f"caption_{kind}" for kind in (*CAPTIONS, "edited")),
+)
+_ENOUGH = 0.01  # of a frame: durations are sums of rounded numbers
+
+
+@dataclass(frozen=True)
+class Planned:
+    """A clip with its caption and the stretches of it that are written, all of one size. None: it is copied whole."""
+
+    row: Mapping[str, Any]
+    caption: str
+    size: Size
+    stretches: tuple[Stretch, ...] = ()
+    even_motion: bool = False
+    silent: bool = False
+    """It has no audio, and gets a silent track."""
+
+    @property
+    def files(self) -> list[tuple[str, Bucket]]:
+        """The name of each stretch's file, without its suffix, and where it belongs. It says all that the file holds,
+        so a file of this name need not be written again."""
+        clip_id = self.row["clip_id"]
+        if repair := self.row.get("_repair"):
+            clip_id += f"-crop{zlib.crc32(repr(tuple(repair)).encode()):08x}"
+        if not self.stretches:
+            return [(clip_id, AS_CUT)]
+        kind = "-even" * self.even_motion + "-silent" * self.silent
+        return [(f"{clip_id}-{each.start:04d}{kind}", Bucket(*self.size, each.frames)) for each in self.stretches]
+
+
+class LeftOut(NamedTuple):
+    """A clip that is not exported, or a part of one."""
+
+    clip_id: str
+    source_uri: str
+    start_s: float
+    seconds: float
+    reason: str
+
+
+@dataclass
+class Plan:
+    """What is written, and what is not."""
+
+    model: Model | None
+    lengths: Lengths = ()
+    clips: list[Planned] = field(default_factory=list)
+    left_out: list[LeftOut] = field(default_factory=list)
+    others: dict[Lengths, float] = field(default_factory=dict)
+    """Seconds that other lengths would keep."""
+    notes: list[str] = field(default_factory=list)
+    """What to know before training on it, one sentence each."""
+
+    def buckets(self) -> dict[Bucket, tuple[int, float]]:
+        """Number and seconds of the pieces in each bucket, the largest and longest first."""
+        found: dict[Bucket, tuple[int, float]] = {}
+        for clip in self.clips:
+            for _, bucket in clip.files:
+                number, seconds = found.get(bucket, (0, 0.0))
+                length = bucket.frames / self.model.rate_fps if self.model else clip.row["duration_s"]
+                found[bucket] = number + 1, seconds + length
+        return dict(sorted(found.items(), reverse=True))
+
+    @property
+    def used_s(self) -> float:
+        """Seconds in the buckets."""
+        return sum(seconds for _, seconds in self.buckets().values())
+
+    def reasons(self) -> dict[str, tuple[int, float]]:
+        """How many clips, and seconds, are left out for each reason."""
+        found: dict[str, tuple[int, float]] = {}
+        for each in self.left_out:
+            clips, seconds = found.get(each.reason, (0, 0.0))
+            found[each.reason] = clips + 1, seconds + each.seconds
+        return found
+
+    @property
+    def all_s(self) -> float:
+        """Seconds in the clips that the decision keeps."""
+        return self.used_s + sum(each.seconds for each in self.left_out)
+
+
+def plan(
+    dataset: Dataset,
+    decision: str,
+    model: Model | None,
+    caption: Captioner,
+    *,
+    lengths: Lengths | None = None,
+    size: Size | None = None,
+    known: Collection[Bucket] = (),
+    split: str = "train",
+) -> Plan:
+    """Plan the export of a decision's clips for a model; for none, as they were cut.
+
+    Args:
+        lengths: in frames; those that fit the clips when None.
+        size: (width, height) whose area no clip exceeds; the model's when None.
+        known: buckets of an earlier export, whose lengths and sizes are kept to where they fit.
+        split: of a decision with a validation split; the other one is left out.
+
+    Raises:
+        DatasetError: there is no such decision, or no clip of it can be exported: which, and what to do.
+    """
+    rows = _rows(dataset, decision, split)
+    found = Plan(model)
+    captioned = []
+    for row in rows:
+        if row["_split"] != split:
+            found.left_out.append(_left_out(row, row["duration_s"], f"in the {row['_split']} split"))
+        elif text := caption(row):
+            captioned.append((row, text))
+        else:
+            found.left_out.append(_left_out(row, row["duration_s"], "no caption"))
+    if not captioned:
+        raise DatasetError(
+            f"no clip that {decision!r} keeps has such a caption. Generate captions (clipmill score "
+            f"{shlex.quote(str(dataset))} --set models.profile=small), give a list of your own "
+            "(--caption FILE.csv), or train on a trigger word alone (--caption none --trigger WORD)"
+        )
+    if model is None:
+        for row, _ in captioned:
+            if row.get("tone_mapping") in CONVERTED:  # for a model, frames are tone-mapped at their smaller size
+                row.setdefault("_repair", uncropped(row))
+        found.clips = [Planned(row, text, (row["width"], row["height"])) for row, text in captioned]
+    else:
+        _cut(found, captioned, model, lengths, size or model.size, known)
+    return found
+
+
+def _rows(dataset: Dataset, decision: str, split: str) -> list[dict[str, Any]]:
+    """The kept clips as they are delivered: with `crop: auto`, in the size and rate that their `_repair` gives."""
+    record = read_decision(dataset, check_name(decision))
+    limit, side = limit_of(record), "d.split" if splits_of(record) else "'train'"
+    con, kept = kept_clips(dataset, decision)
+    with con:
+        if not count_kept(dataset, decision, con, kept):
+            raise DatasetError(
+                f"decision {decision!r} keeps no clip: decide with wider rules (clipmill decide), or export another"
+            )
+        names = ", ".join(f"c.{name}" for name in con.table("clips").columns if name in (*_COLUMNS, *INPUTS))
+        query = (
+            f"SELECT {names}, {side} AS _split FROM clips c JOIN {kept} d USING (clip_id) WHERE d.keep ORDER BY clip_id"
+        )
+        rows: list[dict[str, Any]] = con.sql(query).to_arrow_table().to_pylist()
+    if not any(row["_split"] == split for row in rows):
+        raise DatasetError(f"decision {decision!r} has no clip in the split {split!r}; see its rule validation_split")
+    for row in rows:
+        if repair := repair_of(row, limit):
+            row.update(repair.columns(row), _repair=repair)
+    return rows
+
+
+def _cut(
+    found: Plan,
+    clips: list[tuple[dict[str, Any], str]],
+    model: Model,
+    lengths: Lengths | None,
+    size: Size,
+    known: Collection[Bucket],
+) -> None:
+    """Choose sizes and lengths, and cut every clip into pieces."""
+    frames = {row["clip_id"]: int(row["duration_s"] * model.rate_fps + _ENOUGH) for row, _ in clips}
+    counts, longest = Counter(frames.values()), max(frames.values())
+    amounts: Counter[Size] = Counter()
+    for row, _ in clips:
+        amounts[row["width"], row["height"]] += frames[row["clip_id"]]
+    chosen = sizes.choose(amounts, math.prod(size), model.size_step_px, dict.fromkeys(each[:2] for each in known))
+    if lengths is None:
+        lengths = extend(counts, model, _lengths(known)) if known else choose(counts, model)
+    found.lengths = tuple(length for length in lengths if length <= longest)
+    if not found.lengths or not chosen:
+        raise DatasetError(_too_small(len(clips), longest, lengths[0], model))
+    shortest = f"shorter than {found.lengths[0]} frames ({found.lengths[0] / model.rate_fps:.1f} s)"
+    if lengths[0] == model.shortest:
+        shortest += "; --frames takes shorter ones"
+    for row, text in clips:
+        held, its_size = frames[row["clip_id"]], chosen.get((row["width"], row["height"]))
+        pieces = pack(held, found.lengths)
+        spare = held - sum(pieces)
+        if its_size is None:
+            found.left_out.append(_left_out(row, row["duration_s"], f"smaller than {model.size_step_px} pixels"))
+        elif not pieces:
+            found.left_out.append(_left_out(row, row["duration_s"], shortest))
+        else:
+            starts = accumulate(pieces, initial=spare // 2)
+            stretches = tuple(Stretch(start, length) for start, length in zip(starts, pieces, strict=False))
+            found.clips.append(Planned(row, text, its_size, stretches))
+            if spare:
+                found.left_out.append(_left_out(row, spare / model.rate_fps, "trimmed at both ends to fit the lengths"))
+    sets = {choose(counts, model, most) for most in range(1, MOST + 1)} | {(model.longest,)}
+    for other in sorted(sets - {found.lengths}, key=lambda each: (len(each), each)):
+        found.others[other] = kept(counts, other) / model.rate_fps
+
+
+def _lengths(buckets: Collection[Bucket]) -> Lengths:
+    return tuple(sorted({bucket.frames for bucket in buckets}))
+
+
+def _too_small(clips: int, longest: int, shortest: int, model: Model) -> str:
+    """What is wrong when no clip can be used, and the way out."""
+    said = (
+        f"all {clips} clips are smaller than {model.size_step_px} pixels or shorter than {shortest} frames "
+        f"({shortest / model.rate_fps:.1f} s at {model.rate_fps} fps); the longest has {longest}"
+    )
+    if longest > model.frame_step:
+        return f"{said}: --frames {model.fitting(longest)} takes it"
+    return f"{said}: cut longer clips (clips.min in the job's spec)"
+
+
+def _left_out(row: dict[str, Any], seconds: float, reason: str) -> LeftOut:
+    return LeftOut(row["clip_id"], row["source_uri"], row["start_s"], round(seconds, 3), reason)

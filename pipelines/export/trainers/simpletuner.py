@@ -1,0 +1,65 @@
+"""SimpleTuner reads a list of data sets: one of clips for each folder, and one for what the text encoder makes.
+
+https://github.com/bghira/SimpleTuner/blob/main/documentation/DATALOADER.md. Its sizes follow from the shorter edge and
+the aspect ratio, rounded to 32 or 64 pixels as its model files say: so the export's sizes are multiples of these.
+It stops at a bucket whose clips, with their repeats, do not fill a batch (helpers/metadata/backends/base.py).
+"""
+
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from pipelines.export.trainers._destination import Destination
+from pipelines.export.trainers.target import (
+    HUNYUAN_VIDEO,
+    LTX_2,
+    LTX_VIDEO,
+    WAN,
+    WAN_5B,
+    Bucket,
+    Model,
+    Trainer,
+    captioned,
+)
+
+_BATCH_SIZE = 4  # its default train_batch_size
+
+
+def configure(
+    folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None, batch_size: int = _BATCH_SIZE
+) -> dict[str, str]:
+    """`multidatabackend.json`."""
+    entries: list[dict[str, Any]] = [
+        {
+            "id": bucket.name,
+            "type": "local",
+            "dataset_type": "video",
+            "instance_data_dir": str(folder / bucket.name),
+            "caption_strategy": "textfile",
+            "metadata_backend": "discovery",
+            "crop": False,
+            "resolution": min(bucket.width, bucket.height),
+            "resolution_type": "pixel",
+            "cache_dir_vae": str(folder / "cache" / bucket.name),
+            "repeats": (batch_size - 1) // max(1, len(captioned(folder, [bucket]))),
+            "video": {"num_frames": bucket.frames, "min_frames": bucket.frames, "max_frames": bucket.frames},
+        }
+        for bucket in buckets
+    ]
+    text = {"id": "text-embeds", "type": "local", "dataset_type": "text_embeds", "default": True}
+    entries.append(text | {"cache_dir": str(folder / "cache/text")})
+    return {"multidatabackend.json": json.dumps(entries, indent=2, ensure_ascii=False) + "\n"}
+
+
+TRAINER = Trainer(
+    "simpletuner",
+    (
+        replace(WAN, size_step_px=32),
+        *(replace(model, size_step_px=64) for model in (WAN_5B, HUNYUAN_VIDEO, LTX_2, LTX_VIDEO)),
+    ),
+    configure,
+    'set data_backend_config to "{folder}/multidatabackend.json" in SimpleTuner\'s configuration, and train',
+    batch_size=_BATCH_SIZE,
+)

@@ -1,0 +1,243 @@
+"""Writes a planned export into its folder, and keeps what is there.
+
+    FOLDER/832x480x81/CLIP-START.mp4, .txt    clips of one size and length with their captions; or clips/, as cut
+    FOLDER/dataset.toml, ...                  the trainer's own files
+    FOLDER/left-out.csv                       what is not here, and why
+    FOLDER/.clipmill.json                     what the export has written
+
+The record comes before the clips, so that whatever stops the work, the next run knows which files are the export's: it
+writes what is missing, and removes what the decision no longer keeps. Nothing else in the folder is touched, nor is a
+caption that a person has changed; it goes along when its clip is cut to other lengths.
+"""
+
+import csv
+import hashlib
+import io
+import json
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import pyarrow as pa
+
+from curation.clips.retime import retimed
+from curation.decisions.crop import delivered
+from curation.errors import CannotDecode
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.spreadsheet import cells
+from pipelines.export.shards.write import clip_media
+from pipelines.export.trainers._destination import Destination
+from pipelines.export.trainers._input_columns import write_input_columns
+from pipelines.export.trainers.plan import LeftOut, Plan, Planned
+from pipelines.export.trainers.target import AS_CUT, Bucket, Trainer
+from workers.tasks import each, threads
+
+_RECORD = ".clipmill.json"
+
+
+@dataclass
+class Record:
+    """What an export has written into a folder."""
+
+    trainer: str
+    model: str | None
+    files: dict[str, dict[str, str]] = field(default_factory=dict)
+    """By the name of a clip without its suffix: the data set that it is from, and a mark of the caption as written."""
+    own: dict[str, str] = field(default_factory=dict)
+    """Marks of the trainer's own files as written."""
+    version: int = 1
+    """Of this record's own format."""
+
+    @property
+    def buckets(self) -> list[Bucket]:
+        """Those that have a clip, the largest and longest first."""
+        names = {name.partition("/")[0] for name in self.files}
+        return sorted((_bucket(name) for name in names), reverse=True)
+
+
+@dataclass
+class Written:
+    """What came of an export."""
+
+    written: int = 0
+    there: int = 0
+    removed: int = 0
+    captions_kept: int = 0
+    """Captions that a person has changed."""
+    set_aside: list[str] = field(default_factory=list)
+    """Files of the trainer that a person has changed, under their new names."""
+    left_out: list[LeftOut] = field(default_factory=list)
+
+
+def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Record:
+    """What is in an export's folder; an empty record for a new one.
+
+    Raises:
+        DatasetError: the folder holds other files, or an export for another trainer or model.
+        OSError: it cannot be read.
+    """
+    out, there = Destination(folder), None
+    if (text := out.text(_RECORD)) is not None:
+        try:
+            there = Record(**json.loads(text))
+            if there.version != 1:
+                raise ValueError
+        except (ValueError, TypeError):
+            raise DatasetError(f"{folder}/{_RECORD} is damaged, or of a later version: use a new folder") from None
+    if there is None:
+        if other := out.entries():
+            some = ", ".join(other[:3]) + " ..." * (len(other) > 3)
+            raise DatasetError(f"{folder} holds other files ({some}): give the export a folder of its own")
+        return Record(trainer.name, model)
+    if (there.trainer, there.model) != (trainer.name, model):
+        was = f"{there.trainer}, {there.model or 'clips as cut'}"
+        raise DatasetError(f"{folder} holds an export for {was}: give this one another folder")
+    return there
+
+
+def write(
+    plan: Plan,
+    dataset: Dataset,
+    trainer: Trainer,
+    folder: Path | str,
+    show: Callable[[int, int], None] = lambda *_: None,
+) -> Written:
+    """Bring the folder up to the plan. `show` is told how many clips of how many are done; what it raises ends it.
+
+    Raises:
+        DatasetError: as `open_folder`.
+        OSError: the folder cannot be written to. The same call carries on.
+    """
+    record = open_folder(folder, trainer, plan.model.name if plan.model else None)
+    out = Destination(folder)
+    out.prepare()
+    source, done = dataset.storage.url(), Written(left_out=list(plan.left_out))
+    before = dict(record.files)
+    changed = _changed(out, before)
+    wanted = {f"{bucket.name}/{name}": clip for clip in plan.clips for name, bucket in clip.files}
+    record.files |= {name: before.get(name, {}) | {"dataset": source} for name in wanted}
+    _save(out, record)
+    here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
+    missing = [clip for clip in plan.clips if any(f"{bucket.name}/{name}" not in here for name, bucket in clip.files)]
+    show(len(plan.clips) - len(missing), len(plan.clips))
+    common = replace(plan, clips=[], left_out=[]), dataset.storage.uri, trainer, out.storage.uri
+    calls = ((clip, *common, here & {f"{bucket.name}/{name}" for name, bucket in clip.files}) for clip in missing)
+    with closing(each(_write_task, calls, local_threads=threads())) as results:
+        for number, failed in enumerate(results, len(plan.clips) - len(missing) + 1):
+            if failed is not None:
+                done.left_out.append(failed)
+            show(number, len(plan.clips))
+    present = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
+    for name in wanted.keys() - present:
+        del record.files[name]
+
+    def caption(name: str) -> bool:
+        clip = wanted[name]
+        if clip.row["clip_id"] in changed and "caption" not in record.files[name] and out.text(f"{name}.txt") is None:
+            out.put(f"{name}.txt", changed[clip.row["clip_id"]])
+            record.files[name]["caption"] = ""  # the mark of no text: it is not ours
+        return _write_caption(out, name, clip.caption, record.files[name])
+
+    done.there, done.written = len(here), len(present - here)
+    done.captions_kept = out.storage.each(caption, present).count(False)
+    for name in [name for name, file in before.items() if name not in wanted and file["dataset"] == source]:
+        _remove(out, name, record.files.pop(name))
+        done.removed += 1
+    _configure(out, record, trainer, plan, done)
+    write_input_columns(out, dataset, {name: wanted[name].row["clip_id"] for name in present}, record.files)
+    _save(out, record)
+    return done
+
+
+def _write_task(clip: Planned, plan: Plan, root: str, trainer: Trainer, folder: str, here: set[str]) -> LeftOut | None:
+    """`_write_clip` on any node of a cluster."""
+    out = Destination(folder)
+    if out.storage.is_local and not out.storage.exists(_RECORD):
+        raise DatasetError(f"{folder} is not shared by all nodes: export to shared storage or a URL, or omit --address")
+    return _write_clip(clip, plan, Dataset(root), trainer, out, here)
+
+
+def _write_clip(
+    clip: Planned, plan: Plan, dataset: Dataset, trainer: Trainer, out: Destination, here: set[str]
+) -> LeftOut | None:
+    """Write the pieces of a clip that are not `here`. Returns why, if it cannot be had."""
+    row = clip.row
+    names = [f"{bucket.name}/{name}" for name, bucket in clip.files]
+    try:
+        data = delivered(clip_media(dataset, row), row.get("_repair"), intermediate=plan.model is not None)
+        if plan.model is None:
+            out.put(f"{names[0]}.mp4", data)
+            return None
+        missing = {name: each for name, each in zip(names, clip.stretches, strict=True) if name not in here}
+        pieces = retimed(
+            data,
+            list(missing.values()),
+            rate_fps=plan.model.rate_fps,
+            size=clip.size,
+            sound=trainer.keeps_sound,
+            silence=trainer.needs_audio,
+            even_motion=clip.even_motion,
+        )
+        for name, piece in zip(missing, pieces, strict=True):
+            out.put(f"{name}.mp4", piece)
+    except CannotDecode as error:
+        return LeftOut(row["clip_id"], row["source_uri"], row["start_s"], row["duration_s"], str(error))
+    return None
+
+
+def _changed(out: Destination, files: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """Captions that a person has changed, by clip."""
+    texts = out.captions([name for name, file in files.items() if "caption" in file])
+    return {
+        name.partition("/")[2].partition("-")[0]: text
+        for name, text in texts.items()
+        if _mark(text.strip()) != files[name]["caption"]
+    }
+
+
+def _write_caption(out: Destination, name: str, caption: str, file: dict[str, str]) -> bool:
+    """Write a caption unless a person has changed it. Returns whether it is ours."""
+    there = out.text(f"{name}.txt")
+    if there is not None and there.strip() != caption and _mark(there.strip()) != file.get("caption"):
+        return False
+    if there is None or file.get("caption") != _mark(caption):
+        out.put(f"{name}.txt", caption)
+        file["caption"] = _mark(caption)
+    return True
+
+
+def _remove(out: Destination, name: str, file: Mapping[str, str]) -> None:
+    """Remove a clip, and its caption unless a person has changed it."""
+    out.remove(f"{name}.mp4")
+    caption = out.text(f"{name}.txt")
+    if caption is not None and _mark(caption.strip()) == file.get("caption"):
+        out.remove(f"{name}.txt")
+
+
+def _configure(out: Destination, record: Record, trainer: Trainer, plan: Plan, done: Written) -> None:
+    """Write the trainer's own files, and the list of what is left out."""
+    for name, text in trainer.configure(out.path if out.storage.is_local else out, record.buckets, plan.model).items():
+        there = out.text(name)
+        if there is not None and _mark(there) not in (record.own.get(name), _mark(text)):
+            out.put(f"{name}.before", there)
+            done.set_aside.append(f"{name}.before")
+        out.put(name, text)
+        record.own[name] = _mark(text)
+    columns = [cells(pa.array(column)).to_pylist() for column in zip(*done.left_out, strict=True)]
+    written = io.StringIO()
+    csv.writer(written, lineterminator="\n").writerows([LeftOut._fields, *zip(*columns, strict=True)])
+    out.put("left-out.csv", written.getvalue())
+
+
+def _save(out: Destination, record: Record) -> None:
+    out.put(_RECORD, json.dumps(vars(record), indent=0, ensure_ascii=False))
+
+
+def _mark(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def _bucket(name: str) -> Bucket:
+    return AS_CUT if name == AS_CUT.name else Bucket(*map(int, name.split("x")))

@@ -1,0 +1,65 @@
+"""The local executor: each process takes an item through all stages, so no core waits for another's stage."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from multiprocessing.connection import wait
+from typing import Any
+
+import pyarrow as pa
+
+from pipelines.job.errors import Refused
+from pipelines.job.execution.executor import Event, Stage
+from workers.child import Child
+from workers.process import _Chain
+from workers.source import OVERDUE
+
+
+@dataclass
+class _Process:
+    child: Child
+    item: str | None = None
+    loaded: bool = False
+
+
+class LocalExecutor:
+    """An `Executor` of up to `number` processes, which start when there is work for them."""
+
+    def __init__(self, stages: Sequence[Stage], number: int) -> None:
+        self._stages = [(stage.actor, stage.arguments) for stage in stages]
+        self._number = number
+        self._processes: dict[Any, _Process] = {}
+
+    def has_room(self) -> bool:
+        return sum(each.item is not None for each in self._processes.values()) < self._number
+
+    def submit(self, item: str, block: pa.Table) -> None:
+        idle = next((each for each in self._processes.values() if each.item is None), None)
+        process = idle or _Process(Child(_Chain, (self._stages,)))
+        self._processes[process.child.connection] = process
+        process.item = item
+        process.child.send(block)
+
+    def wait(self) -> Iterator[Event]:
+        for connection in wait(list(self._processes)):
+            process = self._processes[connection]
+            try:
+                answer = process.child.connection.recv()
+            except (EOFError, OSError):
+                del self._processes[connection]
+                outcome = "timeout" if process.child.end() == OVERDUE else "crashed"
+                if process.item is not None:
+                    yield Event(outcome, process.item, {})
+                continue
+            if not process.loaded:
+                if answer is not None:
+                    raise Refused(answer)
+                process.loaded = True
+            elif answer is not None:
+                yield Event(*answer)
+            else:
+                item, process.item = str(process.item), None
+                yield Event("done", item, {})
+
+    def close(self) -> None:
+        for process in self._processes.values():
+            process.child.end()

@@ -1,0 +1,165 @@
+"""Choose where a job's stages run, size their pools, and run them."""
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import Any, Self
+
+import pyarrow as pa
+
+from curation import gpu as _gpu
+from curation.decisions.rules import Rule
+from curation.scoring.plan import Task, by_stage, uses
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
+from pipelines.catalog.dataset import Dataset
+from pipelines.job.errors import Refused
+from pipelines.job.execution import cluster
+from pipelines.job.execution._gpus import memory_gb, share_gpus
+from pipelines.job.execution.executor import Event, Executor, Stage, stream
+from pipelines.job.execution.growth import _pools_on_cluster, largest
+from pipelines.job.execution.local import LocalExecutor
+from pipelines.job.execution.pools import Pools, balanced_stages, pools_for, scoring_pools, workers_of
+from pipelines.job.spec import Spec
+from pipelines.job.status.live import Progress
+from pipelines.job.status.metrics import Metrics
+from workers.scoring import ScorerActor
+from workers.tasks import using
+
+_SMALL_BYTES = 64 << 20  # minutes of video: the job is over before Ray and its actors would have started
+_SMALL_FOR_MODELS = 16 << 20
+_FEW_CPUS = 8  # up to so many processes may each hold a text detector
+
+
+@dataclass(frozen=True)
+class Work:
+    """What is run. `curate` and `score` differ in reader and writer, each a class with its arguments."""
+
+    reader: tuple[type, tuple[Any, ...]]
+    tasks: Sequence[Task]
+    gates: Sequence[Rule]
+    writer: tuple[type, tuple[Any, ...]]
+
+    def stages(self, spec: Spec, pools: Pools, threads: int | None = None) -> list[Stage]:
+        """`threads`: of each scoring stage; by default as many as its actors have CPUs."""
+        balanced, groups = balanced_stages(spec, self.tasks, pools), by_stage(self.tasks)
+        stages = [Stage("source", *self.reader, pools.source, "source" in balanced)]
+        for name in list(groups):
+            tasks, pool = groups.pop(name), scoring_pools(pools)[name]
+            later = [task for some in groups.values() for task in some]
+            device = "cpu" if not pool.gpus else "auto" if workers_of(spec, tasks)[1].gpus == "auto" else "cuda"
+            frames = uses(later, KEY_FRAMES), uses(later, SMALL_FRAMES)
+            arguments = (tasks, self.gates, *frames, device, threads or max(1, int(pool.cpus)))
+            stages.append(Stage(name, ScorerActor, arguments, pool, name in balanced))
+        return [*stages, Stage("writer", *self.writer, pools.writer)]
+
+
+class Workplace(ExitStack):
+    """Local processes or Ray. Ray is started when work first needs it, and ends with the `with` block.
+
+    Inside the block, `workers.tasks.each` runs on the job's Ray, if it has one.
+
+    Attributes:
+        metrics: the job's, once it runs on Ray.
+    """
+
+    def __init__(self, spec: Spec, address: str | None, dataset: Dataset, progress: Progress) -> None:
+        super().__init__()
+        self._spec, self._address, self._dataset, self._progress = spec, address, dataset, progress
+        self._own_machine = address == "local" or not cluster.is_chosen(address)
+        self._gpu_problem: list[str | None] = []  # asked once: it takes seconds
+        self.metrics: Metrics | None = None
+
+    def __enter__(self) -> Self:
+        self.enter_context(using(self._task_cpus))
+        return self
+
+    def check(self, tasks: Sequence[Task]) -> None:
+        """Raises Refused for what this machine cannot run, without starting Ray for it."""
+        if self._own_machine:
+            self._with_gpus(tasks, self._asked(tasks), len(_gpu.memory_bytes()))
+
+    def run(self, work: Work, items: Iterable[tuple[str, pa.Table]], number: int, size: float) -> Iterator[Event]:
+        """`stream` for so many items of so many bytes. Raises Refused, JobFailed or ClusterError."""
+        self.check(work.tasks)
+        with closing(self._executor(work, number, size)) as executor:
+            self.callback(executor.close)  # after Ctrl-C nobody may resume this generator
+            for event in stream(executor, items, self._spec.resources.attempts):
+                self._warn(event.note.get("warnings", ()))
+                yield event
+
+    @property
+    def _cpus(self) -> int:
+        return self._spec.resources.cpus or cluster.local_cpus()
+
+    def _asked(self, tasks: Sequence[Task]) -> Pools:
+        """The pools on this machine. One CPU counts as two: a local process runs the stages in turn."""
+        return pools_for(self._spec, tasks, max(2, self._cpus), math.inf)
+
+    def _executor(self, work: Work, number: int, size: float) -> Executor:
+        spec, tasks = self._spec, work.tasks
+        if not cluster.is_chosen(self._address) and spec.resources.source_actors is None:
+            asked, gpus = self._asked(tasks), len(_gpu.memory_bytes())
+            pools = self._with_gpus(tasks, asked, gpus)
+            large = any(_loads_large_model(task) for task in tasks) or pools != asked
+            if pools == asked and any(task.stage == "captions" and memory_gb([task]) for task in tasks):
+                size = 0  # a captioner on the CPU outweighs all else, and a local process gives it every core
+            if local_suffices(asked, size, large, self._cpus) and (gpus < 2 or pools == asked):
+                processes = 1 if large else max(1, min(self._cpus, number))
+                return LocalExecutor(work.stages(spec, pools, self._cpus // processes), processes)
+        metrics = self._connect()
+        import ray
+
+        from pipelines.job.execution.on_ray import RayExecutor
+
+        there = ray.cluster_resources()
+        fraction = min(1.0, (spec.resources.cpus or math.inf) / (there.get("CPU") or 1))  # jobs share GPUs as CPUs
+        pools = self._with_gpus(tasks, _pools_on_cluster(spec, tasks, there), fraction * there.get("GPU", 0))
+        return RayExecutor(work.stages(spec, pools), number, spec.resources.cpus, metrics._stage_state)
+
+    def _connect(self) -> Metrics:
+        if self.metrics is None:
+            self.enter_context(cluster.cluster(self._address, self._spec.resources.cpus))
+            self.metrics = self.enter_context(Metrics(self._dataset, self._progress))
+        return self.metrics
+
+    def _task_cpus(self) -> float | None:
+        if self.metrics is None and not cluster.is_chosen(self._address):
+            return None
+        self._connect()
+        import ray
+
+        return min(largest(ray.cluster_resources())[0], self._spec.resources.cpus or math.inf)
+
+    def _with_gpus(self, tasks: Sequence[Task], asked: Pools, gpus: float) -> Pools:
+        cards = _gpu.memory_bytes() if self._own_machine else []
+        pools, notes = share_gpus(self._spec, tasks, asked, gpus, min(cards, default=math.inf) / 1e9)
+        if cards and _has_gpus(pools):
+            self._gpu_problem = self._gpu_problem or [_gpu.problem()]
+            if problem := self._gpu_problem[0]:
+                if _has_gpus(asked):
+                    raise Refused(f"the spec sets gpus, but {problem}")
+                pools, notes = asked, [f"the GPU stays idle: {problem}"]
+        self._warn(notes)
+        return pools
+
+    def _warn(self, lines: Iterable[str]) -> None:
+        self._progress.warnings += [line for line in lines if line not in self._progress.warnings]
+
+
+def local_suffices(pools: Pools, size: float, large_models: bool, cpus: float = math.inf) -> bool:
+    """Whether local processes do: no pool is one that Ray must place or resize, and Ray would gain nothing.
+
+    Large models are loaded in one process only, which is enough for little video.
+    """
+    if pools.elastic or any(pool.gpus or pool.actors > 1 for pool in scoring_pools(pools).values()):
+        return False
+    return size < _SMALL_FOR_MODELS if large_models else size < _SMALL_BYTES or cpus <= _FEW_CPUS
+
+
+def _loads_large_model(task: Task) -> bool:
+    return getattr(task.scorer, "loads_model", bool(task.choices) and task.stage != "text")
+
+
+def _has_gpus(pools: Pools) -> bool:
+    return any(pool.gpus for pool in scoring_pools(pools).values())

@@ -1,0 +1,117 @@
+"""Remove videos from a dataset.
+
+A journal is written first. Every later step can be repeated, and they come in an order that leaves a whole dataset
+after each: what refers to a clip goes before the clip. The next `remove`, `prune` or `curate` finishes the journal.
+"""
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.dataset.schema import SOURCES
+from curation.dataset.segment import parquet_bytes
+from pipelines.catalog.dataset import SCORED, Dataset
+from pipelines.catalog.decide import DatasetError, _check_is_one, open_clips
+from pipelines.catalog.edits import forget
+from pipelines.catalog.vectors import _delete_cached
+from pipelines.export.shards.card import write_card
+from pipelines.job.errors import Refused
+from pipelines.job.removal import decisions, shards
+from pipelines.job.removal.media import Show, moved_out
+from pipelines.job.removal.plan import Deletion, plan_removal
+from pipelines.job.sources.removed import Removed, add_removed
+from pipelines.job.spec import SpecError
+from pipelines.job.spec.changes import resolve
+from pipelines.job.store.commit import Complete, compact, finish_compaction
+from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.job.store.output import locked
+
+JOURNAL = ".removal.json"
+Confirm = Callable[[Deletion], bool]
+
+
+@contextmanager
+def opened(path: str | Path, dry_run: bool, show: Show) -> Iterator[Dataset]:
+    """The dataset; unless `dry_run`, locked, and with an interrupted removal finished. Raises DatasetError."""
+    dataset = Dataset(path)
+    if not dataset.storage.exists():
+        raise DatasetError(f"{dataset} does not exist")
+    _check_is_one(dataset)
+    try:
+        if dry_run:
+            yield dataset
+            return
+        with locked(dataset.storage):
+            finish_removal(dataset, show)
+            yield dataset
+    except Refused as error:
+        raise DatasetError(str(error)) from None
+
+
+def remove_videos(path: str | Path, asked: Sequence[str], dry_run: bool, confirm: Confirm, show: Show) -> Deletion:
+    """Plan the removal, and carry it out if `confirm` agrees. Raises DatasetError."""
+    if not asked or not all(asked):
+        raise DatasetError("name at least one video to remove")
+    with opened(path, dry_run, show) as dataset:
+        show("looking for the clips")
+        plan = plan_removal(dataset, asked)
+        if confirm(plan.deletion) and not (dry_run or plan.deletion.done_before):
+            journal: dict[str, object] = {"videos": plan.videos, "seconds": plan.seconds, "media": plan.media}
+            journal["exports"] = sorted({folder.split("/")[1] for folder in plan.deletion.shards})
+            dataset.storage.write(JOURNAL, json.dumps(journal | {"report": decisions.reported(dataset)}).encode())
+            finish_removal(dataset, show)
+    return plan.deletion
+
+
+def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
+    """Carry out the journal, if there is one. The caller holds the dataset's lock."""
+    storage = dataset.storage
+    if not storage.exists(JOURNAL):
+        return
+    journal = json.loads(storage.read(JOURNAL))
+    videos = [Removed(*each) for each in journal["videos"]]
+    add_removed(storage, videos)
+    show("updating decisions")
+    decisions.drop_rows(dataset, journal["seconds"])
+    shards.purge(storage, journal["seconds"], show)
+    forget(dataset, list(journal["seconds"]))
+    show("updating tables")
+    _drop_videos(dataset, videos, journal["media"], show)
+    _delete_cached(dataset)
+    with open_clips(dataset) as con:
+        for name in journal["exports"]:
+            write_card(storage, con, name, None)
+    decisions.refresh(dataset, journal["report"], show)
+    for folder in ("", "decisions", "sets", "statistics"):
+        storage.remove_leftovers(folder)
+    storage.remove(JOURNAL)
+
+
+def _drop_videos(dataset: Dataset, videos: list[Removed], media: list[str], show: Show) -> None:
+    storage = dataset.storage
+    finish_compaction(dataset)
+    waiting = tuple(f"{SCORED}{each.source_id}" for each in videos)
+    storage.each(storage.remove, [f"clips/{name}" for name in storage.list("clips") if name.startswith(waiting)])
+    # The last row of a URI counts: this one file takes all of the videos' clips from every reader at once.
+    rows = pa.Table.from_pylist([{"source_uri": each.source_uri, "status": "removed"} for each in videos], SOURCES)
+    live = [int(name[10:-8]) for name in dataset.part_files("sources") if name.startswith("part-live-")]
+    storage.write(f"sources/part-live-{max(live, default=-1) + 1:06d}.parquet", parquet_bytes(rows))
+    duplicates = _duplicates(dataset)
+    compact(dataset, lambda clips: moved_out(storage, duplicates(clips), media, show))
+    storage.each(storage.remove, [f"media/{name}" for name in media])  # also one that only damaged clips point to
+    for name in dataset.part_files("sources"):
+        table = dataset.read_table(f"sources/{name}")
+        if pc.any(gone := pc.equal(table["status"], "removed")).as_py():
+            storage.write(f"sources/{name}", parquet_bytes(table.filter(pc.invert(gone))))
+
+
+def _duplicates(dataset: Dataset) -> Complete:
+    """Clips that were duplicates of a removed one no longer are."""
+    try:
+        return near_duplicates_of(resolve(str(dataset), ()), dataset)
+    except SpecError:  # a takedown must not depend on job.yaml
+        return lambda clips: clips

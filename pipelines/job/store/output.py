@@ -1,0 +1,181 @@
+"""A job's output folder: claim it, lock it and check its free space."""
+
+import fcntl
+import json
+import os
+import shlex
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import reduce
+from operator import getitem
+from pathlib import Path
+from typing import Any
+
+from curation.dataset.data_files import read_yaml
+from curation.dataset.lease import Held, leased
+from curation.dataset.storage import Storage
+from pipelines.job.errors import Refused
+from pipelines.job.spec import Spec, SpecError, parse_spec
+from pipelines.job.spec.former_models import _with_text_detector
+from pipelines.job.status.live import NAME as LIVE
+
+_SPARE_BYTES = 64 * 2**20
+
+# What may differ between two runs of one job: how it runs, and what is decided afterwards.
+_FREE_KEYS = (
+    *("resources", "decision", "shards", "on_error", "output"),
+    *("scorers", "scores.expensive"),  # the second pass gives earlier clips what they lack
+    *(f"input.{key}" for key in ("span", "caption", "columns", "sidecars", "fps")),  # what they change is done again
+    *(f"scores.text.{key}" for key in ("cpus", "gpus", "actors")),
+    *(f"models.chat.{key}" for key in ("base_url", "key", "requests", "timeout")),
+)
+
+
+def open_output(spec: Spec) -> Storage:
+    """The output folder, made the job's own by its `job.yaml`.
+
+    Raises:
+        Refused: the folder cannot be made or written to, holds another job, or holds something else.
+    """
+    storage = _output(spec)
+    try:
+        spec = _with_text_detector(spec)
+        if storage.is_local:
+            os.makedirs(storage.path(), exist_ok=True)
+        if storage.exists("job.yaml"):
+            theirs = read_yaml(storage.read("job.yaml"))
+            differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
+            if differing and (command := _scoring_command(spec, theirs, differing)):
+                raise Refused(f"{spec.output} holds this job without some of its scores; add them with: {command}")
+            if differing:
+                raise Refused(
+                    f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
+                    "choose another output folder, or run that job's spec"
+                )
+        elif storage.is_local and os.listdir(storage.path()):
+            raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
+        storage.write("job.yaml", spec.as_yaml().encode())
+    except ValueError as error:
+        raise Refused(f"{spec.output}/job.yaml is not YAML ({error})") from None
+    except OSError as error:
+        raise Refused(f"{spec.output}: cannot write there ({error.strerror or error})") from None
+    return storage
+
+
+def _scoring_command(spec: Spec, theirs: Any, differing: list[str]) -> str | None:
+    """The `clipmill score` that gives the clips of another job what this one measures; None where that is not all."""
+    if any(key.partition(".")[0] not in ("models", "scores") for key in differing):
+        return None
+    try:
+        their = parse_spec(theirs, "job.yaml")
+    except SpecError:
+        return None
+    loses_motion = spec.scores.motion == "off" and their.scores.motion != "off"
+    if loses_motion or their.choices().keys() - spec.choices().keys():
+        return None
+    arguments = ["clipmill", "score", spec.output]
+    data = spec.model_dump(mode="json", exclude_none=True)
+    for key in dict.fromkeys("models.roles" if key.startswith("models.roles") else key for key in differing):
+        value = reduce(getitem, key.split("."), data)
+        arguments += ["--set", f"{key}={value if isinstance(value, str) else json.dumps(value)}"]
+    return shlex.join(arguments)
+
+
+def _output(spec: Spec) -> Storage:
+    try:
+        return Storage(spec.output)
+    except (ValueError, ImportError, OSError) as error:  # an unknown protocol, its package missing, nobody answers
+        raise Refused(f"output: {spec.output}: {error}") from None
+
+
+@contextmanager
+def traceless(spec: Spec) -> Iterator[None]:
+    """Take back what `open_output` put into a new folder when the block refuses the job.
+
+    So the spec may be corrected and have the same folder. Where sources are committed, the job stays.
+    """
+    storage, found = _output(spec), True
+    with suppress(OSError):  # open_output will say what is wrong
+        found = storage.exists("job.yaml")
+    made = storage.is_local and not os.path.isdir(storage.path())
+    try:
+        yield
+    except Refused:
+        with suppress(OSError, Refused):
+            with locked(storage):  # else another run is at work here by now
+                if not found and not storage.list("sources"):
+                    storage.remove("job.yaml")
+                    storage.remove(LIVE)
+            if made:
+                os.rmdir(storage.path())  # fails, and should, where anything is left
+        raise
+
+
+def _completed(theirs: Any) -> Any:
+    """A stored spec with the keys that came after it, at their defaults."""
+    try:
+        return read_yaml(_with_text_detector(parse_spec(theirs, "job.yaml")).as_yaml())
+    except SpecError:
+        return theirs
+
+
+def _differences(theirs: Any, ours: Any, path: str = "") -> list[str]:
+    """Keys in which two specs differ, in dotted form."""
+    if not (isinstance(theirs, dict) and isinstance(ours, dict)):
+        return [] if theirs == ours else [path]
+    found = []
+    for key in sorted(theirs.keys() | ours.keys()):
+        below = f"{path}.{key}".lstrip(".")
+        if below not in _FREE_KEYS:
+            if key not in theirs or key not in ours:
+                found.append(below)
+            else:
+                found += _differences(theirs[key], ours[key], below)
+    return found
+
+
+@contextmanager
+def locked(storage: Storage) -> Iterator[None]:
+    """Keep a second run out of an output folder while the block runs. The lock dies with the process.
+
+    Raises:
+        Refused: another run holds it.
+    """
+    if not storage.is_local:
+        try:
+            with leased(storage):
+                yield
+        except Held as error:
+            raise Refused(f"{storage.root}: {error}") from None
+        return
+    handle = os.open(storage.path(), os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Refused(f"{storage.root}: another clipmill is writing to it now") from None
+        yield
+    finally:
+        os.close(handle)
+
+
+def check_space(storage: Storage, sources: int, size: int) -> None:
+    """Refuse a local output folder that cannot hold the clips.
+
+    Copied clips are as large as their sources, so what is needed is the size in bytes of these, and 64 MiB to work
+    with.
+    """
+    if not storage.is_local:
+        return
+    needed = size + _SPARE_BYTES
+    free = shutil.disk_usage(Path(storage.path())).free
+    if sources and free < needed:
+        raise Refused(
+            f"{storage.root}: no space: {_gigabytes(free)} free, the clips of {sources} sources may need "
+            f"{_gigabytes(needed)}; free some, or choose another output folder"
+        )
+
+
+def _gigabytes(size: int) -> str:
+    return f"{size / 1e9:.2f} GB"

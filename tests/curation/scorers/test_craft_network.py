@@ -1,0 +1,39 @@
+"""CRAFT's network on the CPU gives the maps of EasyOCR's torch module."""
+
+import importlib
+
+import numpy as np
+import pytest
+import torch
+
+from curation.scorers.text.craft_network import craft_on_cpu
+from curation.scoring.openvino_cpu import openvino
+from curation.weights.compat import ensure_torchvision
+from curation.weights.packaged import CRAFT, read_state
+from curation.weights.unfilled import Unfilled
+from tests.curation.scorers.drawn_text import with_text
+from tests.media import film_frames
+
+
+def test_the_maps_are_those_of_the_torch_module() -> None:
+    ensure_torchvision()
+    from easyocr import craft
+
+    state = {key.removeprefix("module."): value for key, value in read_state(CRAFT.path()).items()}
+    with Unfilled():
+        theirs = craft.CRAFT(pretrained=False)
+    theirs.load_state_dict(state)
+    titled = with_text(film_frames("bikes.mp4", 1)[0][:96, :192], 0.25)[0]
+    batch = np.stack([titled, titled[::-1]]).transpose(0, 3, 1, 2).astype(np.float32) / 64 - 2
+    with torch.inference_mode():
+        expected = theirs.eval()(torch.from_numpy(batch))[0].numpy()
+    found = craft_on_cpu(state, threads=1)(batch)
+    assert found.shape == (2, 48, 96, 2)
+    assert expected.max() > 0.5, "there is text"
+    assert np.abs(found - expected).max() < 1e-4
+
+
+def test_openvino_reports_nothing_to_its_makers() -> None:
+    openvino()
+    with pytest.raises(ImportError):
+        importlib.import_module("openvino_telemetry")

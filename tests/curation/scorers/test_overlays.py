@@ -1,0 +1,152 @@
+"""Bars, logos and subtitles drawn over real footage stay outside the clean rectangle."""
+
+import itertools
+import subprocess
+from pathlib import Path
+
+import cv2
+import numpy as np
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from curation.dataset.segment import FinishedClip, Segment
+from curation.scorers.overlays.bars import Box, inside_bars
+from curation.scorers.overlays.overlays import SourceLayout, find_overlays, largest_rectangle, source_layout
+from curation.scorers.text.fast_text import FastTextArea
+from curation.scorers.text.text_area import PPOCRTextArea
+from curation.scorers.text.text_stage import TextStage
+from curation.source import SourceSettings, SourceStage
+from curation.stored_clip import StoredClipStage
+from tests.curation.scorers.test_quality import SHOTS, luma
+from tests.media.packaged import film, rgb
+
+FRAME = Box(0, 0, 512, 288)
+
+
+def clean(frames: np.ndarray, source: SourceLayout | None = None) -> Box:
+    return largest_rectangle(
+        FRAME, find_overlays(frames, FRAME, source, FastTextArea(canvas_px=FRAME.area, large=0.25).boxes)
+    )
+
+
+def write(frames: np.ndarray, text: str, x: int, y: int, size: float = 0.6) -> None:
+    for frame, (level, thickness) in itertools.product(frames, ((0, 4), (255, 2))):
+        cv2.putText(frame, text, (x, y), cv2.FONT_HERSHEY_SIMPLEX, size, (level,) * 3, thickness, cv2.LINE_AA)
+
+
+@pytest.mark.parametrize("shot", SHOTS)
+def test_clean_footage_is_not_cropped(shot: tuple[str, int]) -> None:
+    assert inside_bars(luma(*shot)) == clean(luma(*shot)) == FRAME
+
+
+@pytest.mark.parametrize("picture", [Box(0, 36, 512, 252), Box(175, 0, 337, 288), Box(40, 30, 472, 258)])
+@pytest.mark.parametrize("fill", [0, 16, 255, "blurred"])
+def test_bars_are_found_to_a_pixel(picture: Box, fill: int | str) -> None:
+    footage = luma(*SHOTS[0])
+    frames = np.stack(
+        [cv2.GaussianBlur(f, (0, 0), 12) if fill == "blurred" else np.full_like(f, fill) for f in footage]
+    )
+    picture.of(frames)[:] = [cv2.resize(frame, (picture.width, picture.height)) for frame in footage]
+    assert inside_bars(frames) == pytest.approx(picture, abs=1)
+
+
+def test_a_dark_scene_has_the_bars_of_its_source_and_no_others() -> None:
+    spot = cv2.GaussianBlur(cv2.circle(np.zeros((288, 512)), (256, 144), 60, 1, -1), (0, 0), 12)
+    dark = (luma(*SHOTS[0]) * spot).astype(np.uint8)
+    letterbox = Box(0, 36, 512, 252)
+    assert inside_bars(dark) == FRAME
+    assert inside_bars(dark, letterbox) == letterbox
+    assert inside_bars(luma(*SHOTS[0]), letterbox) == FRAME
+
+
+def test_a_subtitle_between_the_first_and_the_middle_frame_is_found() -> None:
+    frames = np.concatenate([luma("bigbuckbunny.mp4", 0), luma("bigbuckbunny.mp4", 60)])
+    write(frames[1:3], "Shown for one second only", 130, 265)
+    assert 0.75 * FRAME.area < clean(frames).area
+    assert clean(frames).bottom <= 252
+
+
+def test_a_mark_that_changes_corner_is_found_in_both() -> None:
+    frames = luma("bikes.mp4", 80).copy()
+    write(frames[:2], "@channel", 10, 25)
+    write(frames[2:], "@channel", 400, 275)
+    box = clean(frames)
+    assert box.top >= 25
+    assert box.bottom <= 262
+    assert box.area > 0.65 * FRAME.area
+
+
+def test_other_shots_reveal_a_translucent_emblem_in_a_static_shot() -> None:
+    emblem = cv2.drawMarker(np.zeros((288, 512)), (460, 40), 0.4, cv2.MARKER_STAR, 36, 2)
+    footage = np.concatenate([luma("bikes.mp4", first) for first in (30, 80, 137, 190)])
+    frames = (footage * (1 - emblem) + 255 * emblem).astype(np.uint8)
+    source = source_layout(frames)
+    assert clean(frames[[11] * 4]) == FRAME
+    assert not clean(frames[[11] * 4], source).within(Box(442, 22, 478, 58)).area
+    assert clean(footage[[11] * 4], source) == FRAME
+
+
+def test_a_faint_stock_mark_over_moving_texture_is_found() -> None:
+    mark = cv2.putText(np.zeros((288, 512), np.uint8), "stockfootage", (90, 190), cv2.FONT_HERSHEY_SIMPLEX, 1.7, 14, 3)
+    texture = np.random.default_rng(0).integers(60, 180, (20, 288, 512), np.uint8)
+    assert clean(texture) == FRAME
+    assert not clean(texture + mark).within(Box(100, 165, 400, 190)).area
+
+
+def test_a_pattern_that_looks_like_one_large_character_is_no_text(monkeypatch: pytest.MonkeyPatch) -> None:
+    frame = cv2.resize(rgb("bigbuckbunny.mp4", 30), (512, 288))
+    write(frame[None], "SALE", 20, 90, 2.5)
+    word, scenery = (
+        np.float32(box)[[[0, 1], [2, 1], [2, 3], [0, 3]]] for box in ([10, 20, 230, 105], [250, 120, 490, 280])
+    )
+    monkeypatch.setattr(PPOCRTextArea, "boxes", lambda self, frame: [word, scenery])
+    (found,) = FastTextArea().boxes(frame)
+    assert found.mean(axis=0) == pytest.approx(word.mean(axis=0))
+
+
+def test_text_that_moves_with_the_scene_stays() -> None:
+    scene = luma(*SHOTS[1])[:1].copy()
+    write(scene, "BAKERY", 100, 150, 1)
+    assert clean(np.stack([np.roll(scene[0], (2 * k, 7 * k), (0, 1)) for k in range(5)])) == FRAME
+
+
+@given(st.lists(st.builds(Box, *[st.integers(0, 5)] * 4), max_size=6))
+def test_no_free_rectangle_is_larger(overlays: list[Box]) -> None:
+    every = itertools.starmap(Box, itertools.product(range(6), repeat=4))
+    free = [box for box in every if not any(box.within(each).area for each in overlays)]
+    found = largest_rectangle(Box(0, 0, 5, 5), overlays)
+    assert found in free
+    assert found.area == max(box.area for box in free)
+
+
+def test_text_area_is_per_frame_and_also_measured_inside_the_crop() -> None:
+    frames = np.stack([cv2.resize(rgb("bigbuckbunny.mp4", 30), (512, 288))] * 3)
+    write(frames[2:], "THE END OF IT", 100, 270, 1.4)
+    row = {"crop_area": 0.75, "clean_left": 0, "clean_top": 0, "clean_right": 1, "clean_bottom": 0.75}
+    clip = FinishedClip(row, b"", b"", list(frames))
+    TextStage(FastTextArea()).apply([clip])
+    assert clip.row["text_area"] == [0, 0, pytest.approx(0.07, abs=0.025)]
+    assert clip.row["text_area_cropped"] == [0, 0, 0]
+
+
+@pytest.mark.parametrize("pixels", ["yuv420p", "yuv420p10le"])
+def test_a_source_and_its_stored_clips_get_the_rectangle_and_the_rate(tmp_path: Path, pixels: str) -> None:
+    flaws = "trim=start_frame=76:end_frame=137,setpts=PTS-STARTPTS,drawbox=590:10:30:24:white:4,pad=640:360:0:44,fps=30"
+    options = ["-vf", flaws, "-pix_fmt", pixels, "-preset", "veryfast", "-threads", "1"]
+    subprocess.run(["ffmpeg", "-v", "error", "-i", film("bikes.mp4"), *options, tmp_path / "a.mp4"], check=True)
+    settings = SourceSettings(overlays=True)
+    segment, _ = SourceStage(settings).run(tmp_path / "a.mp4")
+    assert isinstance(segment, Segment)
+    (clip,) = segment.clips
+    about = {key: clip.row[key] for key in ("start_s", "duration_s", "start_frame", "rate_fps", "width", "height")}
+    stored = FinishedClip(about, clip.data, b"")
+    StoredClipStage(settings).take_up(stored, clip.row["frames"])
+    for row in (clip.row, stored.row):
+        assert row["picture_area"] == pytest.approx(272 / 360, abs=0.008)
+        assert row["clean_top"] >= 44 / 360
+        assert row["clean_bottom"] <= 316 / 360
+        assert row["clean_right"] <= 590 / 640
+        assert row["crop_area"] > 0.6
+        assert 0 < row["overlay_area"] < 0.05
+        assert row["true_fps"] == 25

@@ -1,0 +1,101 @@
+"""Every quality score gets worse when real footage is degraded, and crosses the threshold of the preset `clean`."""
+
+import functools
+from collections.abc import Callable
+
+import cv2
+import numpy as np
+import pytest
+
+from curation.decisions import presets
+from curation.scorers.overlays.bars import split_screen
+from curation.scorers.quality import _measures as quality
+from tests.media.packaged import rgb
+
+RULES = presets.read("clean")["rules"]
+SHOTS = [("bikes.mp4", 137), ("bigbuckbunny.mp4", 30)]
+
+
+@functools.cache
+def luma(name: str, first: int, step: int = 12, size: tuple[int, int] = (512, 288)) -> np.ndarray:
+    """Two seconds of a packaged video."""
+    frames = (cv2.cvtColor(rgb(name, number), cv2.COLOR_RGB2GRAY) for number in range(first, first + 50, step))
+    return np.stack([cv2.resize(frame, size, interpolation=cv2.INTER_AREA) for frame in frames])
+
+
+def passes(score: str, value: float) -> bool:
+    return bool(RULES[score].get("min", -np.inf) <= value <= RULES[score].get("max", np.inf))
+
+
+def warped(frame: np.ndarray, x: float, y: float, zoom: float = 1) -> np.ndarray:
+    matrix = np.array([[zoom, 0, x], [0, zoom, y]], float)
+    return cv2.warpAffine(frame, matrix, frame.shape[::-1], borderMode=cv2.BORDER_REFLECT)
+
+
+def on_a_slide(frame: np.ndarray, amount: int) -> np.ndarray:
+    return cv2.resize(np.pad(frame, 30 * amount, constant_values=230), (512, 288))
+
+
+@pytest.mark.parametrize("shot", SHOTS)
+@pytest.mark.parametrize(
+    ("score", "degrade"),
+    [
+        ("sharpness", lambda frame, amount: cv2.GaussianBlur(frame, (0, 0), 0.8 * amount)),
+        (
+            "sharpness",
+            lambda frame, amount: cv2.resize(cv2.resize(frame, None, fx=0.5**amount, fy=0.5**amount), (512, 288)),
+        ),
+        ("exposure", lambda frame, amount: frame >> amount),
+        ("exposure", lambda frame, amount: cv2.add(frame, 70 * amount)),
+        ("graphics", on_a_slide),
+    ],
+    ids=["blurred", "upscaled", "dark", "overexposed", "on a slide"],
+)
+def test_more_degradation_scores_worse(shot: tuple[str, int], score: str, degrade: Callable[..., np.ndarray]) -> None:
+    frames = luma(*shot)
+    versions = [frames, *(np.stack([degrade(frame, amount) for frame in frames]) for amount in (1, 2, 3))]
+    values = [getattr(quality, score)(each) for each in versions]
+    assert values == sorted(set(values), reverse="min" in RULES[score])
+    assert passes(score, values[0])
+    assert not passes(score, values[-1])
+
+
+@pytest.mark.parametrize("shot", SHOTS)
+def test_a_still_is_a_slideshow_even_when_panned_and_zoomed(shot: tuple[str, int]) -> None:
+    frames = luma(*shot)
+    assert quality.slideshow(frames) == 0
+    assert quality.slideshow(frames[[0] * 5]) == 1
+    assert quality.slideshow(np.stack([warped(frames[0], -7 * k, -2 * k, 1 + 0.02 * k) for k in range(5)])) == 1
+
+
+@pytest.mark.parametrize("half", [np.s_[:, 144:], np.s_[:, :, 256:]])
+def test_two_videos_in_one_frame_are_a_split_screen(half: tuple[slice, ...]) -> None:
+    first, second = (luma(*shot) for shot in SHOTS)
+    both = first.copy()
+    both[half] = second[half]
+    assert passes("split_screen", max(split_screen(first), split_screen(second)))
+    assert not passes("split_screen", split_screen(both))
+
+
+@pytest.mark.parametrize("shot", SHOTS)
+def test_jitter_is_shake_and_a_pan_is_not(shot: tuple[str, int]) -> None:
+    frames = luma(*shot, 1, (128, 72))
+    jitter = np.random.default_rng(0).normal(size=(len(frames), 2))
+    paths = [0 * jitter, 0.5 * jitter, 2 * jitter, np.outer(range(len(frames)), (0.7, 0))]
+    steady, slight, strong, pan = (quality.shake(np.stack(list(map(warped, frames, *path.T))), 25) for path in paths)
+    assert max(steady, pan) < slight < strong
+    assert passes("shake", pan)
+    assert not passes("shake", strong)
+
+
+@pytest.mark.parametrize(("true", "stored"), [(25, 25), (25, 30), (15, 30), (24 / 1.001, 30 / 1.001), (24, 60)])
+def test_the_true_frame_rate_is_found(true: float, stored: float) -> None:
+    frames = luma(*SHOTS[0], 1, (128, 72))[np.arange(0.01, 50, true / stored).astype(int)]
+    _, fraction = quality.repeats(frames)
+    assert fraction == pytest.approx(1 - true / stored, abs=0.02)
+    assert quality.true_fps(stored, fraction) == pytest.approx(true)
+
+
+def test_a_pause_does_not_lower_the_frame_rate() -> None:
+    frames = luma(*SHOTS[0], 1, (128, 72))
+    assert quality.repeats(frames[[*range(25), *[25] * 20, *range(26, 50)]])[1] == 0

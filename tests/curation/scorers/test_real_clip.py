@@ -1,0 +1,71 @@
+"""OpenAI's CLIP ViT-B/32 on real films: each is nearest to what it shows, and copies of a shot are told from others."""
+
+import cv2
+import numpy as np
+import pytest
+
+from curation.scorers.duplicates.groups import clip_vectors, near_duplicates, threshold_of
+from curation.scorers.embedding.clip_embeddings import ClipSimilarity, caption_similarity
+from curation.weights.registry import choose, load, load_texts, name_of
+from tests.media import film_frames
+
+CHOICE = choose("off", {"similarity": {"implementation": "clip_vit_b32_openai"}})["similarity"]
+SHOWN = [
+    "a taxi in a row of black cars",
+    "a wide street with cars and old houses behind a fence",
+    "an old bicycle at the wall of a house",
+    "a cartoon rabbit on a meadow",
+    "a young man with a bow tie",
+]
+
+
+@pytest.fixture(scope="module")
+def clip() -> ClipSimilarity:
+    found: ClipSimilarity = load(CHOICE)
+    return found
+
+
+@pytest.fixture(scope="module")
+def vectors(clip: ClipSimilarity) -> np.ndarray:
+    """Of a shot for each of these sentences, and of a copy of the first, smaller and without its edges.
+
+    By one frame each: three of them look alike.
+    """
+    street = film_frames("bikes.mp4", 23, step=10)
+    others = [film_frames(name, 2, step=10)[1] for name in ("bigbuckbunny.mp4", "carphone_pristine.mp4")]
+    copy = cv2.resize(street[5][:, 8:-8], (352, 160), interpolation=cv2.INTER_AREA)
+    shown = [street[5], street[15], street[22], *others, copy]
+    return clip_vectors(clip.embed_images(shown)[:, None])
+
+
+def test_a_sentence_is_nearest_to_the_shot_that_it_tells_of(clip: ClipSimilarity, vectors: np.ndarray) -> None:
+    likeness = caption_similarity(vectors[:5], clip.embed_texts(SHOWN))
+    assert likeness.argmax(axis=1).tolist() == [0, 1, 2, 3, 4]
+    assert clip.name == name_of(CHOICE) == "clip_vit_b32_openai@de907cd04b6f"
+
+
+def test_a_copy_of_a_shot_is_a_near_duplicate_and_another_shot_is_not(vectors: np.ndarray) -> None:
+    threshold = threshold_of("clip_vit_b32_openai")
+    found = near_duplicates(vectors, ["a", "b", "c", "d", "e", "copy"], [6, 5, 4, 3, 2, 1], threshold=threshold)
+    assert [each.duplicate for each in found] == [False] * 5 + [True]
+    assert found[-1].of == "a"
+
+
+def test_int8_embeddings_can_be_mixed_with_float32_ones_and_do_not_depend_on_the_batch(clip: ClipSimilarity) -> None:
+    frames = list(film_frames("bikes.mp4", 7, step=10))
+    found = clip.embed_images(frames)
+    assert (found * load(CHOICE, int8=False).embed_images(frames)).sum(1).min() > 0.996
+    assert np.abs(clip.embed_images(frames[3:4]) - found[3]).max() < 1e-5
+
+
+def test_the_text_tower_alone_embeds_as_the_whole_does(clip: ClipSimilarity) -> None:
+    texts = [
+        "A dog runs on a beach.",
+        "Straße, ünïcode, 漢字",
+        "it's “quoted” &amp; DON'T  stop",
+        "very long " * 99,
+        "",
+    ]
+    alone = load_texts(CHOICE)
+    assert not isinstance(alone, ClipSimilarity)
+    assert np.abs(alone.embed_texts(texts) - clip.embed_texts(texts)).max() < 1e-5

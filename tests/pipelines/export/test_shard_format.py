@@ -1,0 +1,107 @@
+"""Shards hold SDR clips, and on request one codec, size and frame rate."""
+
+import io
+import json
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import av
+import pytest
+from click.testing import CliRunner, Result
+
+from curation.video.color import Color
+from pipelines.commands.main import main
+from tests.curation.footage.footage_videos import X264, decoded, ffmpeg
+
+
+def run(*words: Any) -> Result:
+    return CliRunner().invoke(main, list(map(str, words)))
+
+
+@pytest.fixture(scope="module")
+def job(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Result]:
+    videos, root = tmp_path_factory.mktemp("videos"), tmp_path_factory.mktemp("job") / "dataset"
+    hlg = "-pix_fmt yuv420p10le -colorspace bt2020nc -color_primaries bt2020 -color_trc arib-std-b67"
+    for name, source, options in (
+        ("av1.mkv", "s=160x90:r=24", "-c:v libaom-av1 -usage realtime -cpu-used 8"),
+        ("plain.mp4", "s=128x96:r=30", f"-f lavfi -i sine=d=2.5 {X264}"),
+        ("hlg.mov", "s=96x160:r=25", f"{hlg} {X264}"),
+    ):
+        ffmpeg(f"-f lavfi -i testsrc2={source}:d=2.5 {options}", videos / name)
+    result = run("curate", videos, "-o", root, "--set", "scores.motion=off")
+    assert result.exit_code == 0, result.output
+    return root, result
+
+
+def exported(root: Path, *options: str) -> dict[str, tuple[str, int, int, int]]:
+    """Codec, width, height and frames by source, after checking that each `.json` says the same."""
+    result = run("export", root, *options)
+    assert result.exit_code == 0, result.output
+    with tarfile.open(root / "shards/default/000000.tar") as tar:
+        members = [tar.extractfile(each).read() for each in tar]
+    found = {}
+    for data, text in zip(members[::3], members[1::3], strict=True):
+        row = json.loads(text)
+        with av.open(io.BytesIO(data)) as container:
+            stream = container.streams.video[0]
+            frames = list(container.decode(stream))
+            seen = stream.codec_context.codec.canonical_name, frames[0].width, frames[0].height, len(frames)
+            assert float(stream.average_rate) == pytest.approx(row["rate_fps"], rel=0.01)
+            assert bool(container.streams.audio) == row["has_audio"]
+        assert seen == (row["codec"], row["width"], row["height"], row["frames"])
+        assert (Color.of(frames[0]).tone_mapping, frames[0].format.name) == ("none", "yuv420p")
+        assert (row["tone_mapping"] == "hlg") == row["source_uri"].endswith("hlg.mov")
+        found[Path(row["source_uri"]).stem] = seen
+    assert ("--codec h264" in result.stderr) == (found["av1"][0] == "av1")
+    return found
+
+
+def test_the_job_warns_of_av1_and_names_the_way_out(job: tuple[Path, Result]) -> None:
+    assert "1 av1, 2 h264; decord and OpenCV often cannot read AV1" in job[1].output
+
+
+def test_a_folder_of_copied_clips_holds_no_hdr(job: tuple[Path, Result], tmp_path: Path) -> None:
+    result = run("export", job[0], "--for", "folder", "--caption", "none", "--trigger", "x", "-o", tmp_path / "out")
+    assert result.exit_code == 0, result.output
+    found = [Color.of(decoded(path.read_bytes())[0]).tone_mapping for path in tmp_path.rglob("*.mp4")]
+    assert found == ["none"] * 3
+
+
+@pytest.mark.parametrize(
+    ("options", "codec", "size", "frames"),
+    [
+        ("--codec h264", "h264", None, None),
+        ("--size 64x48", "h264", (64, 48), None),
+        ("--fps 16", "h264", None, 40),
+        ("--size 64x48 --fps 16 --even-motion", "h264", (64, 48), 40),
+        ("--codec stored", "av1", None, None),
+    ],
+)
+def test_a_format_holds_for_all_clips_and_stays(
+    job: tuple[Path, Result], options: str, codec: str, size: tuple[int, int] | None, frames: int | None
+) -> None:
+    expected = {
+        "av1": (codec, *(size or (160, 90)), frames or 60),
+        "plain": ("h264", *(size or (128, 96)), frames or 75),
+        "hlg": ("h264", *(size or (96, 160)), frames or 63),
+    }
+    assert exported(job[0], *options.split()) == expected
+    assert exported(job[0]) == expected
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ("--size 65x48", "must be even"),
+        ("--fps 0", "from 1 to 240"),
+        ("--even-motion", "add --fps"),
+        ("--codec stored --fps 8", "leave out --codec stored"),
+        ("--for ltx --dry-run --fps 8", "not together with --for"),
+    ],
+)
+def test_an_impossible_format_is_refused_and_the_shards_stay(job: tuple[Path, Result], options: str, said: str) -> None:
+    result = run("export", job[0], *options.split())
+    assert result.exit_code != 0
+    assert said in result.output
+    assert (job[0] / "shards/default/index.json").exists()

@@ -1,0 +1,85 @@
+"""An object in a child process, which can crash or be killed without its parent.
+
+The parent sends a class with its arguments, then one input after another. The child answers the class with None, or
+with why it cannot be created; and each input with what the object yields for it, followed by None.
+"""
+
+import os
+import queue
+import signal
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from multiprocessing import Pipe
+from multiprocessing.connection import Connection
+from typing import Any
+
+from curation.dataset.arrow_alone import leave_pandas_out
+from curation.dataset.structured_log import VARIABLE as LOG
+
+
+class CannotStart(Exception):
+    """A worker cannot load its models. One line for a person."""
+
+
+def why_not_started(error: Exception) -> str:
+    """What a constructor raised, in one line."""
+    return str(error) if isinstance(error, CannotStart) else " ".join(f"{type(error).__name__}: {error}".split())
+
+
+class Child:
+    """The parent's end. Answers are read from `connection`, which ends when the child does."""
+
+    def __init__(self, kind: type, arguments: tuple[Any, ...], threads: int | None = None) -> None:
+        self.connection, theirs = Pipe()
+        # With our search path: nothing else than what this process has imported may be found under the same names.
+        start = f"import sys; sys.path[:] = {list(map(str, sys.path))!r}; from workers.child import main; main()"
+        with theirs:
+            self._process = subprocess.Popen(
+                [sys.executable, "-c", start, str(theirs.fileno())],
+                pass_fds=[theirs.fileno()],
+                env=os.environ | {"OMP_NUM_THREADS": str(threads or os.environ.get("OMP_NUM_THREADS", 1))},
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=None if LOG in os.environ else subprocess.DEVNULL,
+            )
+        self.send((kind, arguments))
+
+    def send(self, what: Any) -> None:
+        with suppress(OSError):  # it has died, which reading its answer will show
+            self.connection.send(what)
+
+    def end(self) -> int:
+        """End it, if it has not ended by itself. Returns its exit code."""
+        self._process.kill()
+        self.connection.close()
+        return self._process.wait()
+
+
+def main() -> None:
+    """The child's end: work as long as the parent lives."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the driver's to answer
+    leave_pandas_out()
+    parent: Connection[Any, Any] = Connection(int(sys.argv[1]))
+    told: queue.SimpleQueue[Any] = queue.SimpleQueue()
+    try:
+        kind, arguments = parent.recv()
+        threading.Thread(target=_listen, args=(parent, told), daemon=True).start()
+        work = kind(*arguments)
+    except Exception as error:  # a model that cannot be loaded
+        parent.send(why_not_started(error))
+        return
+    while True:
+        parent.send(None)
+        for answer in work(told.get()):
+            parent.send(answer)
+
+
+def _listen(parent: "Connection[Any, Any]", told: "queue.SimpleQueue[Any]") -> None:
+    """End this process with its parent, whatever it is doing: a run that follows must find nobody at work."""
+    try:
+        while True:
+            told.put(parent.recv())
+    finally:
+        os._exit(0)

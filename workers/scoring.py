@@ -1,0 +1,84 @@
+"""The actor of every scoring stage."""
+
+import logging
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+import pyarrow as pa
+
+from curation import gpu as _gpu
+from curation.dataset.segment import FinishedClip
+from curation.dataset.timings import clock_of
+from curation.decisions.gates import apply_gates
+from curation.decisions.rules import Rule
+from curation.scoring.column import all_fields
+from curation.scoring.plan import Task
+from curation.scoring.scorer import Context
+from curation.scoring.scorer_stage import ScorerStage, in_this_process
+from workers._isolated import Isolated
+from workers.child import CannotStart
+from workers.segments import score_segments
+from workers.threads import limit_threads
+
+
+class ScorerActor:
+    """Segment messages in, the same with the columns of its tasks out; others pass."""
+
+    def __init__(
+        self,
+        tasks: Sequence[Task],
+        gates: Sequence[Rule] = (),
+        key_frames: bool = False,
+        small_frames: bool = False,
+        device: str = "cpu",
+        threads: int = 1,
+    ) -> None:
+        """Load the models. Raises CannotStart.
+
+        Args:
+            key_frames, small_frames: a later stage needs these.
+            device: `cpu`, `cuda`, or `auto` for a GPU that the user did not ask for, and which may be unusable.
+        """
+        stage = tasks[0].stage if tasks else "images"
+        problem = None if device == "cpu" else _gpu.device_problem(0)
+        if problem and device == "cuda":
+            raise CannotStart(f"stage {stage} asks for a GPU, but {problem}")
+        self._warning = problem and f"the GPU stays idle: {problem}"
+        if stage != "text" and any(task.choices for task in tasks):  # text detection does not import torch on a CPU
+            limit_threads(threads)
+        self._clock, self._gates, self._keep = clock_of(stage), gates, (key_frames, small_frames)
+        self._fields = [field for task in tasks for column in task.columns for field in all_fields(column)]
+        context = Context("cpu" if problem or device == "cpu" else "cuda", threads)
+        loaded: dict[str, Any] = {}
+        self._stages = [self._stage(task, context, loaded) for task in tasks]
+        self.models = {column: model for each in self._stages for column, model in each.models.items()}
+
+    def __call__(self, batch: pa.Table) -> pa.Table:
+        """The messages of a block."""
+        key, small = self._keep
+        return score_segments(
+            batch, self, self._clock, key_frames=key, small_frames=small, spent=self._spent, fields=self._fields
+        )
+
+    def apply(self, clips: Sequence[FinishedClip]) -> None:
+        """Score the clips, then apply the gates."""
+        if self._warning:
+            logging.getLogger("curation").warning(self._warning)
+            self._warning = None
+        for stage in self._stages:
+            stage.run(clips)
+        for clip in clips:
+            apply_gates(clip, self._gates)
+
+    def _stage(self, task: Task, context: Context, loaded: dict[str, Any]) -> ScorerStage:
+        if task.scorer.timeout_s is None:
+            return in_this_process(task, context, loaded)
+        isolated = Isolated(task, context, self._clock)
+        return ScorerStage(isolated, task.models(), task.frames, task.scorer.batch, context.threads, isolated.spent)
+
+    def _spent(self) -> dict[str, float]:
+        spent: Counter[str] = Counter()
+        for stage in self._stages:
+            spent.update(stage.spent())
+        return dict(spent)
