@@ -49,9 +49,8 @@ def lines(summary: dict[str, Any]) -> list[str]:
     """What the two rules did, for a terminal."""
     found = []
     if rule := summary["rules"].get(BALANCE):
-        found.append(
-            f"  balance: {rule_words(rule['rule'] | rule['resolved'])}; drops {clip_count(rule['clips']['dropped_alone'])}"
-        )
+        dropped = clip_count(rule["clips"]["dropped_alone"])
+        found.append(f"  balance: {rule_words(rule['rule'] | rule['resolved'])}; drops {dropped}")
     if rule := summary["rules"].get(SPLIT):
         for name, side in rule["splits"].items():
             videos = f"{count(side['sources'])} video{'s' * (side['sources'] != 1)}"

@@ -402,7 +402,8 @@ class DecidePage:
             return
         finally:
             self.export.set_enabled(True)
-        text = f"{formatting.count(made['clips'])} clips, {formatting.size(made['bytes'])} in {self.data.dataset}/shards/{name}"
+        folder = f"{self.data.dataset}/shards/{name}"
+        text = f"{formatting.count(made['clips'])} clips, {formatting.size(made['bytes'])} in {folder}"
         if made["by_hand"]["kept"]:
             text += f", {formatting.count(made['by_hand']['kept'])} of them kept by hand"
         if made["errors"]:

@@ -54,4 +54,5 @@ class Export:
         elif (done := self._done) is not None and done.total:
             self._bar.value = (done.clips + done.errors) / done.total
             failed = f", {formatting.count(done.errors)} could not be" if done.errors else ""
-            self._words.text = f"{formatting.count(done.clips)} of {formatting.count(done.total)} clips, {formatting.size(done.bytes)}{failed}"
+            clips = f"{formatting.count(done.clips)} of {formatting.count(done.total)} clips"
+            self._words.text = f"{clips}, {formatting.size(done.bytes)}{failed}"
