@@ -1,155 +1,166 @@
-"""How many of the kept clips are clean, and how many usable clips are kept.
+"""How many kept clips are clean and unharmed, and how many usable clips are delivered, by kind of footage.
 
-    python -m tests.benchmarks.clean FOLDER WORK [--part tuning]
+    python -m tests.benchmarks.clean FOLDER WORK [--part tuning] [--checkout OTHER] [--kind phone] [--no-cuts] [--each]
 
-FOLDER holds the videos of clean_videos.json, under any names. WORK gets the dataset and contact
-sheets of the exported clips; a second run skips the finished steps. Choose nothing by the part `test`.
+FOLDER holds the videos of clean_videos.json, under any names. WORK gets a folder for each version of the code, with the
+datasets and contact sheets of the exported clips; a second run skips the finished steps. Choose nothing by the part
+`test`.
 """
 
 import argparse
+import functools
+import hashlib
 import json
-import tarfile
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-import av
-import cv2
 import numpy as np
-import scenedetect
 
-from curation.decisions import presets
-from curation.decisions.crop import MAX_LOSS, repair_of
-from curation.video.clip_frames import sample_clip
-from pipelines.api.clips import open_clips
-from tests.benchmarks.clean_labels import Delivered, Labels, defects, find_videos, is_usable, overlap_s
-from tests.benchmarks.cost import of_command
+from tests.benchmarks import clean_labels as labels
+from tests.benchmarks import clean_pixels, clean_run
+from tests.benchmarks.clean_labels import Delivered, Labels
 
-Row = dict[str, Any]
-_SCORES = {
-    "cut": ["continuity"],
-    "graphics": ["graphics", "split_screen"],
-    "still": ["slideshow"],
-    "blurred": ["sharpness"],
-    "shaky": ["shake"],
-    "dark": ["exposure"],
-}
+Tally = dict[str, tuple[int, int]]
+"""For each measure, the count and the total of one video."""
+
+_RESAMPLES = 2000
 
 
-def scenes(paths: Sequence[str]) -> list[tuple[str, float, float, float]]:
-    """Scenes of 2 s or more by the default detector of PySceneDetect's command line."""
-    found = []
-    for path in paths:
-        for start, end in scenedetect.detect(path, scenedetect.AdaptiveDetector(), start_in_scene=True):
-            if (duration := end.seconds - start.seconds) >= 2:
-                found.append((path, start.seconds, end.seconds, (end.frame_num - start.frame_num) / duration))
-    return found
+def judged_clips(exported: Sequence[Delivered], video: Labels) -> list[Delivered]:
+    """The first four that lie mostly where the video has labels."""
+    inside = [clip for clip in exported if (clip.start_s + clip.end_s) / 2 < video.get("until_s", np.inf)]
+    return sorted(inside, key=lambda clip: clip.start_s)[: labels.MAX_CLIPS]
 
 
-def as_stored(row: Row) -> Delivered:
-    return Delivered(row["source_uri"], row["start_s"], row["start_s"] + row["duration_s"], row["rate_fps"])
+def faults(clip: Delivered, video: Labels) -> set[str]:
+    """Flaws that were left, and harm that was done."""
+    return labels.flaws(clip, video) | labels.harms(clip, video)
 
 
-def exported(work: Path, rows: Sequence[Row]) -> list[Delivered]:
-    """The clips in the shards, with the size and the frame rate of their files. Writes the contact sheets."""
-    by_id, found, strips = {row["clip_id"]: row for row in rows}, [], []
-    for shard in sorted(work.glob("dataset/shards/default/*.tar")):
-        with tarfile.open(shard) as tar:
-            for name in (name for name in tar.getnames() if name.endswith(".mp4")):
-                row, file = by_id[name.removesuffix(".mp4")], tar.extractfile(name)
-                assert file is not None
-                frames, _ = sample_clip(file.read(), 2.0, 180)
-                file.seek(0)
-                with av.open(file, "r") as container:
-                    stream = container.streams.video[0]
-                    size, rate = (stream.width, stream.height), stream.frames / row["duration_s"]
-                clip = as_stored(row)
-                if repair := repair_of(row, MAX_LOSS):
-                    box = 100 * np.array([repair[:2], np.add(repair[:2], size)]) / (row["width"], row["height"])
-                    clip = Delivered(clip.video, clip.start_s, clip.end_s, rate, tuple(box.ravel()))
-                found.append(clip)
-                strip = np.hstack([cv2.resize(frames[k], (220, 124)) for k in (0, len(frames) // 2, -1)])
-                strips.append(
-                    cv2.putText(np.pad(strip, ((16, 0), (0, 10), (0, 0))), _name(clip), (0, 12), 0, 0.45, (255,) * 3)
-                )
-    strips += [np.zeros((140, 670, 3), np.uint8)] * (-len(strips) % 14)
-    for k in range(0, len(strips), 14):
-        sheet = np.hstack([np.vstack(strips[k : k + 7]), np.vstack(strips[k + 7 : k + 14])])
-        cv2.imwrite(str(work / f"sheet-{k // 14}.png"), sheet[..., ::-1])
-    return found
+def tally_clips(exported: Sequence[Delivered], video: Labels) -> Tally:
+    """A usable clip is delivered if clips without a fault cover half of it."""
+    kept = judged_clips(exported, video)
+    good = [clip for clip in exported if not faults(clip, video)]
+    usable = [label["span_s"] for label in video["clips"] if labels.is_usable(label, video)]
+    delivered = [2 * sum(labels.overlap_s(clip, span) for clip in good) >= span[1] - span[0] for span in usable]
+    plain = [clip for clip in kept if labels.labels_of(clip, video) and not labels.has_overlays(clip, video)]
+    return {
+        "kept clips clean and unharmed": _count([clip in good for clip in kept]),
+        "usable clips delivered": _count(delivered),
+        "needless crops on clean clips": _count(["needless crop" in labels.harms(clip, video) for clip in plain]),
+    }
 
 
-def summarize(title: str, kept: Sequence[Delivered], videos: dict[str, Labels]) -> None:
-    wrong = [defects(clip, videos[clip.video]) for clip in kept]
-    usable = [(path, label) for path, video in videos.items() for label in video["clips"] if is_usable(label, video)]
-    found = sum(
-        2 * sum(overlap_s(clip, label) for clip in kept if clip.video == path) >= np.ptp(label["span_s"])
-        for path, label in usable
-    )
-    counts = Counter(defect for each in wrong for defect in each)
-    print(
-        f"{title}\n  clean {_of(wrong.count(set()), len(kept))}, usable clips kept {_of(found, len(usable))}, ", end=""
-    )
-    print(f"with a cut {_of(counts['cut'], len(kept))}\n  {dict(counts.most_common())}")
+def tally_camera(rows: Sequence[dict[str, Any]], video: Labels) -> Tally:
+    """Each labelled move against the stored clip that covers most of it."""
+    stored = [(Delivered(row["start_s"], row["start_s"] + row["duration_s"], 0), row["camera"]) for row in rows]
+    right = []
+    for label in video["clips"]:
+        overlaps = [(labels.overlap_s(clip, label["span_s"]), camera) for clip, camera in stored if camera]
+        overlap_s, camera = max(overlaps, default=(0.0, None))
+        if "camera" in label and overlap_s >= labels.MIN_CLIP_S / 2:
+            right.append(camera == label["camera"])
+    return {"camera right": _count(right)}
 
 
-def per_defect(rows: Sequence[Row], videos: dict[str, Labels]) -> None:
-    """Precision and recall of the scores that are meant for each defect, over all stored clips."""
-    rules, counts = presets.read("clean")["rules"], Counter[tuple[str, bool, bool]]()
-    for row in rows:
-        true = defects(as_stored(row), videos[row["source_uri"]])
-        if "unlabelled" in true or row["crop_area"] is None:
-            continue
-        true |= {"overlay"} if true & {"logo", "subtitles"} else set()
-        broken = {n for n, rule in rules.items() if not rule.get("min", -np.inf) <= row[n] <= rule.get("max", np.inf)}
-        said = {defect: bool(broken.intersection(names)) for defect, names in _SCORES.items()}
-        if "graphics" not in true:  # their text and margins have no labels
-            said |= {"overlay": row["overlay_area"] > 0, "bars": row["picture_area"] < 0.97}
-            said |= {"repeats": row["true_fps"] < 0.97 * row["rate_fps"]}
-        counts.update((defect, flagged, defect in true) for defect, flagged in said.items())
-    for defect in ("overlay", "bars", "repeats", *_SCORES):
-        hits, false, missed = counts[defect, True, True], counts[defect, True, False], counts[defect, False, True]
-        print(f"{defect:9} precision {_of(hits, hits + false):20} recall {_of(hits, hits + missed)}")
+def tally_cuts(found_s: Sequence[Sequence[float]], video: Labels) -> Tally:
+    """Missed cuts of the labelled ones, and false cuts of the reported ones."""
+    true, missed, false = labels.cut_errors(found_s, video)
+    return {"missed cuts": (missed, true), "false cuts": (false, true - missed + false)}
 
 
-def _of(part: int, whole: int) -> str:
-    return f"{part}/{whole} ({part / max(1, whole):.1%})"
+def interval(counts: np.ndarray) -> tuple[float, float]:
+    """The 95 % interval of a fraction, by resampling videos. `counts` has a row of count and total for each."""
+    counts = counts[counts[:, 1] > 0]
+    sums = counts[np.random.default_rng(0).integers(len(counts), size=(_RESAMPLES, len(counts)))].sum(1)
+    low, high = np.percentile(sums[:, 0] / sums[:, 1], (2.5, 97.5))
+    return float(low), float(high)
 
 
-def _name(clip: Delivered) -> str:
-    return f"{Path(clip.video).name} at {clip.start_s:.1f} s"
+def print_table(tallies: dict[str, Tally], videos: dict[str, Labels]) -> None:
+    """A row for each kind, in Markdown."""
+    measures = list(next(iter(tallies.values())))
+    print("| | " + " | ".join(measures) + " |\n|" + "---|" * (len(measures) + 1))
+    for kind in ("all", *labels.KINDS):
+        if chosen := [tally for path, tally in tallies.items() if kind in ("all", videos[path]["kind"])]:
+            cells = [_cell(np.array([tally[measure] for tally in chosen])) for measure in measures]
+            print(f"| {kind} | " + " | ".join(cells) + " |")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+def _cell(counts: np.ndarray) -> str:
+    count, total = counts.sum(0)
+    if not total:
+        return "-"
+    low, high = interval(counts)
+    return f"{count}/{total}, {100 * count / total:.0f} % ({100 * low:.0f}-{100 * high:.0f})"
+
+
+def _count(results: Sequence[bool]) -> tuple[int, int]:
+    return sum(results), len(results)
+
+
+def _cached(file: Path, compute: Callable[..., Any], *arguments: object) -> Any:
+    if not file.exists():
+        file.write_text(json.dumps(compute(*arguments)))
+    return json.loads(file.read_text())
+
+
+def _hash(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()[:6]
+
+
+def _options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("work", type=Path)
     parser.add_argument("--part", choices=("tuning", "test"), default="test")
-    options = parser.parse_args()
-    videos, dataset = find_videos(options.folder, options.part), options.work / "dataset"
-    options.work.mkdir(parents=True, exist_ok=True)
+    parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[2], help="of the product to measure")
+    parser.add_argument("--kind", choices=labels.KINDS, action="append", help="only these kinds")
+    parser.add_argument("--no-cuts", action="store_true", help="skip the separate run of shot detection")
+    parser.add_argument("--each", action="store_true", help="list the faulty clips and the videos that lose clips")
+    return parser.parse_args()
 
-    def step(name: str, run: Callable[[], Any]) -> Any:
-        saved = options.work / f"{name}.json"
-        if not saved.exists():
-            saved.write_text(json.dumps(run()))
-        return json.loads(saved.read_text())
 
-    spec = options.work / "spec.yaml"
-    spec.write_text(json.dumps({"input": {"uris": list(videos)}}))
-    step("curate", lambda: of_command("curate", spec, "-o", dataset, "--preset", "clean").cpu_s)
-    clips = open_clips(dataset)
-    rows = clips.to_arrow().to_pylist()
-    summarize("PySceneDetect", [Delivered(*each) for each in step("scenes", lambda: scenes(list(videos)))], videos)
-    summarize("no filters", list(map(as_stored, rows)), videos)
-    summarize("--preset paper", list(map(as_stored, clips.filter("paper").to_arrow().to_pylist())), videos)
-    kept = exported(options.work, rows)
-    summarize("--preset clean", kept, videos)
-    for clip in kept:
-        if wrong := defects(clip, videos[clip.video]):
-            print(f"    {_name(clip)}: {', '.join(sorted(wrong))}")
-    per_defect(rows, videos)
+def main() -> None:
+    options = _options()
+    videos = labels.find_videos(options.folder, options.part)
+    videos = {path: video for path, video in videos.items() if video["kind"] in (options.kind or labels.KINDS)}
+    checkout = options.checkout.resolve()
+    inputs = _hash(json.dumps([(path, video["sha256"]) for path, video in videos.items()]).encode())
+    work = options.work.resolve() / f"{options.part}-{inputs}-{clean_run.code_version(checkout)}"
+    work.mkdir(parents=True, exist_ok=True)
+    print(f"{len(videos)} videos; datasets and contact sheets are in {work}", flush=True)
+
+    judge = _hash(Path(clean_pixels.__file__).read_bytes())
+    is_hd = functools.cache(clean_run.is_hd)
+    exported, rows = {}, []
+    for name, hd in (("hd", True), ("low-resolution", False)):
+        if paths := [path for path in videos if is_hd(path) == hd]:
+            cost = _cached(work / f"{name}-cost.json", clean_run.curate, checkout, paths, work / name)
+            ratio = cost["job_s"] / cost["decode_s"]
+            print(f"{name}: {len(paths)} videos, {cost['job_s']:.0f} s of CPU time, {ratio:.2f} times the decode")
+            exported |= _cached(work / f"{name}-exported-{judge}.json", clean_run.exported_clips, work / name)
+            rows += clean_run.stored_clips(work / name)
+    cuts = None if options.no_cuts else _cached(work / "cuts.json", clean_run.detect_cuts, checkout, list(videos))
+
+    tallies, reasons = {}, Counter[str]()
+    for path, video in videos.items():
+        clips = [Delivered(**fields) for fields in exported.get(path, ())]
+        tallies[path] = tally_clips(clips, video)
+        tallies[path] |= tally_camera([row for row in rows if row["source_uri"] == path], video)
+        if cuts:
+            tallies[path] |= tally_cuts(cuts[path], video)
+        for clip in judged_clips(clips, video):
+            reasons.update(found := faults(clip, video))
+            if options.each and found:
+                print(f"  {Path(path).name} at {clip.start_s:.1f} s: {', '.join(sorted(found))}")
+        delivered, usable = tallies[path]["usable clips delivered"]
+        if options.each and delivered < usable:
+            print(f"  {Path(path).name}: {delivered} of {usable} usable clips delivered")
+    print_table(tallies, videos)
+    print("faults of kept clips:", ", ".join(f"{name} {count}" for name, count in reasons.most_common()))
 
 
 if __name__ == "__main__":

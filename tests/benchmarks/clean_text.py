@@ -25,7 +25,7 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--part", choices=("tuning", "test"), default="test")
     options = parser.parse_args()
-    paths = {video["sha256"]: path for path, video in find_videos(options.folder, options.part).items()}
+    paths = {video["sha256"]: path for path, video in find_videos(options.folder, options.part, "half").items()}
     frames, truths = [], []
     for label in json.loads(Path(__file__).with_suffix(".json").read_text()):
         if label["sha256"] in paths:

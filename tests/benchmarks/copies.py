@@ -84,7 +84,7 @@ def main() -> None:
     parser.add_argument("--part", default="test", choices=["test", "tuning"])
     parser.add_argument("--embeddings", action="store_true", help="then add CLIP ViT-B/32, and report again")
     options = parser.parse_args()
-    make(list(find_videos(options.folder, options.part)), options.work / "videos")
+    make(list(find_videos(options.folder, options.part, "half")), options.work / "videos")
     data = {"input": {"uris": [str(options.work / "videos")]}, "output": str(options.work / "dataset")}
     if not (options.work / "fingerprints-done").exists():
         dataset = curate(parse_spec(data | {"scores": {"text": "off"}, "shards": {"write": False}}, "benchmark"))

@@ -104,7 +104,7 @@ if __name__ == "__main__":
     parser.add_argument("--profile", default="small")
     asked = parser.parse_args()
     torch.set_num_threads(1)
-    labelled = [(path, each) for path, each in find_videos(asked.folder, asked.part).items() if each["clips"]]
+    labelled = [(path, each) for path, each in find_videos(asked.folder, asked.part, "half").items() if each["clips"]]
     with torch.inference_mode():
         for name in asked.models:
             chosen = {path: each["clips"][0]["span_s"] for path, each in labelled[: asked.clips]}

@@ -35,7 +35,7 @@ def main() -> None:
     vectors = {}
     for path in sorted(filter(Path.is_file, args.folder.rglob("*"))):
         video = listed.get(hashlib.sha256(path.read_bytes()).hexdigest())
-        if video and video["part"] == args.part and video["clips"]:
+        if video and video.get("half") == args.part and video["clips"]:
             start, end = video["clips"][0]["span_s"]
             end = min(end, start + 2)
             shown = frames(path, [start + 0.2, (start + end) / 2, end - 0.2])
