@@ -2,14 +2,14 @@
 
     python -m tests.benchmarks.camera FOLDER [--part tuning]
 
-camera_labels.json lists each video's address and hash, and up to two of its clips as (first frame, end frame, labels).
-The clips were model-labelled from still frames, the mean frame and slices through time, before either model ran on
-them. A borderline clip has a second label; one with a cut inside or no discernible camera has none and is not counted.
+FOLDER holds the videos of clean_videos.json, which has the labels of the test part. For the tuning part,
+camera_labels.json lists up to two clips of a video as (first frame, end frame, labels). The clips were model-labelled
+from still frames and slices through time, before either model ran on them. A borderline tuning clip has a second label;
+a clip with a cut inside or no discernible camera has none and is not counted.
 Choose thresholds on the tuning part only.
 """
 
 import argparse
-import hashlib
 import json
 import time
 from collections import defaultdict
@@ -23,22 +23,24 @@ from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import CoarseMotion
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
+from tests.benchmarks.clean_labels import find_videos
 
 MODELS = {NAME: tracked_label, CoarseMotion.name: lambda frames, times: CoarseMotion().score(frames, times).camera}
 
 
 def clips(folder: Path, part: str) -> Iterator[tuple[np.ndarray, np.ndarray, list[str]]]:
     """Frames at 2 fps, their times and the labels of each clip."""
-    paths = {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in folder.rglob("*") if path.is_file()}
-    for video in json.loads(Path(__file__).with_name("camera_labels.json").read_text()):
-        if video["part"] != part:
-            continue
-        if video["sha256"] not in paths:
-            print(f"not in {folder}: {video['source']}")
-            continue
-        info = probe(paths[video["sha256"]])
+    tuning = json.loads(Path(__file__).with_name("camera_labels.json").read_text())
+    tuning_clips = {video["sha256"]: video["clips"] for video in tuning}
+    for path, video in find_videos(folder, part).items():
+        info = probe(Path(path))
         frames = FilmFrames(info, small_short_side_px=SHORT_SIDE_PX)
-        for first, end, labels in video["clips"]:
+        spans = [
+            (*np.searchsorted(info.times_s, clip["span_s"]), [clip["camera"]])
+            for clip in video["clips"]
+            if "camera" in clip
+        ]
+        for first, end, labels in spans or tuning_clips.get(video["sha256"], ()):
             if labels:
                 pts, small = frames.small(frames.grid(2.0, int(info.pts[first]), int(info.pts[end - 1]) + 1))
                 yield small, pts * float(info.time_base), labels
