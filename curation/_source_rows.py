@@ -62,7 +62,7 @@ def _properties(info: VideoInfo) -> dict[str, Any]:
         "height": height,
         "rate_fps": float(info.nominal_rate),
         "frames": info.frames,
-        "duration_s": info._footage_s,
+        "duration_s": info.footage_s,
     }
 
 
@@ -94,7 +94,7 @@ def _clip_row(uri: str, info: VideoInfo, source: str, mode: Mode, clip: Clip) ->
         "width": clip.width,
         "height": clip.height,
         "codec": clip.codec,
-        "tone_mapping": (info._color or Color()).tone_mapping,
+        "tone_mapping": (info.color or Color()).tone_mapping,
         "has_audio": clip.has_audio,
         "mode": mode,
         "shot": span.shot,

@@ -37,7 +37,7 @@ from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
 from curation.scoring.scorer_stage import source_stages
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
-from curation.video.luma import _KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
+from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
 from curation.video.probe import VideoInfo, probe
 from curation.video.remarks import remark
 
@@ -116,9 +116,9 @@ class SourceStage:
             path: a local file.
             uri: the name under which the source goes into the rows; the path itself by default.
         """
-        return self._run_entries(str(path), uri or str(path), ())
+        return self.run_entries(str(path), uri or str(path), ())
 
-    def _run_entries(self, path: str, uri: str, entries: Sequence[Entry]) -> Iterator[Segment | SourceReport]:
+    def run_entries(self, path: str, uri: str, entries: Sequence[Entry]) -> Iterator[Segment | SourceReport]:
         """`run`, for the spans that the inputs name and with their captions and columns."""
         clock = _Clock()
         known: dict[str, Any] = {}
@@ -145,7 +145,7 @@ class SourceStage:
             frames = self._frames(info)
             overview = SourceLuma(info, frames.grid(MOTION_FPS) if self._detector.name == "cascade" else None)
             # Bars and logos are not the same in all formats of a video.
-            with frames._observed([overview.see] if self.settings.motion and not info._formats else []):
+            with frames.observed([overview.see] if self.settings.motion and not info.format_runs else []):
                 cuts, candidates = spans.cuts(self._detector, frames)
             known["hard_cuts"] = sum(cut.kind == "hard" for cut in cuts)
             known["gradual_cuts"] = sum(cut.kind == "gradual" for cut in cuts)
@@ -158,7 +158,7 @@ class SourceStage:
             info,
             small_short_side_px=SMALL_SHORT_SIDE_PX,
             preview_short_side_px=None if self.settings._decodes_key_frames else THUMBNAIL_SHORT_SIDE_PX,
-            cache_bytes=_SMALL_CACHE_BYTES if info.duration_s <= _KEPT_UP_TO_S else _SMALL_CACHE_BYTES // 4,
+            cache_bytes=_SMALL_CACHE_BYTES if info.duration_s <= KEPT_UP_TO_S else _SMALL_CACHE_BYTES // 4,
         )
 
     def _clips(
@@ -180,13 +180,13 @@ class SourceStage:
             layout = source_layout(overview.frames())
         left_out = cuts
         if candidates is not None and not frames.damaged:  # damage looks like a transition, and has its own reason
-            left_out = with_margins(cuts, candidates, info.frames, float(info.nominal_rate), chosen.min_s, info._breaks)
+            left_out = with_margins(cuts, candidates, info.frames, float(info.nominal_rate), chosen.min_s, info.breaks)
         planned = spans.plan(left_out, mode=chosen.mode, min_s=chosen.min_s, max_s=chosen.max_s)
         segments, clips_written, kept_pts, scans = 0, 0, 0, set[str]()
         open_segment: list[FinishedClip] = []
         failures: list[ClipFailure] = []
         for batch in _batches(clock, info, planned.spans, chosen.mode, failures):
-            if (part := info._at(batch[0].span.start_frame)) is not frames.info:
+            if (part := info.at_frame(batch[0].span.start_frame)) is not frames.info:
                 damaged, frames = frames.damaged, self._frames(part)
                 frames.damaged = damaged
             with clock("scores_s"):
@@ -372,7 +372,7 @@ def _batches(
         if isinstance(each, ClipFailure):
             failures.append(each)
             continue
-        if batch and info._at(each.span.start_frame) is not info._at(batch[0].span.start_frame):
+        if batch and info.at_frame(each.span.start_frame) is not info.at_frame(batch[0].span.start_frame):
             yield batch
             batch, held = [], 0
         batch.append(each)

@@ -41,7 +41,7 @@ def scores(default: bool) -> str:
     scorers = {name: scorer for scorer in built_in() for name in columns_of([scorer])}
     spec, rows = Spec(input={"uris": ["videos"]}), []
     for name, column in (columns_of(built_in()) | {each.column: each for each in SCORES}).items():
-        if (spec._off(column.name) is None) != default:
+        if (spec.why_off(column.name) is None) != default:
             continue
         scorer = scorers.get(name)
         kind = column.kind.replace("_", " ") + (f", {column.unit}" if column.unit else "")

@@ -28,9 +28,12 @@ KNOWS = {
     "clipmill": {"curation", "pipelines"},
 }
 """Packages that a package may import."""
-LOADED_ON_DEMAND = {"pipelines.commands.main", "curation.weights.implementations"}
-"""Tables of names, of commands and of models. They load none of them, so what they name may come after them."""
-NAMEDTUPLE = {"_asdict", "_fields", "_make", "_replace"}
+TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
+"""Tables of old names, models, commands and checks. An entry is loaded when a user asks for it, and may be anywhere."""
+PROGRAMS = {"pipelines.commands.main", "model.commands.trial"}
+"""Modules that are named to be run with `python -m`, in a process of their own."""
+OF_LIBRARIES = {"_asdict", "_fields", "_make", "_replace", "_do_request"}
+"""Of named tuples, and the method of Ray's job client that a subclass of ours overrides."""
 
 
 @functools.cache
@@ -69,8 +72,8 @@ def imported(name: str) -> set[str]:
     """The modules of this project that one needs. Importing a package by name counts for all that is in it."""
     tree = modules()[name]
     found = stated(tree) & modules().keys()
-    if name != "curation.moved" and name not in LOADED_ON_DEMAND:
-        for other in named(tree):
+    if name not in TABLES:
+        for other in named(tree) - PROGRAMS:
             found |= {each for each in modules() if is_inside(each, other)}
     return found - {name}
 
@@ -154,7 +157,7 @@ def private_attributes(cls: ast.ClassDef) -> set[str]:
     for node in ast.walk(cls):
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and ast.unparse(node.value) == "self":
             found.add(node.attr)
-    return set(filter(is_private, found)) - NAMEDTUPLE
+    return set(filter(is_private, found)) - OF_LIBRARIES
 
 
 def foreign_attributes(node: ast.AST, own: frozenset[str] = frozenset()) -> Iterator[ast.Attribute]:

@@ -9,7 +9,7 @@ from workers.child import main as main
 from workers.wire import Kind, _blocks, messages
 
 
-class _Chain:
+class StageChain:
     """Takes a block through the stages, and yields the messages that come out of the last."""
 
     def __init__(self, stages: Sequence[tuple[Any, tuple[Any, ...]]]) -> None:

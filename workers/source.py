@@ -74,7 +74,7 @@ class SourceActor:
             given = Given.loads(described)
             with fetched(uri, given.place, self._archives) as source:
                 given = given.with_defaults(source.columns)
-                for part in self._stage._run_entries(source.path, uri, given.entries):
+                for part in self._stage.run_entries(source.path, uri, given.entries):
                     if isinstance(part, Segment):
                         if given.types:
                             part.schema = merged_schema([part.schema, schema_of(given.types)])

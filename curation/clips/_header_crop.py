@@ -18,7 +18,7 @@ _MACROBLOCK_PX = 16
 def cropped_in_header(clip: bytes, info: VideoInfo, size: tuple[int, int], scratch: Path) -> bytes | None:
     """The top left `size` (width, height) of a clip as an mp4; None if that takes re-encoding. Writes `scratch`."""
     upright = not (info.rotation or info.flipped) and info.sample_aspect_ratio == 1
-    if not (upright and info.codec == "h264" and (info._color or Color()).tone_mapping == "none"):
+    if not (upright and info.codec == "h264" and (info.color or Color()).tone_mapping == "none"):
         return None
     coded = (side + -side % _MACROBLOCK_PX for side in (info.width, info.height))
     right, bottom = (side - kept for side, kept in zip(coded, size, strict=True))
@@ -29,5 +29,5 @@ def cropped_in_header(clip: bytes, info: VideoInfo, size: tuple[int, int], scrat
         return None
     # A clip may have several headers, and any of them may code more than the usual margin.
     made = probe(scratch)
-    same = (made.frames, made._color) == (info.frames, info._color)
-    return data if same and (made.width, made.height) == size and not made._formats else None
+    same = (made.frames, made.color) == (info.frames, info.color)
+    return data if same and (made.width, made.height) == size and not made.format_runs else None

@@ -17,7 +17,7 @@ _VP9_MATRICES = {BT709: "bt709", 9: "bt2020"}
 
 def retagged(data: bytes, info: VideoInfo) -> bytes:
     """A clip with packets of `info`, stating the matrix that players use where its bitstream states another or none."""
-    color = info._color
+    color = info.color
     if color is None or info.codec not in _FILTERS or str(color.colorspace) == info.color_space:
         return data
     if color.colorspace not in _VP9_MATRICES:

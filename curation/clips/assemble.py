@@ -237,7 +237,7 @@ class Job:
             extradata=extradata,
             tag=tag,
             display_matrix=self._display_matrix,
-            _color=self.info._color if self.layout.copied else None,
+            color=self.info.color if self.layout.copied else None,
         )
 
     def _sample(self, packet: av.Packet, pts: int, key: bool | None = None) -> Sample:

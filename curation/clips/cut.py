@@ -21,9 +21,9 @@ from curation.clips.keys import SPLICED_CODECS, entry_frames, lacks_presentation
 from curation.clips.layout import Layout, exact_layout, keyframe_layout, smart_layout
 from curation.clips.pictures import Pictures, telecined_pictures
 from curation.clips.sound import Sound, SoundReader
-from curation.video.decode import _decoder, decode_ranges
+from curation.video.decode import decode_ranges, open_decoder
 from curation.video.fields import is_interlaced
-from curation.video.probe import VideoInfo, _audio_stream, open_video, packets_of
+from curation.video.probe import VideoInfo, first_audio_stream, open_video, packets_of
 from curation.video.telecine import Weaver
 
 _SKIPPING_CODECS = ("h264", "hevc")  # whose decoders may be told by the packet what to leave out
@@ -49,7 +49,7 @@ def cut_clips(
         end = info.frames if after is None else after.start_frame
         if not 0 <= span.start_frame < span.end_frame <= end:
             raise ValueError(f"clip spans must be ascending, disjoint and inside the video, got {span} before {after}")
-    if info._formats or info._side_alpha:  # the stream's header fits only some packets, or mp4 would drop the alpha
+    if info.format_runs or info.side_alpha:  # the stream's header fits only some packets, or mp4 would drop the alpha
         mode = "exact"
     if spans:
         pictures = telecined_pictures(info, spans) if mode != "keyframe" else None
@@ -58,7 +58,7 @@ def cut_clips(
 
 def _layouts(info: VideoInfo, spans: Sequence[ClipSpan], mode: Mode) -> list[Layout]:
     # Copied packets would stay combed, or need decoder options that a reader of the clip does not have.
-    if mode == "exact" or (mode == "smart" and (info.interlaced or info._decoder_options)):
+    if mode == "exact" or (mode == "smart" and (info.interlaced or info.decoder_options)):
         return [exact_layout(span.start_frame, span.end_frame) for span in spans]
     entries = entry_frames(info)
     if mode == "keyframe":
@@ -106,10 +106,10 @@ class _Pass:
         container, stream = open_video(self.info.path, index=self.info.stream)
         with container:
             self.stream = stream
-            audio = _audio_stream(container)
+            audio = first_audio_stream(container)
             self.sound = None if audio is None else SoundReader(audio)
             self._untimed = lacks_presentation_times(self.info, stream)
-            self.decoder = _decoder(self.info, stream, self.threads)
+            self.decoder = open_decoder(self.info, stream, self.threads)
             streams = [stream] if self.sound is None else [stream, self.sound.stream]
             broken: str | None = None
             self._open_jobs(0)
@@ -139,7 +139,7 @@ class _Pass:
             info, span, given = self.info, self.spans[index], None
             if self.pictures is not None and (timed := self.pictures.spans[index]) is not None:
                 info, span, given = self.pictures.info, timed, self.pictures.given
-            self.open.append(Job(info._at(span.start_frame), span, self.layouts[index], index, self.stream, given))
+            self.open.append(Job(info.at_frame(span.start_frame), span, self.layouts[index], index, self.stream, given))
             self.next_span += 1
 
     def _take(self, packet: av.Packet) -> None:

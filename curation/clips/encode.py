@@ -93,7 +93,7 @@ class PieceEncoder:
 
     def _encode(self, frame: VideoFrame) -> list[Encoded]:
         if not self.splice:  # beside copied packets the tags must stay theirs
-            frame = interpreted(frame, self.info._color)
+            frame = interpreted(frame, self.info.color)
         if self._context is None:
             self._context = self._open(frame)
         context = self._context

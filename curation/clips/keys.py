@@ -29,7 +29,7 @@ def entry_frames(info: VideoInfo) -> np.ndarray:
     Raises:
         CannotDecode: the file cannot be opened any more.
     """
-    if info._decoder_options:  # only the first packet tells a decoder how to read the others
+    if info.decoder_options:  # only the first packet tells a decoder how to read the others
         return np.flatnonzero(info.keyframe[:1])
     if info.codec not in COPIED_CODECS:
         return np.empty(0, dtype=np.int64)

@@ -44,7 +44,7 @@ class VideoTrack:
     extradata: bytes | None = None  # replaces the template's
     tag: str | None = None  # sample entry, where FFmpeg's choice would be wrong
     display_matrix: tuple[int, ...] | None = None  # replaces the template's
-    _color: Color | None = None  # replaces the template's
+    color: Color | None = None  # replaces the template's
 
 
 def write_mp4(video: VideoTrack, sound: Sound | None) -> bytes:
@@ -93,8 +93,8 @@ def _video_stream(out: OutputContainer, video: VideoTrack) -> VideoStream:
     context.sample_aspect_ratio = video.sample_aspect_ratio
     if video.extradata is not None:
         context.extradata = video.extradata
-    if video._color is not None:
-        video._color.tag(context)
+    if video.color is not None:
+        video.color.tag(context)
     if video.tag is not None:
         context.codec_tag = video.tag
     if video.display_matrix is not None:

@@ -73,7 +73,7 @@ def plan(
     spans: list[ClipSpan] = []
     lost_transition = lost_short = lost_keyframe = 0
     stored = _as_stored(info, cuts) if mode == "keyframe" else cuts
-    edges = [(cut.start_frame, cut.end_frame) for cut in stored] + [(frame, frame) for frame in info._breaks]
+    edges = [(cut.start_frame, cut.end_frame) for cut in stored] + [(frame, frame) for frame in info.breaks]
     shots, transitions = _shots(info.frames, edges)
     for start, end in transitions:
         lost_transition += film.length(start, end)
@@ -96,7 +96,7 @@ def plan(
     seconds = lambda pts: float(pts * info.time_base)  # noqa: E731
     return Plan(
         spans=spans,
-        seconds_in=info._footage_s,
+        seconds_in=info.footage_s,
         lost_transition_s=seconds(lost_transition),
         lost_short_s=seconds(lost_short),
         lost_keyframe_s=seconds(lost_keyframe),
@@ -118,7 +118,7 @@ def _as_stored(info: VideoInfo, cuts: "Sequence[Cut]") -> "Sequence[Cut]":
 def _first_decodable(info: VideoInfo, start: int) -> int:
     """The first frame from `start` on that can be decoded: none before the first key frame of its recording, but in an
     mp4 whose key frame is hidden by an edit list (it is still there to decode from)."""
-    recording = max((each for each in (*info._restarts, *info._dropouts) if each <= start), default=0)
+    recording = max((each for each in (*info.clock_restarts, *info.dropouts) if each <= start), default=0)
     if not recording and info.container.startswith("mov") and not info.keyframe[int(np.argmin(info.decode_rank))]:
         return start
     key = recording + int(np.argmax(info.keyframe[recording:]))
@@ -147,7 +147,7 @@ class _Film:
 
     def __init__(self, info: VideoInfo, min_s: float, max_s: float) -> None:
         self.info = info
-        self.edges = np.append(info.pts, info.end_pts) - np.append(0, np.cumsum(info._gaps))  # gaps closed
+        self.edges = np.append(info.pts, info.end_pts) - np.append(0, np.cumsum(info.gaps))  # gaps closed
         tick = float(info.time_base)
         self.minimum = math.ceil(min_s / tick - 1e-6)
         self.maximum = max(1, math.floor(max_s / tick + 1e-6))
@@ -212,7 +212,7 @@ class _Film:
             return []
         first = int(keys[0])
         if (
-            end == info.frames or info.keyframe[end] or end in info._breaks
+            end == info.frames or info.keyframe[end] or end in info.breaks
         ):  # the end of the film is no cut: nothing of another shot lies behind it
             last = end
         else:

@@ -40,7 +40,7 @@ class Spans:
     def __init__(self, info: VideoInfo, entries: Sequence[Entry]) -> None:
         """Raises CannotDecode if all spans start after the video's end."""
         self._info = info
-        self._edges = np.append(info.pts, info.end_pts) - np.append(0, np.cumsum(info._gaps))  # gaps are no footage
+        self._edges = np.append(info.pts, info.end_pts) - np.append(0, np.cumsum(info.gaps))  # gaps are no footage
         self._ranges: dict[tuple[int, int], dict[str, Any]] = {}  # frames [first, stop) -> what their clips carry
         self._rows: dict[tuple[int, int], dict[str, Any]] = {}  # the same of each planned clip
         edges_s, entries = np.append(info.times_s, info.duration_s), entries or [Entry(None, {})]
@@ -49,7 +49,9 @@ class Spans:
         for span, row in entries:
             start_s, end_s = span or (0.0, None)
             if start_s < info.duration_s:
-                first, stop = FilmFrames._nearest(edges_s, np.array([start_s, edges_s[-1] if end_s is None else end_s]))
+                first, stop = FilmFrames.nearest_indices(
+                    edges_s, np.array([start_s, edges_s[-1] if end_s is None else end_s])
+                )
                 self._ranges.setdefault((int(first), int(stop)), row)
         self._repeated = len(entries) - self._outside - len(self._ranges)
         if not self._ranges:

@@ -147,7 +147,7 @@ def _chunks(
     numbers: list[int] = []
     thumbs: list[np.ndarray] = []
     first = 0
-    held = _SLIDE_FRAMES if info._footage_s >= info.frames else 1  # pictures that stand for seconds are shots
+    held = _SLIDE_FRAMES if info.footage_s >= info.frames else 1  # pictures that stand for seconds are shots
     skip = least(info)
     skip[wanted] = SKIPS.index("nothing")
     for number, frame in film.draft(np.flatnonzero(wanted), skip, keep_small=keep_small, loop_filter=loop_filter):

@@ -206,7 +206,7 @@ def _is_bare(widest: Sequence[str], wanted: _Wanted) -> bool:
     return len(wanted.columns) == len(widest) == 1 and bool(re.search(r"[./\\]", widest[0]))
 
 
-def _parts(rows: Iterator[Row]) -> Iterator[Part]:
+def in_parts(rows: Iterator[Row]) -> Iterator[Part]:
     while some := list(islice(rows, _AT_ONCE)):
         lines, cells = zip(*some, strict=True)
         yield lines, cells
@@ -253,14 +253,14 @@ def _utf_8_or_code_page(file: IO[bytes], name: str, say: Callable[[str], None]) 
             where, text = f"{name}, line {number}", line.decode(errors="replace")
             if is_utf_8 or text.count("\ufffd") < sum(each > "\x7f" for each in text) / 2:
                 raise ListError(f"{where}: damaged: the list is UTF-8, but for some bytes of this line") from None
-            page = _code_page()
+            page = local_code_page()
             shown = line.decode(page, "replace").strip()[:60]
             say(f"{where}: not UTF-8; read as {page}, it says {shown!r}. If that is wrong, save the list as UTF-8")
             return page
     return "utf-8-sig"
 
 
-def _code_page() -> str:
+def local_code_page() -> str:
     region = locale.getlocale()[0] or ""
     for language in (region, region.partition("_")[0]):
         for page, languages in _CODE_PAGES.items():
@@ -289,7 +289,7 @@ def _text(text: io.TextIOWrapper, wanted: _Wanted) -> _Table:
         separator, after, header = separators[0], 1 if stated else 0, wanted.columns
     rest = chain(head[after:], text)
     if is_txt and len(header) == 1:
-        parts = _parts((number, [line]) for number, line in enumerate(rest, after + 1))
+        parts = in_parts((number, [line]) for number, line in enumerate(rest, after + 1))
     else:
         parts = _separated(rest, separator, after, len(header), wanted)
     return header, parts
@@ -331,7 +331,7 @@ def _separated(lines: Iterable[str], separator: str, after: int, width: int, wan
 
 def _playlist(text: Iterable[str], wanted: _Wanted) -> _Table:
     """A player's list: a film a line, and what begins with # speaks of the next one."""
-    return wanted.columns[:1], _parts(_films(text, wanted.name))
+    return wanted.columns[:1], in_parts(_films(text, wanted.name))
 
 
 def _films(text: Iterable[str], name: str) -> Iterator[Row]:
@@ -348,7 +348,7 @@ def _films(text: Iterable[str], name: str) -> Iterator[Row]:
 def _json(text: IO[str], wanted: _Wanted) -> Iterator[Part]:
     """Objects with the columns as keys, or plain texts where one is wanted."""
     places = range(len(wanted.columns) + len(wanted.optional))
-    return _pick(_parts(_objects(text, wanted)), places)
+    return _pick(in_parts(_objects(text, wanted)), places)
 
 
 def _objects(text: IO[str], wanted: _Wanted) -> Iterator[Row]:
@@ -408,10 +408,10 @@ def _workbook(file: IO[bytes], wanted: _Wanted) -> _Table:
     numbered = [[(line, list(map(_shown, row))) for line, row in enumerate(sheet, 1)] for sheet in sheets]
     for rows in numbered:
         if header := _header(_filled_rows(rows), wanted):
-            return header[1], _parts(iter(rows[header[0] :]))
+            return header[1], in_parts(iter(rows[header[0] :]))
     rows = next(filter(_filled_rows, numbered), [])
     widest = _widest(_filled_rows(rows))
-    return wanted.columns if _is_bare(widest, wanted) else widest, _parts(iter(rows))
+    return wanted.columns if _is_bare(widest, wanted) else widest, in_parts(iter(rows))
 
 
 def _expands_too_far(file: IO[bytes]) -> bool:

@@ -94,5 +94,5 @@ def _json(items: Iterable[tuple[int, Any]], name: str, bare: str) -> Iterator[Re
             yield line, {bare: item} if isinstance(item, str) else item
 
     for header, same in groupby(rows(), lambda row: tuple(row[1])):
-        for lines, cells in lists._parts((line, list(row.values())) for line, row in same):
+        for lines, cells in lists.in_parts((line, list(row.values())) for line, row in same):
             yield Records(header, list(lines), list(zip(*cells, strict=True)))

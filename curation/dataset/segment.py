@@ -19,7 +19,7 @@ from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
 
 _BLOCK = tarfile.BLOCKSIZE
-_PRUNED = "pruned"
+PRUNED = "pruned"
 """The `media_file` of a clip whose media `clipmill prune` has deleted."""
 
 
@@ -94,14 +94,16 @@ def media_file(name: str, clips: Iterable[FinishedClip]) -> tuple[memoryview, li
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT) as tar:
         for clip in clips:
             row = dict(clip.row, media_file=name)
-            row["media_offset"], row["media_size"] = _add(tar, f"{row['clip_id']}.mp4", clip.data)
+            row["media_offset"], row["media_size"] = add_member(tar, f"{row['clip_id']}.mp4", clip.data)
             if len(clip.thumbnail):
-                row["thumbnail_offset"], row["thumbnail_size"] = _add(tar, f"{row['clip_id']}.jpg", clip.thumbnail)
+                row["thumbnail_offset"], row["thumbnail_size"] = add_member(
+                    tar, f"{row['clip_id']}.jpg", clip.thumbnail
+                )
             rows.append(row)
     return buffer.getbuffer(), rows
 
 
-def _add(tar: tarfile.TarFile, name: str, data: bytes | memoryview) -> tuple[int, int]:
+def add_member(tar: tarfile.TarFile, name: str, data: bytes | memoryview) -> tuple[int, int]:
     """Append a member that carries no date and no owner; returns (offset of its first byte, size)."""
     member = tarfile.TarInfo(name)
     member.size, member.mode, member.mtime = len(data), 0o644, 0

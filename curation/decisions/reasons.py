@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.schema import BY_HAND, FOUND, Score
-from curation.dataset.segment import _PRUNED
+from curation.dataset.segment import PRUNED
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, precision
@@ -133,8 +133,8 @@ def reasons(scores: ScoreTable, bounds: Sequence[Bound]) -> list[Reason]:
 def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) -> list[tuple[str, str, np.ndarray]]:
     """Text, filter and clips of the reasons that look at what `found` leaves."""
     of = {bound.rule.score: bound for bound in bounds}
-    sql = f"SELECT place FROM clips WHERE media_file = '{_PRUNED}'"
-    pruned = scores.once(_PRUNED, lambda: np.asarray(scores.con.execute(sql).fetchnumpy()["place"], np.int64))
+    sql = f"SELECT place FROM clips WHERE media_file = '{PRUNED}'"
+    pruned = scores.once(PRUNED, lambda: np.asarray(scores.con.execute(sql).fetchnumpy()["place"], np.int64))
     if not (len(pruned) or BALANCE in of or SPLIT in of):
         return []
     memo = scores.once("last reasons", dict)  # one answer: a page asks several questions about the same bounds
@@ -160,7 +160,7 @@ def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) 
         drawn = passing if within is None else passing & _mask_of(scores, within)
         for limit, where in _balance.dropped(scores, balance, drawn, manual, gone).items():
             drop(f"{BALANCE} {limit}", BALANCE, where)
-    drop(_PRUNED, _PRUNED, gone)
+    drop(PRUNED, PRUNED, gone)
     if reusable:
         memo.clear()
         memo[key] = last

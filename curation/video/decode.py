@@ -61,7 +61,7 @@ def decode_ranges(info: VideoInfo, wanted: np.ndarray) -> list[tuple[int, int]]:
         else:
             merged.append((start, stop))
     # A decoder that meets another format discards the frames that it still holds, unless it is drained first.
-    changes = info.decode_rank[[first for first, _ in info._formats[1:]]].tolist()
+    changes = info.decode_rank[[first for first, _ in info.format_runs[1:]]].tolist()
     edges = ([start, *(rank for rank in changes if start < rank < stop), stop] for start, stop in merged)
     return [pair for each in edges for pair in pairwise(each)]
 
@@ -102,7 +102,7 @@ def decode(
     with container:
         if stream.codec_context is None:
             raise CannotDecode("unknown_codec", f"{info.path}: no decoder for its video stream")
-        context = _decoder(info, stream, threads)
+        context = open_decoder(info, stream, threads)
         levels = np.full(info.frames, SKIPS.index(skip)) if isinstance(skip, str) else skip
         if context.codec.name in _SKIPS_ALIKE:
             by_rank = np.argsort(info.decode_rank)
@@ -112,12 +112,12 @@ def decode(
         yield from _feed(info, container, stream, context, ranges, levels, resume_at, loop_filter)
 
 
-def _decoder(info: VideoInfo, stream: VideoStream, threads: int) -> VideoCodecContext:
+def open_decoder(info: VideoInfo, stream: VideoStream, threads: int) -> VideoCodecContext:
     """The stream's decoder, not yet opened."""
     context: Any = stream.codec_context
-    if info._side_alpha and info.codec in _ALPHA_DECODERS:
+    if info.side_alpha and info.codec in _ALPHA_DECODERS:
         context = av.CodecContext.create(_ALPHA_DECODERS[info.codec], "r")
-    context.options = {**context.options, **DECODER_LIMIT, **info._decoder_options}
+    context.options = {**context.options, **DECODER_LIMIT, **info.decoder_options}
     context.thread_count = threads
     context.thread_type = "AUTO" if threads != 1 else "SLICE"
     return context
@@ -138,8 +138,8 @@ def _feed(
     skips = [_SKIP_FRAME[level] for level in levels.tolist()]
     by_rank = np.argsort(info.decode_rank)
     # A seek would miss what `packets_of` carries along: shifted times and new parameter sets.
-    can_seek = info.container.split(",")[0] in _INDEXED_CONTAINERS and not info.restarts and not info._formats
-    unfiltered = not loop_filter and info.codec == "vp9" and not info._side_alpha
+    can_seek = info.container.split(",")[0] in _INDEXED_CONTAINERS and not info.restarts and not info.format_runs
+    unfiltered = not loop_filter and info.codec == "vp9" and not info.side_alpha
     given = -1  # the last frame that was given out
 
     def numbered(frames: list[VideoFrame]) -> Iterator[tuple[int, VideoFrame]]:
@@ -149,7 +149,7 @@ def _feed(
             number = number_of.get(at) if at is not None else None
             if number is not None and number != given:  # else the second of two frames with one time
                 given = number
-                yield number, frame if frame.is_corrupt else interpreted(frame, info._at(number)._color)
+                yield number, frame if frame.is_corrupt else interpreted(frame, info.at_frame(number).color)
 
     def sent(packet: av.Packet | None) -> list[VideoFrame]:
         try:

@@ -71,7 +71,7 @@ def fields(info: VideoInfo) -> Fields:
     for number, frame in decode(info, wanted):
         if info.field_order == 0 and not frame.interlaced_frame:
             return Fields()
-        if number in info._breaks:
+        if number in info.breaks:
             last = -2
         if not judges or number != last + 1:
             judges.append(_Judge())

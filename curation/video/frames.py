@@ -42,7 +42,7 @@ class FilmFrames:
         self.threads = threads
         self.decoded_frames = 0
         self.damaged: set[int] = set()
-        self._sizes: dict[int, tuple[int, int]] = {}  # of the decoded frames, by number
+        self.decoded_sizes: dict[int, tuple[int, int]] = {}  # of the decoded frames, by number
         self.small_size = _fit(info.display_size, small_short_side_px)
         self._cache: OrderedDict[int, np.ndarray] = OrderedDict()
         self._waiting: dict[tuple[int, int | None], np.ndarray] = {}
@@ -67,7 +67,7 @@ class FilmFrames:
         times = self.info.times_s
         before = np.floor(times * rate_fps)  # only the ticks beside frames: a gap may hold billions
         ticks = np.union1d(before, np.minimum(before + 1, np.floor(times[-1] * rate_fps + 0.5))) / rate_fps
-        return np.unique(self._nearest(times, ticks))
+        return np.unique(self.nearest_indices(times, ticks))
 
     def small(self, pts: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Small frames nearest to the given pts.
@@ -79,7 +79,7 @@ class FilmFrames:
             (pts actually used (N,) int64, RGB uint8 (N, h, w, 3)), upright, square pixels. Damaged frames are
             replaced by the nearest readable one of the request.
         """
-        numbers = self._nearest(self.info.pts, np.asarray(pts, dtype=np.int64))
+        numbers = self.nearest_indices(self.info.pts, np.asarray(pts, dtype=np.int64))
         missing = np.array([n for n in np.unique(numbers) if int(n) not in self._cache], dtype=np.int64)
         fresh: dict[int, np.ndarray] = {}
         if len(missing):
@@ -93,12 +93,12 @@ class FilmFrames:
             blank = np.zeros((0, self.small_size[1], self.small_size[0], 3), np.uint8)
             return np.zeros(0, np.int64), blank
         known = np.array(sorted(have))
-        used = known[self._nearest(self.info.pts[known], self.info.pts[numbers])]
+        used = known[self.nearest_indices(self.info.pts[known], self.info.pts[numbers])]
         return self.info.pts[used], np.stack([have[int(n)] for n in used])
 
     def full(self, pts: Sequence[int], *, short_side_px: int | None = None) -> Iterator[tuple[int, np.ndarray]]:
         """(pts, RGB uint8 (H, W, 3)) of the frames nearest to `pts`, upright, in presentation order, one pass."""
-        numbers = np.unique(self._nearest(self.info.pts, np.asarray(list(pts), dtype=np.int64)))
+        numbers = np.unique(self.nearest_indices(self.info.pts, np.asarray(list(pts), dtype=np.int64)))
         missing = np.array([n for n in numbers if (int(n), short_side_px) not in self._waiting], dtype=np.int64)
         wanted = set(missing.tolist())
         queue = iter(numbers.tolist())
@@ -193,8 +193,8 @@ class FilmFrames:
         are asked for, once; ask for no more than memory holds. `loop_filter=False` is faster and leaves block edges,
         which do not show in small pictures.
         """
-        small = self._nearest(self.info.pts, np.asarray(small_pts, dtype=np.int64))
-        full = self._nearest(self.info.pts, np.asarray(list(full_pts), dtype=np.int64))
+        small = self.nearest_indices(self.info.pts, np.asarray(small_pts, dtype=np.int64))
+        full = self.nearest_indices(self.info.pts, np.asarray(list(full_pts), dtype=np.int64))
         want_small = {int(n) for n in small if int(n) not in self._cache}
         want_full = {int(n) for n in full if (int(n), short_side_px) not in self._waiting}
         fresh: dict[int, np.ndarray] = {}
@@ -221,7 +221,7 @@ class FilmFrames:
         return found
 
     @contextmanager
-    def _observed(
+    def observed(
         self, observers: Sequence[Callable[[int, VideoFrame], None]], also: Iterable[int] = ()
     ) -> Iterator[None]:
         """In the block, the observers see every decoded frame, and `prefetch` also decodes the frames `also`."""
@@ -263,7 +263,7 @@ class FilmFrames:
             resume_at=resume_at,
         ):
             self.decoded_frames += 1
-            self._sizes[number] = frame.width, frame.height
+            self.decoded_sizes[number] = frame.width, frame.height
             if frame.is_corrupt and number in numbers:
                 self.damaged.add(number)
             if weaver is not None and found is not None:
@@ -288,7 +288,7 @@ class FilmFrames:
             self._cache.popitem(last=False)
 
     @staticmethod
-    def _nearest(sorted_values: np.ndarray, wanted: np.ndarray) -> np.ndarray:
+    def nearest_indices(sorted_values: np.ndarray, wanted: np.ndarray) -> np.ndarray:
         right = np.clip(np.searchsorted(sorted_values, wanted), 1, max(1, len(sorted_values) - 1))
         if len(sorted_values) == 1:
             return np.zeros(len(wanted), dtype=np.int64)

@@ -18,7 +18,7 @@ _DETAIL_PX = 512 * 288  # the text detector finds letters of 3 % of the height; 
 _SOURCE_FRAMES = 48
 _DETAIL_FRAMES = 120  # bounds the memory of clips longer than a minute
 _KEPT_BYTES = 352 << 20  # ten minutes at 30 fps; the rest of a longer video is decoded again
-_KEPT_UP_TO_S = 900  # a longer video would be decoded again for the most part, so nothing of it is kept
+KEPT_UP_TO_S = 900  # a longer video would be decoded again for the most part, so nothing of it is kept
 _RUN_S, _RUN_FRAMES = 6.0, 360
 _FULL_RANGE = np.clip((np.arange(256) - 16) * 255 / 219, 0, 255).round().astype(np.uint8)
 
@@ -35,7 +35,7 @@ class SourceLuma:
         self._info, self._size = info, _detail_size(info)
         self._stride = max(round(info.nominal_rate / 2), math.ceil(info.frames / _SOURCE_FRAMES))
         self._on_grid = set() if grid_pts is None else set(np.searchsorted(info.pts, grid_pts).tolist())
-        self._room = 0 if grid_pts is None or info.duration_s > _KEPT_UP_TO_S else _KEPT_BYTES
+        self._room = 0 if grid_pts is None or info.duration_s > KEPT_UP_TO_S else _KEPT_BYTES
         self._seen: dict[int, NDArray[np.uint8]] = {}
         self.detail: dict[int, NDArray[np.uint8]] = {}
         self.run: dict[int, NDArray[np.uint8]] = {}
@@ -98,7 +98,7 @@ class ClipLuma:
 
 def collecting(frames: FilmFrames, clips: Sequence[ClipLuma]) -> AbstractContextManager[None]:
     """A block in which one `frames.prefetch` fills the clips in."""
-    return frames._observed([clip.see for clip in clips], (number for clip in clips for number in clip.wanted))
+    return frames.observed([clip.see for clip in clips], (number for clip in clips for number in clip.wanted))
 
 
 def _taken(frames: dict[int, NDArray[np.uint8]], numbers: set[int]) -> dict[int, NDArray[np.uint8]]:

@@ -91,12 +91,12 @@ class VideoInfo:
     stream: int | None = None  # its index in the file
     field_order: int = 1  # libav's AVFieldOrder, as the file states it: 0 unknown, 1 progressive, else interlaced
     interlaced: bool = False  # its fields were taken one after the other: fields.py looks at them, not `probe`
-    _decoder_options: dict[str, str] = field(default_factory=dict)  # needed to start anywhere but at the first packet
-    _color: Color | None = None  # with what players assume where tags are missing
-    _restarts: tuple[int, ...] = ()  # first frames after a restart of the clock
-    _dropouts: tuple[int, ...] = ()  # first frames after a gap in which packets were lost
-    _formats: tuple[tuple[int, Format], ...] = ()  # (first frame, format) of each run, if there are several
-    _side_alpha: bool = False  # VP8 or VP9 with an alpha channel beside the packets
+    decoder_options: dict[str, str] = field(default_factory=dict)  # needed to start anywhere but at the first packet
+    color: Color | None = None  # with what players assume where tags are missing
+    clock_restarts: tuple[int, ...] = ()  # first frames after a restart of the clock
+    dropouts: tuple[int, ...] = ()  # first frames after a gap in which packets were lost
+    format_runs: tuple[tuple[int, Format], ...] = ()  # (first frame, format) of each run, if there are several
+    side_alpha: bool = False  # VP8 or VP9 with an alpha channel beside the packets
 
     @property
     def frames(self) -> int:
@@ -112,7 +112,7 @@ class VideoInfo:
         return float((self.end_pts - int(self.pts[0])) * self.time_base)
 
     @cached_property
-    def _gaps(self) -> np.ndarray:
+    def gaps(self) -> np.ndarray:
         """Per frame, the time after it in which there is no video (pts units); 0 for most."""
         if self.frames < 3:
             return np.zeros(self.frames, np.int64)
@@ -120,24 +120,26 @@ class VideoInfo:
         return np.where(is_gap(steps, usual, self.time_base), steps - usual, 0)
 
     @cached_property
-    def _footage_s(self) -> float:
+    def footage_s(self) -> float:
         """The duration without gaps."""
-        return float((self.end_pts - int(self.pts[0]) - int(self._gaps.sum())) * self.time_base)
+        return float((self.end_pts - int(self.pts[0]) - int(self.gaps.sum())) * self.time_base)
 
     @cached_property
-    def _breaks(self) -> list[int]:
+    def breaks(self) -> list[int]:
         """Frames that no clip may continue into: after a gap, a restart of the clock, or a change of format."""
-        after_gaps = (np.flatnonzero(self._gaps[:-1]) + 1).tolist()
-        return sorted({*after_gaps, *self._restarts, *(first for first, _ in self._formats[1:])})
+        after_gaps = (np.flatnonzero(self.gaps[:-1]) + 1).tolist()
+        return sorted({*after_gaps, *self.clock_restarts, *(first for first, _ in self.format_runs[1:])})
 
     @cached_property
     def _by_format(self) -> "dict[Format, VideoInfo]":
-        return {each: self if each == self._formats[0][1] else _in_format(self, each) for _, each in self._formats}
+        return {
+            each: self if each == self.format_runs[0][1] else _in_format(self, each) for _, each in self.format_runs
+        }
 
-    def _at(self, frame: int) -> "VideoInfo":
+    def at_frame(self, frame: int) -> "VideoInfo":
         """The same video, described by the format of this frame."""
-        run = bisect.bisect_right(self._formats, frame, key=lambda each: each[0])
-        return self._by_format[self._formats[run - 1][1]] if run else self
+        run = bisect.bisect_right(self.format_runs, frame, key=lambda each: each[0])
+        return self._by_format[self.format_runs[run - 1][1]] if run else self
 
     @cached_property
     def anchors(self) -> np.ndarray:
@@ -154,21 +156,21 @@ class VideoInfo:
     @property
     def note(self) -> str:
         """What a person should know about breaks in the video; nothing as a rule."""
-        return self._discontinuity[1]
+        return self.discontinuity[1]
 
     @property
-    def _discontinuity(self) -> tuple[str | None, str]:
+    def discontinuity(self) -> tuple[str | None, str]:
         """(reason, message) about the first kind of break that the video has."""
-        gaps = (np.flatnonzero(self._gaps[:-1]) + 1).tolist()
-        changes = [first for first, _ in self._formats[1:]]
+        gaps = (np.flatnonzero(self.gaps[:-1]) + 1).tolist()
+        changes = [first for first, _ in self.format_runs[1:]]
         for reason, frames, what in (
-            ("timestamps_restart", self._restarts, "its timestamps start again"),
+            ("timestamps_restart", self.clock_restarts, "its timestamps start again"),
             ("format_changes", changes, "its frame size, rate or color format changes"),
-            ("timestamp_gaps", gaps, f"its timestamps skip {self.duration_s - self._footage_s:.1f} s in all, first"),
+            ("timestamp_gaps", gaps, f"its timestamps skip {self.duration_s - self.footage_s:.1f} s in all, first"),
         ):
             if frames:
                 before = frames[0] - 1
-                at_s = float((int(self.pts[before + 1] - self.pts[0]) - int(self._gaps[before])) * self.time_base)
+                at_s = float((int(self.pts[before + 1] - self.pts[0]) - int(self.gaps[before])) * self.time_base)
                 more = f" ({len(frames)} times)" * (len(frames) > 1)
                 return reason, f"{what} after {at_s:.1f} s{more}; clips are cut there"
         return None, ""
@@ -352,19 +354,19 @@ def probe(path: str | Path) -> VideoInfo:
             field_order=int(context.field_order),
             restarts=bool(restarts),
             packets=kept,
-            _decoder_options=_x264_options(path, stream.index) if is_h264 and "4:4:4" in str(context.profile) else {},
-            _color=(stated if first is None else Color.of(first).over(stated)).assumed(*size, pixels),
-            _restarts=tuple(np.searchsorted(pts, restarts).tolist()),
-            _side_alpha=any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items()),
+            decoder_options=_x264_options(path, stream.index) if is_h264 and "4:4:4" in str(context.profile) else {},
+            color=(stated if first is None else Color.of(first).over(stated)).assumed(*size, pixels),
+            clock_restarts=tuple(np.searchsorted(pts, restarts).tolist()),
+            side_alpha=any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items()),
         )
-        if is_h264 and not keys[info._breaks].all():
+        if is_h264 and not keys[info.breaks].all():
             again, same = open_video(path, index=stream.index)
             with again:
                 damaged += after_losses(packets_of(again, same), same.codec_context.extradata)
         if damaged:
             near = np.searchsorted(pts, damaged)
-            lost = (frame for frame in info._breaks if np.abs(near - frame).min() <= _REORDERED)
-            info = replace(info, _dropouts=tuple(lost))
+            lost = (frame for frame in info.breaks if np.abs(near - frame).min() <= _REORDERED)
+            info = replace(info, dropouts=tuple(lost))
         if changes.runs:
             info = _with_formats(info, changes.runs, stated)
         if references is None or not references.optional or is_b[info.anchors].any():
@@ -384,7 +386,7 @@ def _with_formats(info: VideoInfo, runs: list[tuple[int, Format]], stated: Color
         formats = [replace(each, color=each.color.over(shared)) for each in formats]
     if all(each.sample_aspect_ratio is None for each in formats):
         formats = [replace(each, sample_aspect_ratio=info.sample_aspect_ratio) for each in formats]
-    return _in_format(replace(info, _formats=tuple(zip(starts, formats, strict=True))), formats[0])
+    return _in_format(replace(info, format_runs=tuple(zip(starts, formats, strict=True))), formats[0])
 
 
 def _in_format(info: VideoInfo, found: Format) -> VideoInfo:
@@ -396,9 +398,9 @@ def _in_format(info: VideoInfo, found: Format) -> VideoInfo:
         pixel_format=found.pixel_format,
         bit_depth=VideoFormat(found.pixel_format).components[0].bits,
         nominal_rate=found.rate
-        if found.rate and len({each.rate for _, each in info._formats}) > 1
+        if found.rate and len({each.rate for _, each in info.format_runs}) > 1
         else info.nominal_rate,
-        _color=found.color.assumed(found.width, found.height, found.pixel_format),
+        color=found.color.assumed(found.width, found.height, found.pixel_format),
     )
 
 
@@ -480,14 +482,14 @@ def _nominal_rate(stream: VideoStream, pts: np.ndarray) -> Fraction:
     return fitting[0] if fitting else 1 / usual
 
 
-def _audio_stream(container: av.container.InputContainer) -> AudioStream | None:
+def first_audio_stream(container: av.container.InputContainer) -> AudioStream | None:
     """Of the audio streams that can be decoded, the default one, else the first."""
     usable = [each for each in container.streams.audio if each.codec_context and each.codec_context.sample_rate]
     return min(usable, key=lambda each: not each.disposition & av.stream.Disposition.default, default=None)
 
 
 def _audio(container: av.container.InputContainer) -> AudioInfo | None:
-    stream = _audio_stream(container)
+    stream = first_audio_stream(container)
     if stream is None:
         return None
     base = stream.time_base or Fraction(1)

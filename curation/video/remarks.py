@@ -33,7 +33,7 @@ def remark(info: VideoInfo) -> tuple[str | None, str | None]:
     if info.duration_s <= 0:
         raise CannotDecode("zero_duration", f"{info.path}: lasts 0 s")
     if info.restarts:  # the header's duration means nothing
-        return info._discontinuity
+        return info.discontinuity
     container, stream = open_video(info.path, index=info.stream)
     with container:
         videos, chosen = [each.index for each in film_streams(container)], stream.index  # streams end with the file
@@ -54,7 +54,7 @@ def remark(info: VideoInfo) -> tuple[str | None, str | None]:
         place = videos.index(chosen) + 1
         taken = f"the one that players show was taken: number {place}, {info.width}x{info.height}"
         return "several_video_streams", f"holds {len(videos)} video streams; {taken}"
-    return info._discontinuity if info.note else (None, None)
+    return info.discontinuity if info.note else (None, None)
 
 
 def _falls_short(end_s: float, stated_s: float) -> bool:

@@ -24,9 +24,9 @@ class Window(FilmFrames):
             end_pts=int(info.pts[stop]) if stop < info.frames else info.end_pts,
             packets=None,
             field_order=1,  # progressive: `whole` has undone telecine
-            _restarts=(),
-            _dropouts=(),
-            _formats=(),
+            clock_restarts=(),
+            dropouts=(),
+            format_runs=(),
         )
         super().__init__(part, small_short_side_px=min(whole.small_size), threads=whole.threads)
         self._whole, self._first = whole, first

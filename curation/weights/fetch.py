@@ -8,7 +8,7 @@ from pathlib import Path
 from rich.filesize import decimal
 
 from curation.weights.packaged import WeightsUnavailable
-from curation.weights.registry import Choice, _present, check
+from curation.weights.registry import Choice, check, is_present
 from curation.weights.remote import HubWeights, UrlWeights
 
 _SMALL_BYTES = 100_000_000
@@ -19,7 +19,7 @@ def fetch_missing(choices: Mapping[str, Choice]) -> list[str]:
     missing: dict[UrlWeights | HubWeights, list[str]] = {}
     for role, choice in choices.items():
         for each in choice.weights:
-            if isinstance(each, UrlWeights | HubWeights) and not _offline() and not _present(each):
+            if isinstance(each, UrlWeights | HubWeights) and not _offline() and not is_present(each):
                 missing.setdefault(each, []).append(role)
     waiting = {role for roles in missing.values() for role in roles}
     if not missing or any(report.problem for report in check(choices) if report.role not in waiting):
@@ -39,7 +39,7 @@ def fetch_missing(choices: Mapping[str, Choice]) -> list[str]:
 
 def fetched(weights: UrlWeights | HubWeights) -> Path:
     """The checked path, after downloading if necessary. Raises WeightsUnavailable."""
-    if not _offline() and not _present(weights):
+    if not _offline() and not is_present(weights):
         size = f" ({decimal(weights.about_bytes)}, {weights.licence})" if weights.about_bytes else ""
         print(f"downloading {weights.repo if isinstance(weights, HubWeights) else weights.url}{size}", file=sys.stderr)
         download(weights)

@@ -68,8 +68,8 @@ _TRANSFORMERS_FILES = ("config.json", "*.json", "*.txt", "*.model", "*.bin", "*.
 _SMALL_FILES = ("tokenizer.json", "*.json", "*.txt", "*.safetensors")
 """The first is the one that a program leaves out which fetches a network alone."""
 
-_VLM_FILES = (*_TRANSFORMERS_FILES, "*.jinja")
-_LOCAL_CAPTIONER = "curation.scorers.captions.local:LocalCaptioner"
+VLM_FILES = (*_TRANSFORMERS_FILES, "*.jinja")
+LOCAL_CAPTIONER = "curation.scorers.captions.local:LocalCaptioner"
 _VLMS: dict[str, tuple[tuple[Weights, ...], str, dict[str, int]]] = {
     "smolvlm2_500m": (
         (
@@ -86,7 +86,7 @@ _VLMS: dict[str, tuple[tuple[Weights, ...], str, dict[str, int]]] = {
         {"frames": 3, "size": 512},  # by tests/benchmarks/local_captioner.py
     ),
     "qwen3_vl_8b": (
-        (HubWeights("Qwen/Qwen3-VL-8B-Instruct", _VLM_FILES, 17_500_000_000, "Apache-2.0"),),
+        (HubWeights("Qwen/Qwen3-VL-8B-Instruct", VLM_FILES, 17_500_000_000, "Apache-2.0"),),
         "Qwen3-VL-8B-Instruct, for a GPU",
         {},
     ),
@@ -125,7 +125,7 @@ _ALL = (
         "text",
         "fast",
         "curation.scorers.text.fast_text:FastTextArea",
-        (packaged.PP_OCR_DETECTOR, packaged._PP_OCR_RECOGNIZER),
+        (packaged.PP_OCR_DETECTOR, packaged.PP_OCR_RECOGNIZER),
         "PP-OCRv6 small detector at 384x216; its recognizer confirms large boxes",
         batched=False,
         gpu=False,
@@ -427,7 +427,7 @@ _ALL = (
         local_files=_CLIP_LOCAL,
     ),
     *(
-        Implementation(role, name, _LOCAL_CAPTIONER, weights, doc, {"role": role, **options}, _MODEL_FILES)
+        Implementation(role, name, LOCAL_CAPTIONER, weights, doc, {"role": role, **options}, _MODEL_FILES)
         for role in ("caption_spatial", "caption_temporal", "caption_short", "caption_long")
         for name, (weights, doc, options) in _VLMS.items()
     ),
@@ -489,7 +489,7 @@ PROFILES: dict[str, dict[str, str]] = {
     },
 }
 
-_SUCCESSORS = {"flow": ("rife", "raft_small_400"), "nsfw": ("open_nsfw", "falconsai_vit")}
+SUCCESSORS = {"flow": ("rife", "raft_small_400"), "nsfw": ("open_nsfw", "falconsai_vit")}
 """By role: a model that only a third-party package offers in a form we can verify, and the published one that profiles
 take where that package is not installed."""
 

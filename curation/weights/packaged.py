@@ -137,7 +137,7 @@ PP_OCR_DETECTOR = PackagedWeights(
     licence="Apache-2.0",
 )
 
-_PP_OCR_RECOGNIZER = PackagedWeights(
+PP_OCR_RECOGNIZER = PackagedWeights(
     distribution="rapidocr",
     version="3.10.0",
     file="rapidocr/models/PP-OCRv6_rec_small.onnx",

@@ -20,11 +20,11 @@ from pathlib import Path
 from typing import Any
 
 from curation.weights.implementations import (
-    _SUCCESSORS,
     FORMERLY,
     IMPLEMENTATIONS,
     PROFILES,
     ROLES,
+    SUCCESSORS,
     Implementation,
     Weights,
 )
@@ -82,9 +82,9 @@ def choose(profile: str, overrides: Mapping[str, Mapping[str, Any]] | None = Non
     asked: dict[str, dict[str, Any]] = {
         role: {"implementation": name} for role, name in PROFILES.get(profile, {}).items()
     }
-    for role, (packaged, published) in _SUCCESSORS.items():
+    for role, (packaged, published) in SUCCESSORS.items():
         default = asked.get(role) == {"implementation": packaged} and "weights" not in (overrides or {}).get(role, {})
-        if default and not _present(IMPLEMENTATIONS[role][packaged].weights[0]):
+        if default and not is_present(IMPLEMENTATIONS[role][packaged].weights[0]):
             asked[role] = {"implementation": published}
     for role, wanted in (overrides or {}).items():
         if role not in ROLES:
@@ -101,7 +101,7 @@ def choose(profile: str, overrides: Mapping[str, Mapping[str, Any]] | None = Non
     return {role: _choice(role, wanted) for role, wanted in asked.items() if wanted["implementation"] != "off"}
 
 
-def _present(weights: Weights) -> bool:
+def is_present(weights: Weights) -> bool:
     try:
         weights.locate()
     except WeightsUnavailable:
@@ -161,7 +161,7 @@ def check(choices: Mapping[str, Choice]) -> list[Report]:
 
 
 def _way_out(choice: Choice, each: Weights) -> str:
-    if isinstance(each, PackagedWeights) or (getattr(each, "package", None) and _present(each)):
+    if isinstance(each, PackagedWeights) or (getattr(each, "package", None) and is_present(each)):
         return ""  # the message says already how to replace the file
     if not choice.implementation.weights:
         return "; check models.captioner.model"

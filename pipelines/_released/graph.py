@@ -17,7 +17,7 @@ from pipelines.job.spec import Spec
 
 def run(uris: Sequence[str], spec: Spec, pools: Pools, output: str, ledger: Any) -> _Messages:
     """Curate these sources; yields (kind, uri, note) of receipts, reports and aborts."""
-    stages = on_sources(spec, spec._tasks(), output).stages(spec, pools)
+    stages = on_sources(spec, spec.scoring_tasks(), output).stages(spec, pools)
     executor = RayExecutor(stages, len(uris), spec.resources.cpus, ledger=ledger)
     return _messages(executor, [pa.table({"uri": [uri]}) for uri in uris])
 
@@ -41,7 +41,7 @@ def build(uris: Sequence[str], spec: Spec, pools: Pools, output: str, ledger: An
     context.max_errored_blocks = context.execution_no_progress_timeout_s = -1
     context.target_min_block_size, context.target_max_block_size = 0, 1 << 20  # a segment is a block
     graph = ray.data.from_items([{"uri": uri} for uri in uris], override_num_blocks=len(uris))
-    for place, stage in enumerate(on_sources(spec, spec._tasks(), output).stages(spec, pools)):
+    for place, stage in enumerate(on_sources(spec, spec.scoring_tasks(), output).stages(spec, pools)):
         graph = graph.map_batches(
             stage.actor,
             fn_constructor_args=stage.arguments if place else (*stage.arguments, ledger),

@@ -32,7 +32,9 @@ def suffice_for(pools: Pools, size: float) -> bool:
 
 def run(uris: Sequence[str], spec: Spec, pools: Pools, output: str, cpus: int) -> _Messages:
     """Curate these sources; yields (kind, uri, note) of receipts, reports and aborts."""
-    return _run(on_sources(spec, spec._tasks(), output), [pa.table({"uri": [uri]}) for uri in uris], spec, pools, cpus)
+    return _run(
+        on_sources(spec, spec.scoring_tasks(), output), [pa.table({"uri": [uri]}) for uri in uris], spec, pools, cpus
+    )
 
 
 def run_on_clips(

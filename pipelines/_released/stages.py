@@ -24,12 +24,12 @@ def scoring(
     spec: Spec, pools: Pools, choices: Mapping[str, Choice] | None = None
 ) -> list[tuple[type, tuple[Any, ...], Pool]]:
     """The stages between reader and writer: actor, its arguments before device and threads, and its pool."""
-    stages = on_sources(spec, spec._tasks(choices), "").stages(spec, pools)
+    stages = on_sources(spec, spec.scoring_tasks(choices), "").stages(spec, pools)
     return [(stage.actor, stage.arguments[:-2], stage.pool) for stage in stages[1:-1]]
 
 
 def _on_clips(spec: Spec, choices: Mapping[str, Choice], columns: Sequence[str], dataset: str) -> Work:
-    tasks = spec._tasks(choices, motion="motion_coarse" in columns)
+    tasks = spec.scoring_tasks(choices, motion="motion_coarse" in columns)
     return replace(on_clips(spec, tasks, dataset), writer=(ScoreWriterActor, (dataset, columns)))
 
 

@@ -63,7 +63,7 @@ class Dataset:
         calls = ((self.storage.uri, names[start : start + 256]) for start in range(0, len(names), 256))
         return merged_schema(each(_schema_of, calls))
 
-    def _part_schema(self, name: str) -> pa.Schema:
+    def part_schema(self, name: str) -> pa.Schema:
         with self.storage.fs.open(self.storage.path(f"clips/{name}"), "rb") as file:
             return pq.read_schema(file)
 
@@ -125,4 +125,4 @@ class Dataset:
 
 def _schema_of(root: str, names: list[str]) -> pa.Schema:
     dataset = Dataset(root)
-    return merged_schema(dataset.storage.each(dataset._part_schema, names))
+    return merged_schema(dataset.storage.each(dataset.part_schema, names))

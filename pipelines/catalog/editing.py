@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from curation.dataset.schema import BY_HAND, clip_caption
 from curation.decisions.rules import DECISION_NAME, Rule, Rules, parse_rules
 from curation.decisions.score_table import ScoreTable
-from curation.scorers.captions.kinds import _EDITED
+from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, names, outdated, read_decision, write_decision
 from pipelines.catalog.edits import CAPTION, TAG, Change, Edits, Values, counted
@@ -35,7 +35,7 @@ class Conflict(DatasetError):
 
 def original(row: Mapping[str, Any]) -> str | None:
     """The caption of a clip's row, without any edit."""
-    return clip_caption({**row, _EDITED: None})
+    return clip_caption({**row, EDITED: None})
 
 
 def _stored(text: str | None, unedited: str | None) -> str | None:

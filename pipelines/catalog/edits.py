@@ -23,7 +23,7 @@ import pyarrow.parquet as pq
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import SchemaError
-from curation.scorers.captions.kinds import _EDITED
+from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.formatting import count
 
@@ -102,7 +102,7 @@ class Edits:
         """`clip_id` and `caption_edited` of the edited clips."""
         with self._lock:
             edited = self._fields.get(CAPTION, {})
-            schema = pa.schema([("clip_id", pa.string()), (_EDITED, pa.string())])
+            schema = pa.schema([("clip_id", pa.string()), (EDITED, pa.string())])
             return pa.table([list(edited), list(edited.values())], schema)
 
     def tags(self) -> dict[str, int]:
@@ -120,7 +120,7 @@ class Edits:
         tags = self.tags()
         return [
             row
-            | {_EDITED: self.value(CAPTION, row["clip_id"])}
+            | {EDITED: self.value(CAPTION, row["clip_id"])}
             | {TAGS: [tag for tag in tags if self.value(TAG + tag, row["clip_id"]) is not None]}
             for row in rows
         ]

@@ -32,7 +32,7 @@ _PACKAGES = (
     "clipmill torch torchvision av opencv-python numpy ray pyarrow duckdb fsspec s3fs transformers diffusers peft "
     "open_clip_torch openvino onnxruntime"
 )
-_CURATION, _MODEL = "pipelines.commands._doctor_checks", "model.commands._doctor"
+_CURATION, _MODEL = "pipelines.commands._doctor_checks", "model.commands.doctor"
 _PARTS = ("job", "models", "sampling", "training")
 _TOLERANCE = 0.1  # relative; it is to catch wrong kernels, not the rounding of bf16
 _TIMEOUT_S = 900

@@ -219,7 +219,7 @@ def export_command(
             shard_clips=shard_clips,
             layout=layout,
             codec=codec,
-            size=trainer_folder._size(for_trainer.get("size")),
+            size=trainer_folder.parse_size(for_trainer.get("size")),
             fps=fps,
             even_motion=for_trainer.get("even_motion", False),
             verify=verify,

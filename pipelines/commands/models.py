@@ -10,7 +10,7 @@ import click
 from curation.weights.fetch import download
 from curation.weights.implementations import IMPLEMENTATIONS, NO_MODEL, PROFILES, ROLES
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable
-from curation.weights.registry import Choice, Report, _present, check, choose
+from curation.weights.registry import Choice, Report, check, choose, is_present
 from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
 from pipelines.catalog import formatting
 
@@ -147,7 +147,7 @@ def _install(each: PackagedWeights) -> None:
 
 
 def _where(each: PackagedWeights | UrlWeights | HubWeights | LocalWeights) -> str:
-    return "here" if _present(each) else "missing"
+    return "here" if is_present(each) else "missing"
 
 
 def _source(each: PackagedWeights | UrlWeights | HubWeights | LocalWeights) -> str:

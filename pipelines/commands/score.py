@@ -7,7 +7,7 @@ import click
 
 from pipelines.commands.curate import _scorer_option, refuse, run
 from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import _named_scorers, resolve
+from pipelines.job.spec.changes import named_scorers, resolve
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -44,4 +44,4 @@ def command(
         refuse(str(error))
     from pipelines.job.score import score
 
-    run(spec, address, partial(score, decision=decision, scorers=_named_scorers(changes)))
+    run(spec, address, partial(score, decision=decision, scorers=named_scorers(changes)))

@@ -177,7 +177,7 @@ def _once_started(request: Callable[[], _T]) -> _T:
         try:
             return request()
         except (ServiceError, RayUnreachable) as error:
-            if not error._starting or time.monotonic() >= deadline:
+            if not error.is_starting or time.monotonic() >= deadline:
                 raise
             if announce:
                 click.echo(f"waiting up to {_STARTUP_S:g} s for startup ({error})", err=True)

@@ -91,7 +91,7 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         caption=chosen["caption"],
         trigger=chosen["trigger"],
         lengths=_numbers(chosen["frames"]),
-        size=_size(chosen["size"]),
+        size=parse_size(chosen["size"]),
         even_motion=chosen.get("even_motion", False),
         batch_size=chosen.get("batch_size"),
         split=chosen.get("split") or "train",
@@ -150,7 +150,7 @@ def _numbers(text: str | None) -> tuple[int, ...] | None:
     return tuple(map(int, text.split(",")))
 
 
-def _size(text: str | None) -> tuple[int, int] | None:
+def parse_size(text: str | None) -> tuple[int, int] | None:
     if text is None:
         return None
     if not (found := re.fullmatch(r"([1-9]\d*)x([1-9]\d*)", text)):

@@ -6,7 +6,7 @@ from typing import Any
 
 from nicegui import ui
 
-from curation.dataset.segment import _PRUNED
+from curation.dataset.segment import PRUNED
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, _judged
@@ -73,7 +73,7 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
     with ui.element("div").classes("clip-page"):
         with ui.element("section").classes("panel"):
             film = f"{link}/clip/{row['clip_id']}"
-            if row["media_file"] not in (None, "", _PRUNED) and row["media_size"]:
+            if row["media_file"] not in (None, "", PRUNED) and row["media_size"]:
                 with ui.element("div").classes("framed"):
                     video = ui.element("video").props(
                         f'controls muted loop autoplay playsinline src="{film}.mp4?place={row["place"]}" '

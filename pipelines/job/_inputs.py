@@ -10,7 +10,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.job.errors import Refused
 from pipelines.job.sources.columns import widest
 from pipelines.job.sources.found import Reading
-from pipelines.job.sources.inputs import _find_described
+from pipelines.job.sources.inputs import find_described
 from pipelines.job.sources.survey import Named, gather
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
@@ -22,18 +22,18 @@ _QUIET_S = 3.0
 def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     """Raises InputError, NoRoom, Refused."""
     remarks: list[str] = []
-    reading = Reading(spec.input, remarks.append, taken=columns_of((spec._custom or {}).values()))
+    reading = Reading(spec.input, remarks.append, taken=columns_of(spec.imported_scorers.values()))
 
     def shown() -> Iterator[pa.Table]:
         progress = Progress(stage="reading inputs")
-        for found in _find_described(reading, spec.output):
+        for found in find_described(reading, spec.output):
             progress.sources += found.num_rows
             if progress.elapsed_s > _QUIET_S:
                 show(progress)
             yield found
 
     named = gather(shown())
-    named.remarks, named._parts.types = remarks, reading.columns.types()
+    named.remarks, named.parts.types = remarks, reading.columns.types()
     if named and (unseen := reading.columns.unseen()):
         raise Refused(f"input.columns: no list or sidecar has the column {min(unseen)!r}")
     return named
@@ -46,12 +46,12 @@ def with_inputs(spec: Spec, named: Named, dataset: Dataset) -> Spec:
     Raises:
         Refused: a rule names a column that no input has.
     """
-    parts = named._parts
+    parts = named.parts
     stored = types_of(dataset.clip_schema())
     parts.types = stored | {name: widest(kind, stored.get(name)) or "text" for name, kind in parts.types.items()}
-    spec = spec._with_given(parts.types)
+    spec = spec.with_input_columns(parts.types)
     try:
-        spec._check_rules()
+        spec.check_rules()
     except ValueError as error:
         raise Refused(str(error)) from None
     changed, remarks = parts.compare(dataset)
@@ -71,4 +71,4 @@ def with_stored_inputs(spec: Spec, dataset: Dataset) -> Spec:
     parts = (dataset.clip_part(name, [f"{CAPTION}_model"]) for name in dataset.part_files("clips"))
     if any(part.column(0).null_count < len(part) for part in parts):
         types[CAPTION] = "text"
-    return spec._with_given(types)
+    return spec.with_input_columns(types)

@@ -27,7 +27,7 @@ def deferred(spec: Spec) -> set[str]:
     """The columns that only those clips get that the other rules keep."""
     asked = spec.scores.expensive
     return (
-        expensive_columns(spec._tasks())
+        expensive_columns(spec.scoring_tasks())
         if asked == "kept" or (asked, spec.models.profile) == ("auto", "small")
         else set()
     )
@@ -35,8 +35,8 @@ def deferred(spec: Spec) -> set[str]:
 
 def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unscored]:
     """The clips to score. Each set is looked for when the one before it has been scored."""
-    tasks, later = spec._tasks(), deferred(spec)
-    custom = columns_of((spec._custom or {}).values()).keys() - later
+    tasks, later = spec.scoring_tasks(), deferred(spec)
+    custom = columns_of(spec.imported_scorers.values()).keys() - later
     if resumed and custom:
         gated = custom.intersection(spec.gates)  # a clip that passes its gate now lacks the later scores
         yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)
@@ -56,7 +56,7 @@ def job_rules(spec: Spec, dataset: Dataset, scores: ScoreTable, rules: Mapping[s
     Those on deferred scores come last, so that a clip is charged to the rule that dropped it, not to a missing score.
     """
     later, known = deferred(spec), {each.name for each in scores.filterable}
-    unwritten = {each.name for each in filterable(spec._clip_schema())} - known  # in a dataset without a scored clip
+    unwritten = {each.name for each in filterable(spec.extra_schema())} - known  # in a dataset without a scored clip
     asked = spec.decision.rules if rules is None else rules
     ordered = {
         name: asked[name] for name in sorted(asked, key=lambda name: _is_in(name, later)) if name not in unwritten

@@ -19,7 +19,7 @@ from pipelines.job.store.unscored import Part, StoredSegment, Unscored
 def unscored_clips(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: pa.Table | None) -> Unscored:
     """The clips that lack columns of these tasks. `decided`: `clip_id` and `keep`, where only kept clips count."""
     take_in(dataset)
-    return Unscored(dataset, _measures(tasks), decided, spec.resources.segment, spec._clip_schema())
+    return Unscored(dataset, _measures(tasks), decided, spec.resources.segment, spec.extra_schema())
 
 
 def score_clips(
@@ -39,12 +39,12 @@ def score_clips(
     running: dict[str, StoredSegment] = {}
 
     def items(part: Part) -> Iterator[tuple[str, pa.Table]]:
-        for segment in unscored.segments(part, expensive_columns(spec._tasks()).issuperset(part.columns)):
+        for segment in unscored.segments(part, expensive_columns(spec.scoring_tasks()).issuperset(part.columns)):
             running[segment.name] = segment
             yield segment.name, segment.message
 
     for part in unscored.parts:
-        work = on_clips(spec, only(spec._tasks(), part.columns), dataset.storage.uri)
+        work = on_clips(spec, only(spec.scoring_tasks(), part.columns), dataset.storage.uri)
         place.check(work.tasks)
         show(progress)
         for kind, name, note in place.run(work, items(part), part.clips, progress.bytes):

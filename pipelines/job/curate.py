@@ -172,7 +172,7 @@ def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: 
 def _curate_sources(
     spec: Spec, dataset: Dataset, work: Survey, place: Workplace, progress: Progress, show: Show
 ) -> None:
-    tasks = spec._tasks()
+    tasks = spec.scoring_tasks()
     place.check(tasks)
     committer = Committer(dataset)
     duplicates = find_duplicates(work.alike, work.curated)
@@ -189,7 +189,7 @@ def _curate_sources(
     sizes: dict[str, int | None] = {}  # of the sources that are under way
 
     def items() -> Iterator[tuple[str, pa.Table]]:
-        for uri, size, block in work._parts.blocks(work.todo()):
+        for uri, size, block in work.parts.blocks(work.todo()):
             if uri not in duplicates:
                 sizes[uri], progress.waiting[uri] = size, None
                 progress.later -= 1

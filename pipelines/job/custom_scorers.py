@@ -23,7 +23,7 @@ def with_scorers(spec: Spec, given: Mapping[str, Any] | None = None, only: Colle
         given: scorer objects by reference, which need no import.
         only: the references that may be imported, where the spec is a dataset's and not the user's own.
     """
-    if spec._custom is not None or not spec.scorers:
+    if spec.has_imported_scorers or not spec.scorers:
         return spec
     stored = _stored_columns(spec)
     taken = {*CLIPS.names, *BUILT_IN, *RESERVED, *STAGES, "sources", "writer"}
@@ -43,8 +43,7 @@ def with_scorers(spec: Spec, given: Mapping[str, Any] | None = None, only: Colle
             if names & taken:
                 raise Refused(f"scorers: {reference}: the name {min(names & taken)} is taken; choose another")
             taken |= names
-    spec = spec.model_copy()
-    spec._custom = custom
+    spec = spec.with_imported_scorers(custom)
     try:
         _check(spec, stored if only is not None else ())
     except graphlib.CycleError:
@@ -60,20 +59,20 @@ def not_run(spec: Spec) -> list[str]:
         f"{name.removeprefix('__main__:')} is not run: it was defined in a script or notebook, so run that again"
         if name.startswith("__main__:")
         else f"{name} is not run, since a dataset cannot ask for code; add --scorer {name}"
-        for name in spec._not_imported()
+        for name in spec.scorers_not_imported()
     ]
 
 
 def _stored_columns(spec: Spec) -> set[str]:
     try:
         dataset = Dataset(spec.output)
-        return {name for part in dataset.part_files("clips")[:1] for name in dataset._part_schema(part).names}
+        return {name for part in dataset.part_files("clips")[:1] for name in dataset.part_schema(part).names}
     except (OSError, ValueError, ImportError):  # of an output that the preflight will refuse
         return set()
 
 
 def _check(spec: Spec, stored: Collection[str]) -> None:
-    tasks, custom = spec._tasks(), spec._custom or {}
+    tasks, custom = spec.scoring_tasks(), spec.imported_scorers
     known = {
         *CLIPS.names,
         *stored,
@@ -85,7 +84,7 @@ def _check(spec: Spec, stored: Collection[str]) -> None:
                 raise ValueError(f"scorers: {reference}: {name} is not stored; compute it from {', '.join(inputs)}")
             if name not in known:
                 raise ValueError(f"scorers: {reference}: needs {name}, which is not frames, times, data or a column")
-            if off := spec._off(name):
+            if off := spec.why_off(name):
                 raise ValueError(f"scorers: {reference}: needs {name}, but {off}")
         try:
             for task in tasks:
@@ -94,6 +93,6 @@ def _check(spec: Spec, stored: Collection[str]) -> None:
         except WeightsUnavailable as error:
             raise ValueError(f"scorers: {reference}: weights: {error}") from None
     stages = [stage for stage in by_stage(tasks) if stage not in STAGES]
-    if not spec._not_imported() and (unknown := spec.resources.scorers.keys() - stages):
+    if not spec.scorers_not_imported() and (unknown := spec.resources.scorers.keys() - stages):
         raise ValueError(f"resources.scorers.{min(unknown)}: no such scorer; the job has {', '.join(stages)}")
-    spec._check_rules()
+    spec.check_rules()

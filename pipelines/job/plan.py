@@ -248,7 +248,7 @@ def make_plan(
     except Refused as error:
         raise PlanError(f"on {nodes} such nodes: {error}") from None
     pool_of = {"sources": pools.source} | scoring_pools(pools)
-    stages = balanced_stages(spec, spec._tasks(), pools)
+    stages = balanced_stages(spec, spec.scoring_tasks(), pools)
     auto = [name for name in pool_of if ("source" if name == "sources" else name) in stages]
     free = nodes * node.cpus - sum(pool.actors * pool.cpus for name, pool in pool_of.items() if name not in auto)
     loads = [Load(sum(hours_of[name].values()), max(1.0, pool_of[name].cpus)) for name in auto]
@@ -300,4 +300,4 @@ def _nodes_for(cpu_hours: float, after: list[Step], within_h: float, node: Node)
 
 def _stages_of(spec: Spec) -> dict[str, tuple[str, ...]]:
     """The groups of actors that a spec asks for, and the stages that each runs."""
-    return {"sources": _SOURCES} | {stage: (stage,) for stage in by_stage(spec._tasks())}
+    return {"sources": _SOURCES} | {stage: (stage,) for stage in by_stage(spec.scoring_tasks())}

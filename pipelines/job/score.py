@@ -55,7 +55,7 @@ def score(
         finish_compaction(dataset)
         progress = Progress(unit="clips")
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
-            unscored = unscored_clips(spec, dataset, spec._tasks(), decided)
+            unscored = unscored_clips(spec, dataset, spec.scoring_tasks(), decided)
             progress.warnings += _said(unscored)
             progress.warnings += not_run(spec)
             with Workplace(spec, address, dataset, progress) as place:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from pipelines.job.execution.cluster import KEPT
 from pipelines.job.execution.ray_jobs import RayJob, RayJobs, RayUnreachable, UnknownRayJob
-from pipelines.job.spec.changes import Scoring, _named_scorers
+from pipelines.job.spec.changes import Scoring, named_scorers
 from pipelines.service._admission import check_scorers
 from pipelines.service._logs import last_message, save_log
 from pipelines.service._store import JobError, JobStore
@@ -71,7 +71,7 @@ class Scheduler:
                 spec = self._store.spec(record.id)
                 scoring = None if record.changes is None else Scoring(tuple(record.changes), record.decision)
                 # Again, because a resumed job may be from before the operator withdrew a scorer.
-                check_scorers(_named_scorers(scoring.changes) if scoring else spec.scorers, self._scorers)
+                check_scorers(named_scorers(scoring.changes) if scoring else spec.scorers, self._scorers)
                 self._ray.submit(spec, id=record.ray_id, installed=self._installed, environment=limits, scoring=scoring)
                 log.info("job %s handed to Ray as %s", record.id, record.ray_id)
             except RayUnreachable as error:

@@ -21,7 +21,7 @@ _RETRY_S = 1.0
 class ServiceError(Exception):
     """The service does not answer, or says no. One line for a person."""
 
-    _starting = False
+    is_starting = False
     """Nothing was done, and the service or its cluster may still be starting: the request can be repeated."""
 
 
@@ -136,7 +136,7 @@ class Client:
         except (ValueError, KeyError, TypeError):
             raise self._no_service(answer) from None
         error = ServiceError(f"service at {self.address}: {' '.join(said.split())}")
-        error._starting = answer.status_code == 503
+        error.is_starting = answer.status_code == 503
         raise error
 
     def _no_service(self, answer: httpx.Response) -> ServiceError:
@@ -150,7 +150,7 @@ class Client:
             way_out = "set SSL_CERT_FILE to the PEM file of the certificate, or of the authority that signed it"
             return Unreachable(f"service at {self.address}: its certificate is not trusted ({why}); {way_out}")
         fault = Unreachable(f"service at {self.address}: {said}; start it with `clipmill serve`, or use --ray")
-        fault._starting = isinstance(error, httpx.ConnectError) and "refused" in said
+        fault.is_starting = isinstance(error, httpx.ConnectError) and "refused" in said
         return fault
 
 

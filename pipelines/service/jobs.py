@@ -20,7 +20,7 @@ from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
 from pipelines.job.spec import Spec, SpecError, parse_spec
-from pipelines.job.spec.changes import Scoring, _named_scorers, resolve
+from pipelines.job.spec.changes import Scoring, named_scorers, resolve
 from pipelines.job.status.live import LiveJob, read_live
 from pipelines.service._admission import check_chat, check_inputs, check_scorers, job_name, with_cpus
 from pipelines.service._logs import LOG, headline, saved_log
@@ -169,7 +169,7 @@ class Jobs:
         except (SpecError, DatasetError) as error:
             raise JobError(422, str(error), getattr(error, "faults", None)) from None
         check_chat(spec, self.policy)
-        check_scorers(_named_scorers(scoring.changes), self._scorers)
+        check_scorers(named_scorers(scoring.changes), self._scorers)
         cpus = float(with_cpus(spec, self._ray, self._limit).resources.cpus or 1)
         with self._store.lock:
             record = self._check_ended(job, "score").but(changes=list(scoring.changes), decision=scoring.decision)

@@ -21,7 +21,7 @@ from scipy.stats import spearmanr
 
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
-from curation.weights.registry import _present, choose, load
+from curation.weights.registry import choose, is_present, load
 from tests.benchmarks.clean_labels import find_videos
 
 TEXTS = (
@@ -91,7 +91,7 @@ def clip(spans: dict[str, Any], profile: str) -> None:
     similarities = [each[: len(TEXTS)] @ seen.T for each, seen in zip(texts, images, strict=True)]
     agreement("similarity to each text", *similarities)
     print(f"  for the worst text alone: {min(spearmanr(*each)[0] for each in zip(*similarities, strict=True)):.4f}")
-    if _present(choices["aesthetic"].weights[0]):
+    if is_present(choices["aesthetic"].weights[0]):
         agreement("aesthetic", *map(load(choices["aesthetic"]).score, images))
 
 

@@ -96,7 +96,7 @@ def graded(half: Half, grade: Grade) -> list[FilmSpec]:
 
 
 # (name, encoding) of the films that are cut as films are.
-_EDITED: tuple[tuple[str, dict[str, Any]], ...] = (
+EDITED: tuple[tuple[str, dict[str, Any]], ...] = (
     ("h264-720p-medium", {"size": (1280, 720), "rate": 25, "preset": "medium"}),
     ("h264-360p-slow", {"size": (640, 360), "rate": 25, "preset": "slow", "crf": 18}),
     ("h264-360p-veryfast", {"size": (640, 360), "rate": 30, "crf": 28}),
@@ -112,7 +112,7 @@ def edited() -> list[FilmSpec]:
     """Films of ten shots each, as they come from a cutting room; of the pieces of both halves."""
     made = []
     moves: tuple[Move, ...] = ("as_is", "as_is", "static", "pan", "shake")
-    for index, (name, encoding) in enumerate(_EDITED):
+    for index, (name, encoding) in enumerate(EDITED):
         rng = np.random.default_rng([VERSION, 3, index])
         rate, shots = encoding["rate"], []
         pieces = [piece for half in _PIECES.values() for piece in half]

@@ -86,8 +86,9 @@ def broken(before: Entry, now: Entry) -> list[str]:
 
 
 def _parameters(entry: Entry, kind: str) -> dict[str, bool]:
-    """Whether each must be given, by name."""
-    return {name.removesuffix("="): not name.endswith("=") for name in entry.get(kind, [])}
+    """Whether each must be given, by name. Private fields of a dataclass are no part of a release."""
+    public = [name for name in entry.get(kind, []) if not name.startswith("_")]
+    return {name.removesuffix("="): not name.endswith("=") for name in public}
 
 
 def _today(name: str) -> Entry | str:

@@ -8,10 +8,10 @@ CAPTIONS = ("source", "merged", "short", "long", "spatial", "temporal")
 a shard). `source` is the caption that came with the video, in a list or a sidecar. Of the paper's two captioners the
 spatial one came out better (appendix E.2.2)."""
 
-_EDITED = "caption_edited"
+EDITED = "caption_edited"
 """A manual edit, which replaces all of them. It is not stored in `clips/`: readers add it to the rows."""
 
 
 def clip_caption(row: Mapping[str, Any]) -> str | None:
     """The caption that goes with a clip, from its row."""
-    return next(filter(None, map(row.get, (_EDITED, *(f"caption_{kind}" for kind in CAPTIONS)))), None)
+    return next(filter(None, map(row.get, (EDITED, *(f"caption_{kind}" for kind in CAPTIONS)))), None)

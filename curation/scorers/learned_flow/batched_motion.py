@@ -23,8 +23,8 @@ from curation.errors import CannotScore
 from curation.scorers.motion.coarse_flow import (
     FIELD_SHORT_SIDE_PX,
     MotionScore,
-    _mean_magnitude,
     check_frames,
+    mean_flow_magnitude,
     scaled_size,
     score_fields,
 )
@@ -71,7 +71,7 @@ class BatchedMotion:
 
     def _magnitudes(self, clips: Sequence[Clip]) -> list[float | CannotScore]:
         """The `score` of each result of `score_many`, without the cost of fitting the camera's motion."""
-        return self._aggregated(clips, _mean_magnitude, confidence=False)
+        return self._aggregated(clips, mean_flow_magnitude, confidence=False)
 
     def _aggregated(
         self, clips: Sequence[Clip], aggregate: Callable[..., _Score], *, confidence: bool

@@ -74,7 +74,7 @@ def score_fields(
     Raises:
         CannotScore: `non_finite` flow.
     """
-    score = _mean_magnitude(fields, gaps_s)
+    score = mean_flow_magnitude(fields, gaps_s)
     # Each pair counts for the time it spans: the mean over time of an irregularly sampled clip.
     weight = gaps_s / gaps_s.sum()
     rates = np.asarray(fields, np.float64) * (PAIR_S / gaps_s)[:, None, None, None]
@@ -91,7 +91,7 @@ def score_fields(
     )
 
 
-def _mean_magnitude(fields: NDArray[np.floating], gaps_s: NDArray[np.floating]) -> float:
+def mean_flow_magnitude(fields: NDArray[np.floating], gaps_s: NDArray[np.floating]) -> float:
     """The `score` of `score_fields`."""
     if not np.isfinite(fields).all():
         raise CannotScore("non_finite", "optical flow is not finite")

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from curation.scorers.text.text_area import Polygon, PPOCRTextArea, _compiled_file, reduced_to
 from curation.scorers.text.text_look import LOOK_PX
-from curation.weights.packaged import _PP_OCR_RECOGNIZER
+from curation.weights.packaged import PP_OCR_RECOGNIZER
 
 _GLANCE_PX = 224 * 128  # a third of the cost
 _LINE_PX, _LONGEST_PX = 48, 320  # what the recognizer takes
@@ -41,7 +41,7 @@ class FastTextArea(_In16Bits):
         super().__init__(weights=weights, threads=threads, canvas_px=canvas_px, surely=0.5)
         self._glance = _In16Bits(weights=weights, threads=threads, canvas_px=_GLANCE_PX)
         self._large = large
-        self._recognizer = str(weights[1] if weights and len(weights) > 1 else _PP_OCR_RECOGNIZER.path()), threads
+        self._recognizer = str(weights[1] if weights and len(weights) > 1 else PP_OCR_RECOGNIZER.path()), threads
 
     def boxes(self, frame: NDArray[np.uint8]) -> list[Polygon]:
         """Most false boxes are large, so a line higher than `large` of the frame's short side must be readable."""

@@ -4,7 +4,7 @@ import tarfile
 from collections.abc import Generator, Iterator, Mapping
 from typing import Any
 
-from curation.dataset.segment import _PRUNED
+from curation.dataset.segment import PRUNED
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.shards._samples import BLOCK, Sample
@@ -32,7 +32,7 @@ def clip_media(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
 
 def why(media_file: str, error: Exception) -> tuple[str, str]:
     """The reason and the message of a clip whose bytes cannot be had."""
-    if media_file == _PRUNED:
+    if media_file == PRUNED:
         return "media_missing", "its video was deleted by `clipmill prune`"
     if isinstance(error, FileNotFoundError):
         return "media_missing", f"media/{media_file} is missing"

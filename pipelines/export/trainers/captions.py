@@ -7,7 +7,7 @@ from typing import Any
 
 from curation.dataset.lists import suffix_of
 from curation.dataset.schema import CAPTIONS, clip_caption
-from curation.scorers.captions.kinds import _EDITED
+from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog.decide import DatasetError
 from pipelines.export.trainers._caption_list import CaptionList
 
@@ -43,7 +43,7 @@ def _chosen(which: str | None) -> Callable[[Mapping[str, Any]], str | None]:
     if which is None:
         return clip_caption
     if which in CAPTIONS:
-        return lambda row: row.get(_EDITED) or row[f"caption_{which}"]
+        return lambda row: row.get(EDITED) or row[f"caption_{which}"]
     if suffix_of(which):
         return CaptionList(Path(which))
     kinds = ", ".join(CAPTIONS)

@@ -31,7 +31,7 @@ def plan_on_cluster(spec: Spec, resources: Mapping[str, float], choices: Mapping
     Raises:
         pipelines.job.preflight.Refused: it does not fit, however large the cluster gets.
     """
-    return _pools_on_cluster(spec, spec._tasks(choices), resources)
+    return _pools_on_cluster(spec, spec.scoring_tasks(choices), resources)
 
 
 def _pools_on_cluster(spec: Spec, tasks: Sequence[Task], resources: Mapping[str, float]) -> Pools:

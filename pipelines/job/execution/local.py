@@ -10,7 +10,7 @@ import pyarrow as pa
 from pipelines.job.errors import Refused
 from pipelines.job.execution.executor import Event, Stage
 from workers.child import Child
-from workers.process import _Chain
+from workers.process import StageChain
 from workers.source import OVERDUE
 
 
@@ -34,7 +34,7 @@ class LocalExecutor:
 
     def submit(self, item: str, block: pa.Table) -> None:
         idle = next((each for each in self._processes.values() if each.item is None), None)
-        process = idle or _Process(Child(_Chain, (self._stages,)))
+        process = idle or _Process(Child(StageChain, (self._stages,)))
         self._processes[process.child.connection] = process
         process.item = item
         process.child.send(block)

@@ -62,7 +62,7 @@ def plan_pools(spec: Spec, cpus: float, gpus: float = 0.0, choices: Mapping[str,
     Raises:
         Refused: too few CPUs or GPUs, with the numbers.
     """
-    return pools_for(spec, spec._tasks(choices), cpus, gpus)
+    return pools_for(spec, spec.scoring_tasks(choices), cpus, gpus)
 
 
 def workers_of(spec: Spec, tasks: Sequence[Task]) -> tuple[str, Workers | TextStage]:

@@ -24,7 +24,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Literal
 
 from pipelines.job.spec import Spec
-from pipelines.job.spec.changes import Scoring, _named_scorers
+from pipelines.job.spec.changes import Scoring, named_scorers
 
 if TYPE_CHECKING:
     from ray.job_submission import JobSubmissionClient
@@ -45,7 +45,7 @@ class RayUnreachable(Exception):
     """The cluster does not answer, or not as Ray does. One line for a person."""
 
     @property
-    def _starting(self) -> bool:
+    def is_starting(self) -> bool:
         """Whether no connection was made, as with a cluster that is still starting."""
         return isinstance(self.__context__, OSError)
 
@@ -152,7 +152,7 @@ class RayJobs:
             RayUnreachable: nothing was submitted.
         """
         runtime: dict[str, Any] = {"env_vars": {"PYTHONUNBUFFERED": "1", **environment}}
-        own = [] if installed else _own_code(_named_scorers(scoring.changes) if scoring else spec.scorers)
+        own = [] if installed else _own_code(named_scorers(scoring.changes) if scoring else spec.scorers)
         if not installed:
             folders = [Path(str(importlib.import_module(name).__file__)).parent for name in PACKAGES]
             runtime["py_modules"] = [str(folder) for folder in (*folders, *own) if folder.is_dir()]

@@ -115,7 +115,7 @@ class Workplace(ExitStack):
         there = ray.cluster_resources()
         fraction = min(1.0, (spec.resources.cpus or math.inf) / (there.get("CPU") or 1))  # jobs share GPUs as CPUs
         pools = self._with_gpus(tasks, _pools_on_cluster(spec, tasks, there), fraction * there.get("GPU", 0))
-        return RayExecutor(work.stages(spec, pools), number, spec.resources.cpus, metrics._stage_state)
+        return RayExecutor(work.stages(spec, pools), number, spec.resources.cpus, metrics.stage_state)
 
     def _connect(self) -> Metrics:
         if self.metrics is None:

@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.storage import Storage
-from pipelines.job.store.small_sources import _LOOKED_AT, _copy, _relocated
+from pipelines.job.store.small_sources import LOCATION_COLUMNS, copy_to_new_tar, with_new_locations
 
 Show = Callable[[str], None]
 """Is told what is being done, in a few words."""
@@ -19,15 +19,15 @@ def moved_out(storage: Storage, clips: pa.Table, files: Collection[str], show: S
     there = set(files).intersection(storage.list("media"), clips["media_file"].unique().to_pylist())
     if not there:
         return clips
-    rows = clips.select(_LOOKED_AT).to_pylist()
+    rows = clips.select(LOCATION_COLUMNS).to_pylist()
     by_file: dict[str, list[dict[str, Any]]] = {}
     for row in rows:
         if row["media_file"] in there:
             by_file.setdefault(row["media_file"], []).append(row)
     for number, some in enumerate(by_file.values(), start=1):
         show(f"rewriting media file {number} of {len(by_file)}")
-        _copy(storage, some)
-    return _relocated(clips, rows)
+        copy_to_new_tar(storage, some)
+    return with_new_locations(clips, rows)
 
 
 def with_strays(storage: Storage, clips: pa.Table, clip_ids: Collection[str]) -> list[str]:

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.segment import _PRUNED
+from curation.dataset.segment import PRUNED
 from curation.fetch.member import member_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
@@ -103,7 +103,7 @@ def _similar(clips: pa.Table, theirs: pa.Table) -> dict[str, int]:
 
 def totals(clips: pa.Table) -> tuple[int, float, int]:
     """Number, seconds and stored bytes of these clips."""
-    stored = clips.filter(pc.field("media_file") != _PRUNED)
+    stored = clips.filter(pc.field("media_file") != PRUNED)
     size = sum(pc.sum(stored[name]).as_py() or 0 for name in ("media_size", "thumbnail_size"))
     return clips.num_rows, round(pc.sum(clips["duration_s"]).as_py() or 0.0, 6), size
 

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.schema import CLIPS
-from curation.dataset.segment import _PRUNED
+from curation.dataset.segment import PRUNED
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.job.removal.decisions import readable
@@ -35,7 +35,7 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
             compact(dataset)
             storage.remove(_UNFINISHED)
         clips = dataset.clips(["clip_id", "duration_s", "media_file", "media_size", "thumbnail_size"])
-        doomed = clips = clips.filter(pc.field("media_file") != _PRUNED)
+        doomed = clips = clips.filter(pc.field("media_file") != PRUNED)
         for name in names:  # a clip that came after a decision has no row in it, and stays
             read_decision(dataset, name)
             doomed = doomed.filter(pc.is_in(doomed["clip_id"], _decided(dataset, name, keep=False)))
@@ -81,7 +81,7 @@ def _prune(dataset: Dataset, clip_ids: pa.ChunkedArray, files: list[str], show: 
         touched = {*files, *pc.unique(clips["media_file"].filter(gone)).to_pylist()}  # the compaction may have moved it
         for name in ("media_file", "media_offset", "thumbnail_offset", "thumbnail_size"):
             field = CLIPS.field(name)
-            values = pc.if_else(gone, pa.scalar(_PRUNED if name == "media_file" else None, field.type), clips[name])
+            values = pc.if_else(gone, pa.scalar(PRUNED if name == "media_file" else None, field.type), clips[name])
             clips = clips.set_column(clips.schema.get_field_index(name), field, values)
         return moved_out(dataset.storage, clips, touched, show)
 

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.segment import _add, parquet_bytes
+from curation.dataset.segment import add_member, parquet_bytes
 from curation.dataset.storage import Storage
 from pipelines.job.removal.media import Show, key, members
 
@@ -120,7 +120,7 @@ def _copy_others(storage: Storage, stem: str, doomed: set[str], file: IO[bytes])
     with tarfile.open(fileobj=file, mode="w", format=tarfile.USTAR_FORMAT) as tar:
         for member, data in members(storage, f"{stem}.tar", lambda member: key(member) not in doomed):
             if key(member) not in doomed:
-                offsets[member.name] = _add(tar, member.name, data)[0]
+                offsets[member.name] = add_member(tar, member.name, data)[0]
     return offsets
 
 

@@ -115,7 +115,7 @@ def _text(data: bytes | str) -> str:
     try:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError:
-        return data.decode(lists._code_page(), "replace")
+        return data.decode(lists.local_code_page(), "replace")
 
 
 def _cells(name: str, text: str) -> dict[str, Any]:

@@ -84,10 +84,10 @@ def find_sources(
         InputError: an input that is neither there nor looks like the name of a video, or a list without the column.
     """
     reading = Reading(Input.model_construct(uris=list(uris), column=column), say)
-    return (found.select(FOUND.names) for found in _find_described(reading, exclude))
+    return (found.select(FOUND.names) for found in find_described(reading, exclude))
 
 
-def _find_described(reading: Reading, exclude: str | None) -> Iterator[pa.Table]:
+def find_described(reading: Reading, exclude: str | None) -> Iterator[pa.Table]:
     """`find_sources`, with what the inputs say about each source: tables as `DESCRIBED`, or as `FOUND` for nothing."""
     enforce()
     skip = absolute(exclude).rstrip("/") + "/" if exclude else None

@@ -43,9 +43,9 @@ class Survey:
         curated: uris of those of them whose clips are in the dataset.
     """
 
-    def __init__(self, con: duckdb.DuckDBPyConnection, _parts: Parts | None = None) -> None:
+    def __init__(self, con: duckdb.DuckDBPyConnection, parts: Parts | None = None) -> None:
         """`con`: with the tables `named`, `done` and `pending`."""
-        self._con, self._parts = con, _parts or Parts(con)
+        self._con, self.parts = con, parts or Parts(con)
         (self.sources,) = self._row("SELECT count(*) FROM named")
         self.pending, self.size = self._row("SELECT count(*), coalesce(sum(size), 0)::BIGINT FROM pending")
         (self.clips,) = self._row("SELECT coalesce(sum(clips), 0)::BIGINT FROM done")
@@ -88,7 +88,7 @@ class Named:
         self.remarks: list[str] = []
         self.con = connect(memory_limit=MEMORY)
         self.con.execute("CREATE TABLE listed (uri BLOB, size BIGINT, place BIGINT)")
-        self._number, self._parts = 0, Parts(self.con)
+        self._number, self.parts = 0, Parts(self.con)
 
     def __len__(self) -> int:
         return self._number
@@ -96,7 +96,7 @@ class Named:
     def add(self, found: pa.Table) -> None:
         """Take sources in: a table as `pipelines.job.sources.inputs.FOUND`."""
         if "part" in found.column_names:
-            self._parts.add(found, self._number)
+            self.parts.add(found, self._number)
         _insert(self.con, "listed", found.select([0, 1]), self._number)
         self._number += found.num_rows
 
@@ -137,7 +137,7 @@ def survey(named: Named, dataset: Dataset) -> Survey:
             "CREATE TABLE pending AS SELECT named.uri, named.size FROM named LEFT JOIN done ON named.uri = done.uri "
             f"WHERE done.uri IS NULL OR named.size != done.size OR done.reason IN {_RETRIED}"
         )
-    return Survey(con, named._parts)
+    return Survey(con, named.parts)
 
 
 def _leave_out_removed(named: Named, dataset: Dataset) -> None:

@@ -66,36 +66,36 @@ class Spec(_Section):
 
     @model_validator(mode="after")
     def _rules_work(self) -> Self:
-        self._check_rules()
+        self.check_rules()
         return self
 
-    def _check_rules(self) -> None:
+    def check_rules(self) -> None:
         """Raises ValueError."""
-        for rule in self._gates():
+        for rule in self.gate_rules():
             if rule.drop_lowest or rule.drop_highest:
                 raise ValueError(
                     f"gates.{rule.score}: a gate needs an absolute bound; a percentage is known only at the end"
                 )
             if rule.score in ("near_duplicate", "duplicate_of", *WITHOUT_COLUMN):
                 raise ValueError(f"gates.{rule.score}: no stage comes after this score; use a rule of the decision")
-            if off := self._off(rule.score):
+            if off := self.why_off(rule.score):
                 raise ValueError(f"gates.{rule.score}: {off}")
         for rule in self._parsed("decision", self.decision.rules):
-            if rule.balance and rule.balance.content and (off := self._off("embedding")):
+            if rule.balance and rule.balance.content and (off := self.why_off("embedding")):
                 raise ValueError(f"decision.rules.balance.content: {off}, so no clip has an embedding")
-            if rule.balance and rule.balance.best and (off := self._off(rule.balance.best.partition(":")[0])):
+            if rule.balance and rule.balance.best and (off := self.why_off(rule.balance.best.partition(":")[0])):
                 raise ValueError(f"decision.rules.balance.best: {off}, so no clip has this score")
-            if off := self._off(rule.score):
+            if off := self.why_off(rule.score):
                 raise ValueError(f"decision.rules.{rule.score}: {off}, so no clip has this score")
 
-    def _gates(self) -> tuple[Rule, ...]:
+    def gate_rules(self) -> tuple[Rule, ...]:
         return self._parsed("gates", self.gates)
 
     def _parsed(self, key: str, rules: Mapping[str, Any]) -> tuple[Rule, ...]:
         """Without the rules on unknown names as long as a scorer or an input, which may give them, is not read."""
-        custom = filterable(self._clip_schema()) if self._custom or self._given else ()
+        custom = filterable(self.extra_schema()) if self._custom or self._given else ()
         known = {*BUILT_IN, *(each.name for each in custom)}
-        if self._not_imported() or self._inputs_unread():
+        if self.scorers_not_imported() or self._inputs_unread():
             rules = {name: rule for name, rule in rules.items() if name in known}
         try:
             return parse_rules({"rules": rules}, scores=custom).rules
@@ -104,31 +104,46 @@ class Spec(_Section):
             hint = "; if sidecars give it, name it in input.columns" * unread
             raise ValueError(f"{key}{'.' if key == 'decision' else ': '}{error}{hint}") from None
 
-    def _clip_schema(self) -> pa.Schema:
-        columns = columns_of((self._custom or {}).values()).values()
+    def extra_schema(self) -> pa.Schema:
+        columns = columns_of(self.imported_scorers.values()).values()
         return merged_schema([schema_of(self._given or {}), *(pa.schema(all_fields(column)) for column in columns)])
 
-    def _with_given(self, types: Mapping[str, str]) -> Self:
+    def with_input_columns(self, types: Mapping[str, str]) -> Self:
         spec = self.model_copy()
         spec._given = types
         return spec
 
+    @property
+    def imported_scorers(self) -> Mapping[str, Scorer]:
+        """The code of `scorers` by reference, as far as it has been imported."""
+        return self._custom or {}
+
+    @property
+    def has_imported_scorers(self) -> bool:
+        """Also where none of them was allowed to be imported."""
+        return self._custom is not None
+
+    def with_imported_scorers(self, scorers: Mapping[str, Scorer]) -> Self:
+        spec = self.model_copy()
+        spec._custom = scorers
+        return spec
+
     def _inputs_unread(self) -> bool:
-        return self._given is None and self.input._may_describe()
+        return self._given is None and self.input.may_describe()
 
-    def _not_imported(self) -> list[str]:
-        return [reference for reference in self.scorers if reference not in (self._custom or {})]
+    def scorers_not_imported(self) -> list[str]:
+        return [reference for reference in self.scorers if reference not in self.imported_scorers]
 
-    def _off(self, score: str) -> str | None:
+    def why_off(self, score: str) -> str | None:
         """What is off that would measure a score or column; None when the job measures it."""
         if score == FOUND.name:
             return "sets of clips are made of a dataset that is there"
         if score == "near_duplicate":
-            compared = self._off("embedding") and self._off("fingerprint")
+            compared = self.why_off("embedding") and self.why_off("fingerprint")
             return compared if self.models.near_duplicates else "models.near_duplicates is off"
         known, name = columns_of(built_in()), score.replace(".", "_")
         column = next((each for each in known.values() if name in (field.name for field in all_fields(each))), None)
-        if column is None or column.column in (on := given_by(self._tasks())):
+        if column is None or column.column in (on := given_by(self.scoring_tasks())):
             return None
         if column.role is None and not column.made_of:  # of the source stage, where overlays need OCR
             return f"scores.{'motion' if self.scores.motion == 'off' else 'text'} is off"
@@ -141,16 +156,16 @@ class Spec(_Section):
             return f"models.roles.{column.role} is {other.implementation.name}"
         return f"models has no {column.role}"
 
-    def _tasks(self, choices: Mapping[str, Choice] | None = None, motion: bool | None = None) -> list[Task]:
+    def scoring_tasks(self, choices: Mapping[str, Choice] | None = None, motion: bool | None = None) -> list[Task]:
         """The scorers that the job runs. `choices`, `motion`: where clips have what the spec's other models say."""
-        stored = set() if choices is None else given_by(self._tasks())
+        stored = set() if choices is None else given_by(self.scoring_tasks())
         if self._inputs_unread() or CAPTION in (self._given or {}):
             stored.add(CAPTION)
         choices = dict(self.choices() if choices is None else choices)
         if "text" in choices:
             choices["text"] = replace(choices["text"], batch=self.scores.text.batch)
         motion = self.scores.motion != "off" if motion is None else motion
-        tasks = plan(choices, motion=motion, custom=list((self._custom or {}).values()), stored=stored)
+        tasks = plan(choices, motion=motion, custom=list(self.imported_scorers.values()), stored=stored)
         return [task for task in tasks if task.choices or not any(column.role for column in task.scorer.columns)]
 
     def choices(self) -> dict[str, Choice]:
@@ -165,9 +180,9 @@ class Spec(_Section):
         self, choices: Mapping[str, Choice] | None = None, motion: bool | None = None
     ) -> "SourceSettings":
         """What `curation.source` needs to know; `choices`, `motion`: of what runs, where that is not all."""
-        return self._settings(self._tasks(choices, motion), self._gates())
+        return self.settings_for(self.scoring_tasks(choices, motion), self.gate_rules())
 
-    def _settings(self, tasks: Sequence[Task], gates: Sequence[Rule]) -> "SourceSettings":
+    def settings_for(self, tasks: Sequence[Task], gates: Sequence[Rule]) -> "SourceSettings":
         from curation.source import SourceSettings  # brings the decoders, which a spec alone does not need
 
         return SourceSettings(

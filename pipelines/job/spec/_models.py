@@ -13,7 +13,7 @@ from pydantic import (
     model_validator,
 )
 
-from curation.weights.implementations import _LOCAL_CAPTIONER, _VLM_FILES, IMPLEMENTATIONS, NO_MODEL, PROFILES, Weights
+from curation.weights.implementations import IMPLEMENTATIONS, LOCAL_CAPTIONER, NO_MODEL, PROFILES, VLM_FILES, Weights
 from curation.weights.registry import Choice, choose
 from curation.weights.remote import HubWeights, LocalWeights
 from pipelines.job.spec.sections import Off, _Section
@@ -121,7 +121,7 @@ class _Captioner(_Section):
         generic = IMPLEMENTATIONS[choice.role]["transformers"]
         weights: Weights = LocalWeights(self.model, generic.local_files)
         if re.fullmatch(r"\w[\w.-]*/\w[\w.-]*", self.model) and not Path(self.model).exists():
-            weights = HubWeights(self.model, _VLM_FILES, None, "see its model card", self.revision)
+            weights = HubWeights(self.model, VLM_FILES, None, "see its model card", self.revision)
             generic = replace(generic, name=self.model)
         return Choice(generic, (weights,), choice.batch, options)
 
@@ -164,7 +164,7 @@ class Models(_Section):
         given = {role: each.model_dump(exclude_none=True) for role, each in self.roles.items()}
         found = choose(self.profile, given)
         found.pop("text", None)
-        local = {role: choice for role, choice in found.items() if choice.implementation.loads == _LOCAL_CAPTIONER}
+        local = {role: choice for role, choice in found.items() if choice.implementation.loads == LOCAL_CAPTIONER}
         if self.captioner is not None:
             if not local:
                 raise ValueError("captioner: no role uses it; add e.g. roles: {caption_short: transformers}")

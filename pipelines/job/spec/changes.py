@@ -38,7 +38,7 @@ def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
             raise SpecError(f"--set {change}: here only keys of {', '.join(_SECTIONS)} can be set")
         before = data.get("scorers", [])
         apply(data, change)
-        if isinstance(before, list) and (named := _named_scorers([change])):  # added: the dataset keeps its columns
+        if isinstance(before, list) and (named := named_scorers([change])):  # added: the dataset keeps its columns
             short = {each.rpartition(":")[2] for each in named}  # a scorer may have moved to another module
             kept = [each for each in before if each in named or str(each).rpartition(":")[2] not in short]
             data["scorers"] = kept + [each for each in named if each not in kept]
@@ -46,7 +46,7 @@ def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
     return parse_spec(data, where)
 
 
-def _named_scorers(changes: Iterable[str]) -> list[str]:
+def named_scorers(changes: Iterable[str]) -> list[str]:
     """The scorers that the changes themselves name. Raises SpecError."""
     named = []
     for change in changes:

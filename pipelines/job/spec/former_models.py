@@ -11,25 +11,25 @@ import pyarrow.compute as pc
 from curation.dataset.data_files import read_yaml
 from curation.dataset.storage import Storage
 from curation.scoring.built_in import built_in, columns_of
-from curation.weights.implementations import _SUCCESSORS, FORMERLY
+from curation.weights.implementations import FORMERLY, SUCCESSORS
 from curation.weights.registry import formerly
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Role, Spec, SpecError, parse_spec
 
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}
-_COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(built_in()).items() if each.role in _SUCCESSORS}
+_COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(built_in()).items() if each.role in SUCCESSORS}
 
 
 def with_former_models(spec: Spec) -> Spec:
     """The spec as it is to be run: roles that are left to the profile name the model that the clips of `spec.output`
     have scores of, where the profile had it before or has it with other packages installed. Raises OSError."""
-    spec = _with_text_detector(spec)
+    spec = with_text_detector(spec)
     asked = spec.models.roles
     left = [
         role
         for role, choice in spec.models.choices().items()
         if asked.get(role, Role()).implementation is None
-        if choice.implementation.name in _SUCCESSORS.get(role, ())
+        if choice.implementation.name in SUCCESSORS.get(role, ())
         or (role in FORMERLY and spec.models.profile == "offline")
     ]
     if not left:
@@ -37,12 +37,12 @@ def with_former_models(spec: Spec) -> Spec:
     roles = {
         role: asked.get(role, Role()).model_copy(update={"implementation": former})
         for role, model in _models(Dataset(spec.output), left)
-        if (former := formerly(role, model) or next(filter(model.startswith, _SUCCESSORS.get(role, ())), None))
+        if (former := formerly(role, model) or next(filter(model.startswith, SUCCESSORS.get(role, ())), None))
     }
     return spec.model_copy(update={"models": spec.models.model_copy(update={"roles": asked | roles})})
 
 
-def _with_text_detector(spec: Spec) -> Spec:
+def with_text_detector(spec: Spec) -> Spec:
     """The spec with a name in place of `auto`: the detector of the job in `spec.output`, else the profile's."""
     if spec.scores.text.implementation != "auto":
         return spec

@@ -17,13 +17,13 @@ def with_preset(spec: Spec, name: str, say: Callable[[str], object]) -> Spec:
     if "on_error" not in spec.model_fields_set:
         spec = spec.model_copy(update={"on_error": preset["on_error"]})
     if "crop" in preset and spec.decision.crop is None:
-        if off := spec._off("crop_area"):
+        if off := spec.why_off("crop_area"):
             say(f"--preset {name}: not cropping: {off}")
         else:
             spec = spec.model_copy(update={"decision": spec.decision.model_copy(update={"crop": preset["crop"]})})
     for score, rule in preset["rules"].items():
         # Whether the inputs have captions is not known yet, and a preset's rule must not refuse the job later.
-        if score not in spec.decision.rules and (off := spec._with_given({})._off(score)):
+        if score not in spec.decision.rules and (off := spec.with_input_columns({}).why_off(score)):
             say(f"--preset {name}: skipping the rule on {score}: {off}, so no clip has this score")
             continue
         data = spec.model_dump(mode="json")

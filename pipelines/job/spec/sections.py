@@ -54,7 +54,7 @@ class Input(_Section):
     def _one_or_many(cls, value: Any) -> Any:
         return [value] if isinstance(value, str) else value
 
-    def _may_describe(self) -> bool:
+    def may_describe(self) -> bool:
         """Whether the inputs may give captions and columns, as far as can be told without reading them."""
         described = r"(?i)(\.(csv|tsv|tab|txt|json|jsonl|ndjson|parquet|xls.?|ods|zip|tar|tgz)(\.\w+)?)(\?.*)?$"
         return bool(self.columns) or any(re.search(described, uri) for uri in self.uris)

@@ -73,7 +73,7 @@ class Metrics:
         if (left_s := self._progress.left_s) is not None:
             self._left.set(left_s, tags)
 
-    def _stage_state(self, stage: str, queued: int, gpus: float) -> None:
+    def stage_state(self, stage: str, queued: int, gpus: float) -> None:
         tags = {"dataset": self._job, "stage": stage}
         self._queued.set(queued, tags)
         self._gpus.set(gpus, tags)

@@ -17,7 +17,7 @@ from curation.dataset.lease import Held, leased
 from curation.dataset.storage import Storage
 from pipelines.job.errors import Refused
 from pipelines.job.spec import Spec, SpecError, parse_spec
-from pipelines.job.spec.former_models import _with_text_detector
+from pipelines.job.spec.former_models import with_text_detector
 from pipelines.job.status.live import NAME as LIVE
 
 _SPARE_BYTES = 64 * 2**20
@@ -40,7 +40,7 @@ def open_output(spec: Spec) -> Storage:
     """
     storage = _output(spec)
     try:
-        spec = _with_text_detector(spec)
+        spec = with_text_detector(spec)
         if storage.is_local:
             os.makedirs(storage.path(), exist_ok=True)
         if storage.exists("job.yaml"):
@@ -115,7 +115,7 @@ def traceless(spec: Spec) -> Iterator[None]:
 def _completed(theirs: Any) -> Any:
     """A stored spec with the keys that came after it, at their defaults."""
     try:
-        return read_yaml(_with_text_detector(parse_spec(theirs, "job.yaml")).as_yaml())
+        return read_yaml(with_text_detector(parse_spec(theirs, "job.yaml")).as_yaml())
     except SpecError:
         return theirs
 

@@ -22,7 +22,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.data_files import read_yaml
 from curation.dataset.schema import CLIPS
-from curation.dataset.segment import _PRUNED, FinishedClip, media_file
+from curation.dataset.segment import PRUNED, FinishedClip, media_file
 from curation.dataset.storage import Storage
 from pipelines.export.shards.layout import appends
 from workers.tasks import each
@@ -34,7 +34,7 @@ PACK_BYTES = 32 << 20  # on average: few requests to an object store, and little
 _MOST_BYTES = 4 * PACK_BYTES  # what is held in memory
 _MOST_ROWS = 122_880  # the same, where small sources are few among large ones
 _WHERE = ("media_file", "media_offset", "thumbnail_offset")
-_LOOKED_AT = ("clip_id", "source_id", *_WHERE, "media_size", "thumbnail_size")
+LOCATION_COLUMNS = ("clip_id", "source_id", *_WHERE, "media_size", "thumbnail_size")
 
 Piece = tuple[tuple[str, int], pa.Table]
 """Rows of `clips/` of one source, by its id and their first pts."""
@@ -66,7 +66,7 @@ def _groups(storage: Storage, pieces: Iterable[Piece], new: Collection[str]) -> 
     size = rows = 0
     for source_id, some in groupby(pieces, key=lambda piece: piece[0][0]):
         clips = pa.concat_tables([table for _, table in some])
-        stored = clips.filter(pc.not_equal(clips["media_file"], _PRUNED))
+        stored = clips.filter(pc.not_equal(clips["media_file"], PRUNED))
         more = sum(pc.sum(stored[name]).as_py() or 0 for name in ("media_size", "thumbnail_size"))
         is_small = 0 < more <= SMALL and there.issuperset(stored["media_file"].to_pylist())
         is_small = is_small and (source_id in new or not only_new)
@@ -96,8 +96,8 @@ def _only_new(storage: Storage) -> bool:
 
 
 def _group(clips: pa.Table, small: set[str], new: Collection[str]) -> _Group:
-    mine = [row for row in clips.select(_LOOKED_AT).to_pylist() if row["source_id"] in small]
-    mine = [row for row in mine if row["media_file"] != _PRUNED]
+    mine = [row for row in clips.select(LOCATION_COLUMNS).to_pylist() if row["source_id"] in small]
+    mine = [row for row in mine if row["media_file"] != PRUNED]
     files = {row["media_file"] for row in mine}
     as_released = small.isdisjoint(new) and not any(name.startswith(PACK) for name in files)
     return clips, [] if as_released or files == {_name(mine)} else mine
@@ -108,17 +108,17 @@ def _packed(storage: Storage, groups: list[_Group]) -> Iterator[pa.Table]:
     calls = ((storage.uri, rows) for _, rows in groups if rows)
     moved = iter(list(each(_pack, calls)))
     for clips, rows in groups:
-        yield _relocated(clips, next(moved)) if rows else clips
+        yield with_new_locations(clips, next(moved)) if rows else clips
 
 
 def _pack(root: str, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
     storage = Storage(root)
     if _has_room(storage, sum(row["media_size"] for row in rows)):
-        _copy(storage, rows)
+        copy_to_new_tar(storage, rows)
     return rows
 
 
-def _copy(storage: Storage, rows: list[dict[str, Any]]) -> None:
+def copy_to_new_tar(storage: Storage, rows: list[dict[str, Any]]) -> None:
     """Write these clips into one new file, and point their rows to it."""
     files = dict.fromkeys(row["media_file"] for row in rows)
     tars = dict(zip(files, storage.each(lambda name: storage.read(f"media/{name}"), files), strict=True))
@@ -130,7 +130,7 @@ def _copy(storage: Storage, rows: list[dict[str, Any]]) -> None:
         row |= now
 
 
-def _relocated(clips: pa.Table, moved: list[dict[str, Any]]) -> pa.Table:
+def with_new_locations(clips: pa.Table, moved: list[dict[str, Any]]) -> pa.Table:
     """The table, with the places of those clips that `moved` has rows of."""
     by_id = {row["clip_id"]: row for row in moved}
     rows = [by_id.get(row["clip_id"], row) for row in clips.select(["clip_id", *_WHERE]).to_pylist()]

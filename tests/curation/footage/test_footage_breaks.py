@@ -250,7 +250,7 @@ def test_the_last_check_names_what_is_wrong() -> None:
         span = ClipSpan(0, info.end_pts, 0, info.frames, 0)
         clip = Clip(span, b"", info.frames, 64, 48, info.frames / info.duration_s, "vp9", False, 0.0)
         frames = FilmFrames(info)
-        frames._sizes = sizes
+        frames.decoded_sizes = sizes
         failure = failure_of(clip, frames, 1, 5)
         return failure and failure.reason
 

@@ -120,7 +120,7 @@ def test_transnetv2_loads_from_the_authors_layout(cache: Path, monkeypatch: pyte
 def test_a_dataset_keeps_its_model_whatever_is_installed(
     installed: bool, stored: str | None, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("curation.weights.registry._present", lambda _: installed)
+    monkeypatch.setattr("curation.weights.registry.is_present", lambda _: installed)
     (tmp_path / "clips").mkdir()
     pq.write_table(
         pa.table({"motion_flow_model": pa.array([stored], pa.string())}), tmp_path / "clips/part-00000.parquet"

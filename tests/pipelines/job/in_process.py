@@ -17,7 +17,7 @@ from pipelines.job.execution import cluster
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.pools import pools_for
 from pipelines.job.execution.workplace import Workplace
-from workers.process import _Chain
+from workers.process import StageChain
 from workers.scoring import ScorerActor
 from workers.wire import messages, unpack
 
@@ -35,7 +35,10 @@ class InProcess:
 
     def start(self, spec, work):
         stages = work.stages(spec, pools_for(spec, work.tasks, 8, 0))
-        self._chain, self._item = _Chain([(partial(self._actor, each.actor), each.arguments) for each in stages]), None
+        self._chain, self._item = (
+            StageChain([(partial(self._actor, each.actor), each.arguments) for each in stages]),
+            None,
+        )
         return self
 
     def has_room(self):

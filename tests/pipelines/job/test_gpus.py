@@ -26,7 +26,7 @@ from workers.scoring import ScorerActor
 def shared(gpus, card_gb=80, **changes):
     data = {"input": {"uris": ["a"]}, "models": {"profile": "paper"}, "scores": {"text": "craft"}}
     spec = parse_spec(data | changes, "test")
-    pools, notes = share_gpus(spec, spec._tasks(), plan_pools(spec, 16, gpus), gpus, card_gb)
+    pools, notes = share_gpus(spec, spec.scoring_tasks(), plan_pools(spec, 16, gpus), gpus, card_gb)
     return {stage: pool.gpus for stage, pool in scoring_pools(pools).items()}, " ".join(notes)
 
 
@@ -58,7 +58,9 @@ def test_a_gpu_that_is_present_is_used_or_the_job_says_why_not(problem, device, 
     monkeypatch.setattr("curation.gpu.problem", lambda: problem)
     monkeypatch.setattr("pipelines.job.execution.cluster.is_chosen", lambda _: False)
     spec, progress = job("a", tmp_path, scores={"text": "craft"}), Progress()
-    executor = Workplace(spec, None, Dataset(tmp_path), progress)._executor(on_sources(spec, spec._tasks(), ""), 1, 1)
+    executor = Workplace(spec, None, Dataset(tmp_path), progress)._executor(
+        on_sources(spec, spec.scoring_tasks(), ""), 1, 1
+    )
     assert [arguments[-2] for actor, arguments in executor._stages if actor is ScorerActor] == [device]
     assert progress.warnings == [f"the GPU stays idle: {problem}"] * bool(problem)
 

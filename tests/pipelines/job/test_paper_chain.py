@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from curation.weights.registry import _present, choose
+from curation.weights.registry import choose, is_present
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import read_decision
 from tests.media import Join, Shot, make_film
@@ -28,7 +28,7 @@ def out(tmp_path_factory: pytest.TempPathFactory) -> Path:
     at = tmp_path_factory.mktemp("chain")
     shots = [Shot("bunny", 60), Shot("bikes.2", 55), Shot("carphone", 60), Shot("bikes.4", 55), Shot("bikes.1", 55)]
     make_film(at / "video.mp4", shots, [Join("hard", 0)] * 4)
-    without = "" if _present(choose("small")["aesthetic"].weights[0]) else "--set models.roles.aesthetic=off"
+    without = "" if is_present(choose("small")["aesthetic"].weights[0]) else "--set models.roles.aesthetic=off"
     clipmill(f"curate {at}/video.mp4 -o {at}/out --profile small --preset paper {without}")
     return at / "out"
 
@@ -40,7 +40,7 @@ def captions(out: Path) -> list[str]:
 
 @pytest.mark.parametrize("score", ["motion.coarse", "aesthetic", "similarity", "text_area"])
 def test_each_rule_has_a_threshold_from_real_scores(out: Path, score: str) -> None:
-    if score == "aesthetic" and not _present(choose("small")["aesthetic"].weights[0]):
+    if score == "aesthetic" and not is_present(choose("small")["aesthetic"].weights[0]):
         pytest.skip("run: clipmill models pull --profile small --role aesthetic")
     assert read_decision(Dataset(out), "default")["rules"][score]["resolved"]
 

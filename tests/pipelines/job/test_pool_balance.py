@@ -31,7 +31,7 @@ def test_a_pool_shrinks_only_for_one_whose_work_waits() -> None:
 def test_stages_with_a_number_a_gpu_or_a_server_are_left_alone() -> None:
     def balanced(**sections: object) -> set[str]:
         spec = parse_spec({"input": {"uris": ["x"]}, **sections}, "test")
-        return balanced_stages(spec, spec._tasks(), pools_for(spec, spec._tasks(), 16, 1))
+        return balanced_stages(spec, spec.scoring_tasks(), pools_for(spec, spec.scoring_tasks(), 16, 1))
 
     chat = {"roles": {"caption_short": "chat"}, "chat": {"base_url": "http://x/v1", "model": "y"}}
     assert balanced() == balanced(models=chat) == {"source", "text"}

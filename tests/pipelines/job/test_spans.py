@@ -152,5 +152,5 @@ def test_a_sidecars_caption_is_compared_with_the_frames(tmp_path: Path, video: P
     assert [caption for *_, caption in run(spec)] == ["a man in a car"] * 3
     dataset = Dataset(spec.output)
     assert all(len(each) == 3 for each in dataset.clips()["similarity"].to_pylist())
-    assert spec._off("similarity")
-    assert not with_stored_inputs(spec, dataset)._off("similarity"), "`clipmill score` can add it later"
+    assert spec.why_off("similarity")
+    assert not with_stored_inputs(spec, dataset).why_off("similarity"), "`clipmill score` can add it later"

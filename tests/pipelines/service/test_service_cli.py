@@ -222,7 +222,7 @@ def test_a_cluster_without_a_node_is_starting_and_not_too_small(nobody: str) -> 
     ray = RayJobs(f"http://{nobody}")
     with pytest.raises(RayUnreachable) as refused:
         ray.list()
-    assert refused.value._starting
+    assert refused.value.is_starting
     no_nodes = httpx.Response(200, json={"data": {"result": {"result": []}}})
     ray._connected = SimpleNamespace(_do_request=lambda *_: no_nodes)  # type: ignore[assignment]
     ray._prepare = lambda: None  # type: ignore[method-assign]
