@@ -125,3 +125,12 @@ def test_an_uncommitted_change_gives_the_code_another_version(tmp_path):
     before = code_version(tmp_path)
     (tmp_path / "scorer.py").write_text("THRESHOLD = 2")
     assert code_version(tmp_path) != before
+
+
+def test_a_source_with_wide_pixels_is_compared_as_it_is_shown(tmp_path):
+    wide = tmp_path / "wide.mp4"
+    ffmpeg = ["ffmpeg", "-v", "error", "-i", film("bikes.mp4"), "-frames:v", "10", "-vf", "scale=160:120,setsar=2"]
+    subprocess.run([*ffmpeg, wide], check=True)
+    shown = decode(wide)
+    assert shown.frames[0].shape == (120, 320)
+    assert export(shown, range(10), columns=slice(32, 320)).box == (10, 0, 100, 100)

@@ -43,6 +43,7 @@ class Delivered:
     """A clip as a trainer gets it, in terms of its source video.
 
     `deleted` counts missing frames that were no repeats. `drift_s` is how far frames moved in time against each other.
+    A clip is not `recognized` if its frames were not found in the source.
     """
 
     start_s: float
@@ -51,6 +52,7 @@ class Delivered:
     box: Box = WHOLE
     deleted: int = 0
     drift_s: float = 0.0
+    recognized: bool = True
 
 
 def find_videos(folder: Path, part: str, split: str = "part") -> dict[str, Labels]:
@@ -103,7 +105,7 @@ def flaws(clip: Delivered, video: Labels) -> set[str]:
 
 def harms(clip: Delivered, video: Labels) -> set[str]:
     """What the source had right and the clip has wrong."""
-    found = set()
+    found = set() if clip.recognized else {"unrecognized"}
     if clip.deleted:
         found.add("deleted frames")
     if clip.drift_s > _TIME_ERROR_S:

@@ -24,7 +24,7 @@ _NEAR_S = 0.5
 
 @dataclass(frozen=True)
 class Video:
-    """Upright gray frames. `times_s` counts from the first frame, and has the end of the last as an extra entry."""
+    """Upright gray frames with square pixels. `times_s` counts from the first, and ends with the end of the last."""
 
     frames: list[np.ndarray]
     times_s: np.ndarray
@@ -34,11 +34,14 @@ def decode(file: Path | BinaryIO) -> Video:
     """All frames, at full size and in memory."""
     frames, times = [], []
     with av.open(str(file) if isinstance(file, Path) else file, "r") as container:
-        for frame in container.decode(container.streams.best("video")):
-            if isinstance(frame, av.VideoFrame):
-                gray = np.rot90(frame.to_ndarray(format="gray"), round(frame.rotation / 90))
-                frames.append(np.ascontiguousarray(gray))
-                times.append(frame.time)
+        stream = container.streams.best("video")
+        assert isinstance(stream, av.VideoStream)
+        for frame in container.decode(stream):
+            gray = frame.to_ndarray(format="gray")
+            if (aspect := stream.sample_aspect_ratio or 1) != 1:
+                gray = cv2.resize(gray, (2 * round(frame.width * aspect / 2), frame.height))
+            frames.append(np.ascontiguousarray(np.rot90(gray, round(frame.rotation / 90))))
+            times.append(frame.time)
     times.sort()  # AVI stores them in decoding order
     return Video(frames, np.array([*times, times[-1] + np.median(np.diff(times))]) - times[0])
 

@@ -20,6 +20,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from tests.benchmarks import clean_pixels
+from tests.benchmarks.clean_labels import Delivered
 from tests.benchmarks.cost import measured
 
 HD_PX = 720  # short side
@@ -94,21 +95,23 @@ def stored_clips(dataset: Path) -> list[dict[str, Any]]:
 
 def exported_clips(dataset: Path) -> dict[str, list[dict[str, Any]]]:
     """By video, the fields of a `Delivered` for each clip in the shards. Writes contact sheets beside the dataset."""
-    source_of = {row["clip_id"]: row["source_uri"] for row in stored_clips(dataset)}
+    rows = {row["clip_id"]: row for row in stored_clips(dataset)}
     files = defaultdict(list)
     for shard in sorted(dataset.glob("shards/default/*.tar")):
         with tarfile.open(shard) as tar:
             for member in tar:
                 if member.name.endswith(".mp4") and (file := tar.extractfile(member)):
-                    files[source_of[member.name.removesuffix(".mp4")]].append(file.read())
+                    row = rows[member.name.removesuffix(".mp4")]
+                    files[row["source_uri"]].append((row, file.read()))
     found, strips = defaultdict(list), []
     for path in sorted(files):
         source = clean_pixels.decode(Path(path))
-        for data in files[path]:
+        for row, data in files[path]:
             try:
                 clip = clean_pixels.locate(clean_pixels.decode(io.BytesIO(data)), source)
             except ValueError as error:
-                raise SystemExit(f"cannot judge a clip of {path}: {error}") from error
+                print(f"{path} at {row['start_s']:.1f} s counts as harmed: {error}")
+                clip = Delivered(row["start_s"], row["start_s"] + row["duration_s"], 0, recognized=False)
             found[path].append(asdict(clip))
             title = f"{Path(path).name} at {clip.start_s:.1f} s, box {[round(side) for side in clip.box]}"
             strips.append(_strip(data, title))
