@@ -24,7 +24,7 @@ from curation.dataset import schema
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.columns import Column, precision
-from curation.decisions.reasons import Bound, Reason, _judged, masks, reasons
+from curation.decisions.reasons import Bound, Reason, judged_score, masks, reasons
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_columns import Ranked, over_blocks
 from curation.decisions.score_table import ScoreTable, high_column, low_column
@@ -50,7 +50,7 @@ def resolve(scores: ScoreTable, rules: Rules, *, within: np.ndarray | None = Non
 
     bounds = []
     for rule in rules.rules:
-        score = _judged(scores, rule.score, rules.crop)
+        score = judged_score(scores, rule.score, rules.crop)
         measured = scores.measured[score.name]
         if scores.ungated and not measured.scored and not _has_failed(scores, score):
             if rule.score == "crop_loss":
@@ -282,7 +282,7 @@ def summary(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
     } | ({"crop": "auto", "repaired": _repaired(scores, bounds)} if any(bound.crop for bound in bounds) else {})
 
 
-def _repairs(scores: ScoreTable) -> dict[str, np.ndarray]:
+def repairs(scores: ScoreTable) -> dict[str, np.ndarray]:
     """Which clips `crop: auto` crops, and which lose repeated frames: bool (clips,)."""
 
     def shrinks(name: str) -> np.ndarray:
@@ -294,7 +294,7 @@ def _repairs(scores: ScoreTable) -> dict[str, np.ndarray]:
 
 def _repaired(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, int]:
     with marked(scores, bounds) as marks:
-        return {kind: int(np.count_nonzero(where & marks.keeps)) for kind, where in _repairs(scores).items()}
+        return {kind: int(np.count_nonzero(where & marks.keeps)) for kind, where in repairs(scores).items()}
 
 
 def digest(scores: ScoreTable, bounds: Sequence[Bound]) -> str:

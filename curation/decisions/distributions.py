@@ -8,7 +8,7 @@ import numpy as np
 from curation.dataset import schema
 from curation.decisions.columns import WITHOUT_COLUMN
 from curation.decisions.decide import Marked
-from curation.decisions.reasons import Bound, _judged
+from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.score_columns import Ranked, over_blocks
 from curation.decisions.score_table import QUANTILES, TOP, ScoreTable, high_column, low_column
 
@@ -21,7 +21,7 @@ def _bound(bounds: Sequence[Bound], name: str) -> Bound | None:
     return next((bound for bound in bounds if bound.rule.score == name), None)
 
 
-def _described(scores: ScoreTable, bounds: Sequence[Bound], more: Sequence[str] = ()) -> list[schema.Score]:
+def described_scores(scores: ScoreTable, bounds: Sequence[Bound], more: Sequence[str] = ()) -> list[schema.Score]:
     """What statistics and pages describe: every score, and the plain columns that have a rule or are in `more`."""
     names = dict.fromkeys([*(score.name for score in scores.known), *(bound.rule.score for bound in bounds), *more])
     return [scores.score(name) for name in names if name not in WITHOUT_COLUMN]
@@ -44,7 +44,7 @@ def score_summary(
     `fixed_axis`: the histogram's axis follows from the values alone, so that it stays while a bound moves.
     """
     bound = _bound(bounds, score.name)
-    score = _judged(scores, score.name, any(each.crop for each in bounds))
+    score = judged_score(scores, score.name, any(each.crop for each in bounds))
     measured = scores.measured[score.name]
     told = scores.provenance(score)
     data: dict[str, Any] = {
@@ -153,7 +153,7 @@ def correlations(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
     """
     columns = {
         score.name: shown_column(score, _bound(bounds, score.name))
-        for score in _described(scores, bounds)
+        for score in described_scores(scores, bounds)
         if score.kind != "label" and scores.measured[score.name].scored > 1
     }
     return scores.once(("correlations", *columns.values()), lambda: _correlations(scores, columns))  # type: ignore[no-any-return]

@@ -40,7 +40,7 @@ class Bound:
     scored: int
     unscored: int
     crop: bool = False  # of a decision with `crop: auto`
-    _within: np.ndarray | None = field(default=None, compare=False, repr=False)  # places that `balance` draws from
+    within: np.ndarray | None = field(default=None, compare=False, repr=False)  # places that `balance` draws from
 
     def resolved(self) -> dict[str, Any]:
         """The absolute rule, in the form in which it could be written by hand."""
@@ -52,7 +52,7 @@ class Bound:
         return data | {key: listed for key, listed in self.rule.as_data().items() if isinstance(listed, list)}
 
 
-def _judged(scores: ScoreTable, name: str, crop: bool) -> Score:
+def judged_score(scores: ScoreTable, name: str, crop: bool) -> Score:
     """What a rule on `name` reads: with `crop: auto` its value inside the clean rectangle, where that is measured."""
     plain, twin = scores.score(name), f"{name}.cropped"
     if crop and any(each.name == twin for each in scores.filterable):
@@ -62,7 +62,7 @@ def _judged(scores: ScoreTable, name: str, crop: bool) -> Score:
     return plain
 
 
-def _crop_limit(bounds: Sequence[Bound]) -> float | None:
+def crop_limit(bounds: Sequence[Bound]) -> float | None:
     """The largest `crop_loss` that these bounds allow; None without `crop: auto`."""
     bound = next((each for each in bounds if each.crop and each.rule.score == "crop_loss"), None)
     return None if bound is None else 1.0 if bound.high is None else bound.high
@@ -104,7 +104,7 @@ def reasons(scores: ScoreTable, bounds: Sequence[Bound]) -> list[Reason]:
     for number, gate in enumerate(scores.gates, start=1):
         add(f"gate:{gate}", f"gate:{gate}", "gate", partial(np.equal, number))
     for bound in bounds:
-        name, score = bound.rule.score, _judged(scores, bound.rule.score, bound.crop)
+        name, score = bound.rule.score, judged_score(scores, bound.rule.score, bound.crop)
         if score is FOUND:
             outside = scores.outside(bound.rule.labels, bound.rule.not_labels)
             add(f"{name} label", name, "place", outside.__getitem__)
@@ -139,7 +139,7 @@ def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) 
         return []
     memo = scores.once("last reasons", dict)  # one answer: a page asks several questions about the same bounds
     key = tuple(bounds)
-    within = of[BALANCE]._within if BALANCE in of else None
+    within = of[BALANCE].within if BALANCE in of else None
     reusable = within is None and FOUND.name not in of  # a set of clips can change under its name
     if reusable and key in memo:
         return list(memo[key])

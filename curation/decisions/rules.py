@@ -45,7 +45,7 @@ DECISION_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}"
 """What rules may be saved as: the name of files and folders."""
 _NUMERIC_KEYS = ("min", "max", "range", "drop_lowest", "drop_highest")
 _LABEL_KEYS = ("in", "not_in", "matches", "not_matches")
-_KEYS = (*_NUMERIC_KEYS, *_LABEL_KEYS, "frames", "on_error")
+RULE_KEYS = (*_NUMERIC_KEYS, *_LABEL_KEYS, "frames", "on_error")
 _SHARE = re.compile(r"\s*(\d{1,3}(?:\.\d{1,20})?)\s*%\s*")  # as many digits as `write_share` gives back
 _LARGEST = (2 - 2**-23) * 2.0**127  # scores are float32, so bounds are compared as such
 
@@ -230,9 +230,9 @@ def parse_rule(name: str, spec: Any, *, on_error: OnError = "drop", scores: Iter
         raise RulesError(f"{where}: expected a mapping such as {{min: 0.1}}, got {shown(spec)}")
     if name == schema.BY_HAND.name:
         return _by_hand(spec, where)
-    unknown = [key for key in spec if key not in _KEYS]
+    unknown = [key for key in spec if key not in RULE_KEYS]
     if unknown:
-        raise RulesError(f"{where}: unknown key {shown(unknown[0])}; known: {', '.join(_KEYS)}")
+        raise RulesError(f"{where}: unknown key {shown(unknown[0])}; known: {', '.join(RULE_KEYS)}")
     unfit = [key for key in spec if (key in _NUMERIC_KEYS) == (kind == "label") and key not in ("frames", "on_error")]
     if unfit:
         right = ", ".join(_LABEL_KEYS if kind == "label" else _NUMERIC_KEYS)

@@ -131,7 +131,7 @@ def _without_halves(table: pa.Table) -> pa.Table:
     return table.cast(pa.schema(fields, table.schema.metadata))
 
 
-def _nullable(values: np.ndarray) -> pa.Array:
+def nullable(values: np.ndarray) -> pa.Array:
     """An array over the same memory whose nulls are NaN, or 0 for codes."""
     bits = np.packbits(~_absent(values), bitorder="little")
     buffers = [pa.py_buffer(bits), pa.py_buffer(values)]
@@ -259,7 +259,7 @@ class ScoreTable:
         flat = {"us": columns.us, "gate": columns.gate, "missing": columns.missing, "source": source}
         flat["place"] = np.arange(self.clips, dtype=np.uint32 if self.clips < 1 << 32 else np.uint64)
         arrays = {name: pa.array(values) for name, values in flat.items()}
-        self._relation = pa.table({name: _nullable(values) for name, values in columns.values.items()} | arrays)
+        self._relation = pa.table({name: nullable(values) for name, values in columns.values.items()} | arrays)
         self.con.register("scores", self._relation)
 
     def _count(self, score: schema.Score) -> None:
@@ -423,6 +423,6 @@ class ScoreTable:
                 found[row["place"]] = row
         for column in (*DERIVED, *CROPPED):
             inputs = pa.table({name: [row.get(name) for row in found.values()] for name in column.reads})
-            for row, value in zip(found.values(), _nullable(column.numbers(inputs)).to_pylist(), strict=True):
+            for row, value in zip(found.values(), nullable(column.numbers(inputs)).to_pylist(), strict=True):
                 row.setdefault(column.column, value)
         return [found[place] for place in wanted if place in found]

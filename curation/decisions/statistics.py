@@ -21,7 +21,7 @@ import pyarrow as pa
 from curation.dataset import schema
 from curation.decisions.caption_words import caption_columns, captions, origins
 from curation.decisions.decide import Marked, Outcome, marked, outcome_of
-from curation.decisions.distributions import _described, correlations, score_summary
+from curation.decisions.distributions import correlations, described_scores, score_summary
 from curation.decisions.other_columns import other_columns
 from curation.decisions.reasons import KEPT_BY_HAND, Bound
 from curation.decisions.score_table import (
@@ -90,7 +90,9 @@ def statistics(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
             "yield": yields(funnel_),
             "filters": filters(result, bounds),
             "joint": joint(result),
-            "scores": {each.name: score_summary(scores, each, bounds, marks) for each in _described(scores, bounds)},
+            "scores": {
+                each.name: score_summary(scores, each, bounds, marks) for each in described_scores(scores, bounds)
+            },
             "correlations": correlations(scores, bounds),
             "clips_per_source": clips_per_source(scores, marks),
             "cuts": scores.once("cuts", lambda: _cuts(scores.con)),

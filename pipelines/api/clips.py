@@ -25,10 +25,10 @@ from curation.dataset.schema import BY_HAND, FOUND
 from curation.decisions import presets
 from curation.decisions.columns import DERIVED
 from curation.decisions.decide import marked, resolve
-from curation.decisions.reasons import Bound, _crop_limit
+from curation.decisions.reasons import Bound, crop_limit
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import SPLIT
-from curation.decisions.score_table import ScoreTable, _nullable
+from curation.decisions.score_table import ScoreTable, nullable
 from curation.decisions.split import SPLITS, VALIDATION, held_out
 from pipelines.api.clip import Clip as Clip
 from pipelines.catalog import editing, formatting, listing
@@ -119,7 +119,7 @@ class Clips:
 
     def _clips(self, places: np.ndarray) -> list[Clip]:
         scores, (_, rules) = self._now()
-        limit, columns = _crop_limit(resolve(scores, rules)) if rules.crop else None, self.columns
+        limit, columns = crop_limit(resolve(scores, rules)) if rules.crop else None, self.columns
         rows = self._table.edits.refresh().overlay(scores.rows(places.tolist()))
         return [Clip(self._dataset, {key: row[key] for key in columns}, limit) for row in rows]
 
@@ -298,7 +298,7 @@ class Clips:
                 pa.schema([*table.schema, *_MANUAL], table.schema.metadata),
             )
         for name in derived.keys() & wanted:
-            table = table.append_column(name, _nullable(scores.column(scores.score(derived[name].name).name)[places]))
+            table = table.append_column(name, nullable(scores.column(scores.score(derived[name].name).name)[places]))
         return table.select(wanted)
 
     def to_pandas(self, columns: Sequence[str] | None = None) -> pd.DataFrame:

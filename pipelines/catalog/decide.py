@@ -28,7 +28,7 @@ import yaml
 from curation.dataset.data_files import read_yaml
 from curation.dataset.schema import BY_HAND, SCORES
 from curation.decisions import decide as decisions
-from curation.decisions.reasons import Bound, _judged
+from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
 from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
 from curation.decisions.split import COLUMN
@@ -106,7 +106,7 @@ def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Tabl
         raise DatasetError(f"{dataset} does not exist")
     parts, source_parts = dataset.part_files("clips"), dataset.part_files("sources")
     if not parts and not source_parts:
-        _check_is_one(dataset)
+        check_is_dataset(dataset)
     if dataset.storage.is_local and all(_COMPACTED.fullmatch(name) for name in [*parts, *source_parts]):
         clips = [dataset.storage.path(f"clips/{name}") for name in parts]
         return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
@@ -114,7 +114,7 @@ def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Tabl
         return dataset.clips(), dataset.sources()
 
 
-def _check_is_one(dataset: Dataset) -> None:
+def check_is_dataset(dataset: Dataset) -> None:
     """Raises DatasetError for a folder of anything else."""
     if not any(map(dataset.storage.exists, ("job.yaml", "sources", "clips"))):
         raise DatasetError(f"{dataset} is not a Clipmill dataset: it has neither job.yaml nor sources/ nor clips/")
@@ -150,7 +150,7 @@ def read_decision(dataset: Dataset, name: str) -> dict[str, Any]:
     if not dataset.storage.exists(f"decisions/{check_name(name)}.parquet"):
         if not dataset.storage.exists():
             raise DatasetError(f"{dataset} does not exist")
-        _check_is_one(dataset)
+        check_is_dataset(dataset)
         there = ", ".join(names(dataset)) or "none yet; make one with `clipmill decide`"
         raise DatasetError(f"{dataset} has no decision called {name!r}; there are: {there}")
     try:
@@ -179,7 +179,7 @@ def bounds_of(scores: ScoreTable, decision: dict[str, Any]) -> list[Bound]:
     given = {score: entry["rule"] for score, entry in decision["rules"].items()}
     found, crop = [], decision.get("crop") == "auto"
     for rule in parse_rules(given, scores=scores.filterable).rules:
-        score = _judged(scores, rule.score, crop)
+        score = judged_score(scores, rule.score, crop)
         resolved, measured = decision["rules"][rule.score]["resolved"], scores.measured[score.name]
         low, high = resolved.get("min"), resolved.get("max")  # may have crossed where a share met a bound
         found.append(Bound(rule, low, high, measured.scored, measured.unscored, crop))

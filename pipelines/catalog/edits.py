@@ -72,7 +72,7 @@ class Edits:
             if not self._stamps.items() <= stamps.items():  # `forget` has rewritten some
                 self._stamps, self._fields, self.changes = {}, {}, []
             new = [name for name in stamps if name not in self._stamps]
-            for name, table in zip(new, self._dataset.storage.each(self._read, new), strict=True):
+            for name, table in zip(new, self._dataset.storage.each(self.read_change, new), strict=True):
                 columns = (table[key].to_pylist() for key in ("clip_id", "field", "value"))
                 for clip_id, field, value in zip(*columns, strict=True):
                     values = self._fields.setdefault(field, {})
@@ -85,7 +85,8 @@ class Edits:
                 self._stamps[name] = stamps[name]
         return self
 
-    def _read(self, name: str) -> pa.Table:
+    def read_change(self, name: str) -> pa.Table:
+        """The rows of one file of the journal. Raises SchemaError if it is damaged."""
         data = self._dataset.storage.read(f"edits/{name}")
         try:
             table = pq.ParquetFile(arrow_file(data)).read(_ROWS.names, use_threads=False)
@@ -161,7 +162,7 @@ class Edits:
 
     def inverse(self, number: int) -> Values:
         """What takes a change back. Values that were changed again since stay as they are."""
-        rows = self._read(f"{number:08d}.parquet").to_pylist()
+        rows = self.read_change(f"{number:08d}.parquet").to_pylist()
         return {
             (row["field"], row["clip_id"]): row["before"]
             for row in rows
@@ -173,7 +174,7 @@ def forget(dataset: Dataset, clip_ids: Sequence[str] | pa.Array) -> None:
     """Erase these clips from every change. Emptied files stay, so that no number is used twice."""
     edits, gone = Edits(dataset), pa.array(clip_ids, pa.string())
     for name in filter(_FILE.match, dataset.storage.list("edits")):
-        table = edits._read(name)
+        table = edits.read_change(name)
         rest = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))
         if len(rest) < len(table):
             dataset.storage.write(f"edits/{name}", parquet_bytes(rest))

@@ -69,7 +69,7 @@ class Found:
     cutoff: float = -1.0
     """The likeness from which a clip counts as a match."""
 
-    def _matches(self, least: float | None = None) -> "Found":
+    def matching(self, least: float | None = None) -> "Found":
         """Those at or above the cut-off, or `least` in its place."""
         least = self.cutoff if least is None else least
         count = bisect_right(self.likeness, -least, key=operator.neg)
@@ -232,10 +232,10 @@ _TOLD = ("clip_id", "source_uri", "start_s", "duration_s", "thumbnail_size", *(f
 
 def told(clips: Clips, places: Sequence[int]) -> list[dict[str, Any]]:
     """What is said of clips that were found, in the order given."""
-    return _read_columns(clips, places, _TOLD)
+    return read_columns(clips, places, _TOLD)
 
 
-def _read_columns(clips: Clips, places: Sequence[int], columns: Sequence[str]) -> list[dict[str, Any]]:
+def read_columns(clips: Clips, places: Sequence[int], columns: Sequence[str]) -> list[dict[str, Any]]:
     """A few columns of a few clips, with `place`, in the order given."""
     wanted = np.asarray(places, np.int64)
     files = np.searchsorted(clips.starts, wanted, "right") - 1

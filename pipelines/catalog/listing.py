@@ -17,7 +17,7 @@ from curation.decisions.reasons import DROPPED_BY_HAND, KEPT_BY_HAND, Bound
 from curation.decisions.score_table import ScoreTable, high_column
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Edits
-from pipelines.catalog.find import Found, Question, _read_columns
+from pipelines.catalog.find import Found, Question, read_columns
 
 _CONDITION = re.compile(r"\s*([\w.\-]+)\s*(>=|<=|!=|!~|==|=|>|<|~)\s*(.*?)\s*", re.S)
 _COMPARE = {">=": operator.ge, "<=": operator.le, ">": operator.gt, "<": operator.lt, "=": operator.eq}
@@ -69,7 +69,7 @@ def listed(
         wanted &= _with_verdict(scores, bounds, query.verdict)
     result = Listing(np.flatnonzero(wanted))
     if query.search.strip():
-        matches = find(Question(query.search), max(1, scores.clips))._matches(query.min_similarity)
+        matches = find(Question(query.search), max(1, scores.clips)).matching(query.min_similarity)
         places = np.asarray(matches.places, np.int64)
         similarity = np.full(scores.clips, np.nan, np.float32)
         similarity[places] = matches.likeness
@@ -143,7 +143,7 @@ def clip_ids(scores: ScoreTable, places: np.ndarray) -> list[str]:
 def originals(scores: ScoreTable, places: np.ndarray) -> dict[str, str | None]:
     """The unedited captions of these clips, by clip id."""
     if len(places) <= _FEW:
-        rows = _read_columns(scores, places.tolist(), ["clip_id", *_CAPTIONS])
+        rows = read_columns(scores, places.tolist(), ["clip_id", *_CAPTIONS])
         return {row["clip_id"]: clip_caption(row) for row in rows}
     return dict(zip(clip_ids(scores, places), captions(scores).take(places).to_pylist(), strict=True))
 

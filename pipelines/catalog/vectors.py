@@ -185,7 +185,7 @@ def _digest(text: str) -> str:
     return hashlib.sha256(os.fsencode(text)).hexdigest()[:16]
 
 
-def _delete_cached(dataset: Dataset) -> None:
+def delete_cached(dataset: Dataset) -> None:
     """Delete a dataset's files of vectors. Earlier releases named them after the path as it was typed."""
     place = _place(str(dataset))
     for name in {place, str(dataset), os.path.relpath(place)}:

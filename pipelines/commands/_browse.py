@@ -16,7 +16,7 @@ from pipelines.catalog import editing, listing
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, names, open_clip_table, open_scores, read_decision
 from pipelines.catalog.edits import TAGS, Change, Edits, counted
-from pipelines.catalog.find import Finder, _read_columns
+from pipelines.catalog.find import Finder, read_columns
 from pipelines.catalog.formatting import clock, score
 from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.find import _MIN_SIMILARITY
@@ -99,7 +99,7 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
     shown, manual, tests = places[: most or None].tolist(), choices(chosen.bounds), reasons(scores, chosen.bounds)
     for start in range(0, len(shown), 4096):
         some = shown[start : start + 4096]
-        rows = chosen.edits.overlay(_read_columns(scores, some, [*_SHOWN, *text, *(f"caption_{k}" for k in CAPTIONS)]))
+        rows = chosen.edits.overlay(read_columns(scores, some, [*_SHOWN, *text, *(f"caption_{k}" for k in CAPTIONS)]))
         for row, dropped in zip(rows, why(scores, tests, some), strict=True):
             clip = {key: row[key] for key in _SHOWN} | {"keep": not dropped, "reasons": dropped, "tags": row[TAGS]}
             clip |= {"caption": clip_caption(row), "edited": bool(row["caption_edited"])}

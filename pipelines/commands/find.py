@@ -72,7 +72,7 @@ def command(
     found = finder.find(Question(words, clips, pictures, without, captions), most)
     for note in found.notes:
         click.echo(note, err=True)
-    rows, matches = told(table, found.places), found._matches(min_similarity)
+    rows, matches = told(table, found.places), found.matching(min_similarity)
     if not rows:
         click.echo("nothing found", err=True)
         return

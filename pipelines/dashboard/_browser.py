@@ -19,7 +19,7 @@ from pipelines.catalog import formatting, listing
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
 from pipelines.catalog.edits import TAGS
-from pipelines.catalog.find import _read_columns
+from pipelines.catalog.find import read_columns
 from pipelines.catalog.timeline import timeline
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import look
@@ -78,7 +78,7 @@ class Browser:
         known = {row["place"]: row for row in tiles.values()}
         if new := [place for place in places if not wanted <= known.get(place, {}).keys()]:
             absent = [name for name in wanted if any(name not in known.get(place, {}) for place in new)]
-            for row in _read_columns(self.scores, new, absent):
+            for row in read_columns(self.scores, new, absent):
                 whole = known[row["place"]] = known.get(row["place"], {}) | row
                 tiles[whole["clip_id"]] = whole
         return [known[place] for place in places]

@@ -9,7 +9,7 @@ from nicegui import ui
 from curation.dataset.segment import PRUNED
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
-from curation.decisions.reasons import KEPT_BY_HAND, Bound, _judged
+from curation.decisions.reasons import KEPT_BY_HAND, Bound, judged_score
 from pipelines.catalog import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, figure, html, look, notice, part
@@ -127,7 +127,7 @@ def _scores(
             return "dropped, because it has no score"
         if name not in wants or row["gate"] or row[dataset.scores.score(name).column] is None:
             return ""
-        judged = _judged(dataset.scores, name, bounds[0].crop)
+        judged = judged_score(dataset.scores, name, bounds[0].crop)
         after = f" (after cropping: {formatting.score(row[judged.column])})" * (judged.name != name)
         return f"{'dropped, because the rule is' if name in failed else 'kept by the rule'}: {wants[name]}{after}"
 

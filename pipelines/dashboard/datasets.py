@@ -17,7 +17,7 @@ from curation.dataset.schema import BY_HAND
 from curation.decisions import decide as decisions
 from curation.decisions import distributions, reasons, statistics
 from curation.decisions.decide import Outcome
-from curation.decisions.reasons import Bound, _judged
+from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.rules import Rules
 from curation.decisions.score_columns import over_blocks, spread
 from curation.decisions.score_table import ScoreTable, high_column, low_column
@@ -125,7 +125,8 @@ class OpenDataset:
 
     def _shares(self, bound: Bound) -> tuple[float | None, float | None]:
         """What share of the scored clips, in percent, lies below and above a bound; a search in sorted values."""
-        score, frames, below, above = _judged(self.scores, bound.rule.score, bound.crop), bound.rule.frames, None, None
+        score, frames = judged_score(self.scores, bound.rule.score, bound.crop), bound.rule.frames
+        below = above = None
         if bound.low is not None and bound.scored:
             values = self.scores.ranked(low_column(score, frames))
             below = 100 * values.below(bound.low) / values.count
@@ -151,7 +152,7 @@ class OpenDataset:
         with self._lock, decisions.marked(self.scores, bounds) as marks:
             return {
                 score.name: distributions.score_summary(self.scores, score, bounds, marks, fixed_axis=True)
-                for score in distributions._described(self.scores, bounds, more)
+                for score in distributions.described_scores(self.scores, bounds, more)
             }
 
     def statistics(self, bounds: Sequence[Bound]) -> dict[str, Any]:
@@ -205,7 +206,7 @@ class OpenDataset:
 
     def around(self, bound: Bound, most: int) -> list[Side]:
         """The clips next to a bound, nearest first: below it, then above it; first of the lower bound, if both are."""
-        score, found = _judged(self.scores, bound.rule.score, bound.crop), []
+        score, found = judged_score(self.scores, bound.rule.score, bound.crop), []
         for edge, column, out, inside, word in (
             (bound.low, low_column(score, bound.rule.frames), "<", ">=", "below"),
             (bound.high, high_column(score, bound.rule.frames), ">", "<=", "above"),

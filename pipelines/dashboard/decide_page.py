@@ -12,7 +12,7 @@ from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
 from curation.decisions.columns import CROPPED, WITHOUT_COLUMN, Column, suggested
 from curation.decisions.crop import outline
-from curation.decisions.reasons import Bound, _judged, choices
+from curation.decisions.reasons import Bound, choices, judged_score
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
@@ -300,7 +300,7 @@ class DecidePage:
         rows = []
         for lower, higher in zip(sides[::2], sides[1::2], strict=True):
             rows += [(lower, row) for row in reversed(lower.rows)] + [(higher, row) for row in higher.rows]
-        column = _judged(self.data.scores, bound.rule.score, bound.crop).column
+        column = judged_score(self.data.scores, bound.rule.score, bound.crop).column
         chosen = choices(self.what.bounds) if self.what else {}
         shown = [
             row

@@ -131,7 +131,7 @@ class FindPage:
         pictures = [] if self.picture is None else [self.picture]
         found = self.data.find(Question(self.words.value or "", like, pictures, without), self.shown)
         rows = self.data.told(found)
-        matches = found._matches(self.least.value)
+        matches = found.matching(self.least.value)
         return matches, [
             row
             | {"reasons": [], "look": "kept", "query": "", "badge": formatting.value(likeness)}

@@ -7,7 +7,7 @@ from nicegui import run, ui
 
 from curation.dataset.schema import BY_HAND
 from curation.decisions.crop import outline
-from curation.decisions.reasons import Bound, _crop_limit, _judged, choices
+from curation.decisions.reasons import Bound, choices, crop_limit, judged_score
 from pipelines.catalog import formatting
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.report import figures
@@ -130,14 +130,14 @@ def dressed(
     """Rows with what the `clips` macro needs: what the rules say, a choice by hand, look, link; `badge` names a score
     to show on the picture."""
     rules = [bound for bound in bounds if bound.rule.score != BY_HAND.name]
-    chosen, limit = choices(bounds), _crop_limit(bounds)
+    chosen, limit = choices(bounds), crop_limit(bounds)
     manual = [row for row in rows if row["clip_id"] in chosen]  # the others see the choices, which use up a budget
     whys = dataset.reasons_of(rules, manual) if manual else []
     unchosen = {row["clip_id"]: why for row, why in zip(manual, whys, strict=True)}
     found = []
     for row, why in zip(rows, dataset.reasons_of(bounds, rows), strict=True):
         why = unchosen.get(row["clip_id"], why)
-        value = row.get(_judged(dataset.scores, badge, limit is not None).column) if badge else None
+        value = row.get(judged_score(dataset.scores, badge, limit is not None).column) if badge else None
         shown = formatting.score(value) if value not in (None, []) else ""
         told = {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
         exported = not why or told["choice"] == "keep"  # of a dropped clip, also a rectangle that is too small

@@ -17,8 +17,8 @@ from typing import Any
 import numpy as np
 
 from curation.decisions.crop import outline
-from curation.decisions.decide import Marked, _repairs, marked
-from curation.decisions.reasons import Bound, _crop_limit
+from curation.decisions.decide import Marked, marked, repairs
+from curation.decisions.reasons import Bound, crop_limit
 from curation.decisions.score_columns import spread
 from curation.decisions.score_table import ScoreTable
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
@@ -83,7 +83,7 @@ def render(
             card["figure"] = figures.histogram(summary["histogram"], resolved) if "histogram" in summary else None
             cards.append(card)
     kept, dropped = _kept_and_dropped(dataset, scores, bounds)
-    limit = _crop_limit(bounds)
+    limit = crop_limit(bounds)
     repaired = [] if limit is None else _repaired(dataset, scores, bounds)
     for row in (*kept, *(row for group in repaired for row in group["shown"])):
         row.update(outline(row, limit))
@@ -125,7 +125,7 @@ def _kept_and_dropped(
 def _repaired(dataset: Dataset, scores: ScoreTable, bounds: Sequence[Bound]) -> list[dict[str, Any]]:
     """Per kind of repair, how many of the kept clips get it, and some of them."""
     with marked(scores, bounds) as marks:
-        kinds = {kind: where & marks.keeps for kind, where in _repairs(scores).items()}
+        kinds = {kind: where & marks.keeps for kind, where in repairs(scores).items()}
     return [
         {"kind": kind, "clips": int(where.sum()), "shown": _thumbnails(dataset, scores, where, _SHOWN_PER_REASON)}
         for kind, where in kinds.items()

@@ -15,9 +15,9 @@ import pyarrow.compute as pc
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import SCORED, Dataset
-from pipelines.catalog.decide import DatasetError, _check_is_one, open_clips
+from pipelines.catalog.decide import DatasetError, check_is_dataset, open_clips
 from pipelines.catalog.edits import forget
-from pipelines.catalog.vectors import _delete_cached
+from pipelines.catalog.vectors import delete_cached
 from pipelines.export.shards.card import write_card
 from pipelines.job.errors import Refused
 from pipelines.job.removal import decisions, shards
@@ -40,7 +40,7 @@ def opened(path: str | Path, dry_run: bool, show: Show) -> Iterator[Dataset]:
     dataset = Dataset(path)
     if not dataset.storage.exists():
         raise DatasetError(f"{dataset} does not exist")
-    _check_is_one(dataset)
+    check_is_dataset(dataset)
     try:
         if dry_run:
             yield dataset
@@ -81,7 +81,7 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     forget(dataset, list(journal["seconds"]))
     show("updating tables")
     _drop_videos(dataset, videos, journal["media"], show)
-    _delete_cached(dataset)
+    delete_cached(dataset)
     with open_clips(dataset) as con:
         for name in journal["exports"]:
             write_card(storage, con, name, None)

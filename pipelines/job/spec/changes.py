@@ -6,7 +6,7 @@ from typing import Any
 
 from curation.dataset import data_files
 from curation.dataset.storage import Storage
-from curation.decisions.rules import _KEYS
+from curation.decisions.rules import RULE_KEYS
 from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml_text
 
 _SECTIONS = ("scores", "models", "resources", "scorers")
@@ -82,6 +82,6 @@ def _keys(path: str) -> list[str]:
     for section in (["gates"], ["decision", "rules"]):
         name = parts[len(section) :]
         if parts[: len(section)] == section and len(name) > 1:
-            key = [name.pop()] if name[-1] in (*_KEYS, "keep", "drop") else []
+            key = [name.pop()] if name[-1] in (*RULE_KEYS, "keep", "drop") else []
             return [*section, ".".join(name), *key]
     return parts

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from curation.decisions.columns import BUILT_IN, RESERVED, filterable, is_joined
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, _check_is_one
+from pipelines.catalog.decide import DatasetError, check_is_dataset
 from pipelines.job.errors import Refused
 from pipelines.job.store._dependent_scores import differing, without_outdated
 from pipelines.job.store.commit import compact
@@ -46,7 +46,7 @@ def join(dataset: Dataset, table: pa.Table, show: Callable[[int, int], None] = l
     Raises:
         DatasetError: the table cannot be joined, or a job is writing to the dataset.
     """
-    _check_is_one(dataset)
+    check_is_dataset(dataset)
     try:
         with locked(dataset.storage):
             return _join(dataset, table, show)
