@@ -19,10 +19,10 @@ from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
 from curation.clips.spans import Spans, disjoint, id_with_spans
 from curation.clips.validate import failure_of
 from curation.cuts import detector
-from curation.cuts._paper import cuts_per_pass
 from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut, CutDetector
 from curation.cuts.margins import with_margins
+from curation.cuts.paper.detector import cuts_per_pass
 from curation.dataset.entries import Entry
 from curation.dataset.segment import FinishedClip, Segment
 from curation.decisions.gates import apply_gates

@@ -19,11 +19,11 @@ def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float]
     """
     # Imported when asked for: the names alone are wanted by commands that should start at once.
     if name == "cascade":
-        from curation.cuts.judged import JudgedDetector
+        from curation.cuts.cascade.detector import LearnedDetector
 
-        return JudgedDetector(min_confidence, steadiness=None)
+        return LearnedDetector(min_confidence)
     if name == "paper":
-        from curation.cuts._paper import PaperDetector
+        from curation.cuts.paper.detector import PaperDetector
 
         return PaperDetector(thresholds)
     if name == "transnetv2":

@@ -7,8 +7,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from curation.cuts.cut import Cut, CutDetector, unseen
-from curation.cuts.judged import JudgedDetector
+from curation.cuts.cascade.detector import LearnedDetector
+from curation.cuts.cut import Cut, CutDetector
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo, probe
 
@@ -23,8 +23,8 @@ def cuts_and_candidates(
     detector: CutDetector, info: VideoInfo, frames: FilmFrames
 ) -> tuple[list[Cut], list[Cut] | None]:
     """A detector's cuts, and the candidates that it rejected; None where it does not tell them."""
-    if isinstance(detector, JudgedDetector):
-        return detector._detect(info, frames, unseen)
+    if isinstance(detector, LearnedDetector):
+        return detector.cuts_and_candidates(info, frames)
     return detector.detect(info, frames), None
 
 
@@ -34,5 +34,5 @@ def continuity_of_file(data: bytes | memoryview) -> float:
         path = Path(folder) / "clip.mp4"
         path.write_bytes(data)
         info = probe(path)
-        cuts, rejected = JudgedDetector(steadiness=None)._detect(info, None, unseen)
+        cuts, rejected = LearnedDetector().cuts_and_candidates(info)
     return continuity(cuts + rejected, 0, info.frames)

@@ -16,6 +16,7 @@ WIDTH, HEIGHT = 64, 36
 _LUMA = WIDTH * HEIGHT
 _CHROMA = _LUMA // 4
 THUMB_BYTES = _LUMA + 2 * _CHROMA
+_COARSE = (16, 9)
 
 # Block matching works at half the thumb's size: blocks of 4x3 there, moved by up to a sixth of either side.
 _HALF_W, _HALF_H = WIDTH // 2, HEIGHT // 2
@@ -81,6 +82,20 @@ def halved(thumbs: np.ndarray) -> np.ndarray:
     """(N, 18, 32) luma of thumbs (N, THUMB_BYTES) at half their size."""
     size = (_HALF_W, len(thumbs) * _HALF_H)
     return cv2.resize(luma(thumbs).reshape(-1, WIDTH), size, interpolation=cv2.INTER_AREA).reshape(-1, _HALF_H, _HALF_W)
+
+
+def coarse(thumbs: np.ndarray) -> np.ndarray:
+    """(N, 432) float32: each thumb's planes averaged to 16x9."""
+    n, light = len(thumbs), WIDTH * HEIGHT
+    width, height = _COARSE
+
+    def averaged(planes: np.ndarray, across: int, count: int) -> np.ndarray:
+        tall = planes.reshape(-1, across).astype(np.float32)
+        return cv2.resize(tall, (width, count * height), interpolation=cv2.INTER_AREA).reshape(n, -1)
+
+    y = averaged(thumbs[:, :light], WIDTH, n)
+    uv = averaged(thumbs[:, light:], WIDTH // 2, 2 * n)
+    return np.concatenate([y, uv], axis=1)
 
 
 def unexplained(first: np.ndarray, second: np.ndarray) -> float:

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.cuts import judge, verify
-from curation.cuts._transitions import transitions
+from curation.cuts.cascade import judge, verify
+from curation.cuts.cascade._transitions import transitions
 from curation.cuts.pairs import thumb
 from curation.errors import CannotScore
 from curation.scorers.niqe.measure import LiveNiqe, NiqeQuality

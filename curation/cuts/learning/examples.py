@@ -9,13 +9,13 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from curation.cuts.cascade.evidence import evidence
+from curation.cuts.cascade.judge import Judge, Transition
+from curation.cuts.cascade.verify import pictures
 from curation.cuts.cut import Kind
-from curation.cuts.evidence import evidence
-from curation.cuts.judge import Judge, Transition
 from curation.cuts.learning.compose import EVERY, compose, thumbs_of
 from curation.cuts.learning.films import Film
 from curation.cuts.learning.footage import Footage
-from curation.cuts.verify import pictures
 
 FRAMES = 256  # of an example
 _EDITED_SHARE = 0.35  # of examples are parts of real edited films

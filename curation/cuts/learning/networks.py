@@ -5,9 +5,9 @@ import torch
 from torch import nn
 from torch.nn import functional
 
-from curation.cuts.evidence import COUNT
-from curation.cuts.judge import CLIPPED, DILATIONS
-from curation.cuts.verify import PICTURES, STRIDES
+from curation.cuts.cascade.evidence import COUNT
+from curation.cuts.cascade.judge import CLIPPED, DILATIONS
+from curation.cuts.cascade.verify import PICTURES, STRIDES
 
 Weights = dict[str, np.ndarray]
 

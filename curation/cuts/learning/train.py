@@ -15,8 +15,8 @@ import torch
 from torch import nn
 from torch.nn import functional
 
-from curation.cuts import judge, verify
-from curation.cuts.evidence import COUNT
+from curation.cuts.cascade import judge, verify
+from curation.cuts.cascade.evidence import COUNT
 from curation.cuts.learning.examples import Example, Examples
 from curation.cuts.learning.films import FILMS, read
 from curation.cuts.learning.networks import First, Second, Weights

@@ -9,9 +9,9 @@ import numpy as np
 import pytest
 import torch
 
-from curation.cuts import judge, verify
+from curation.cuts.cascade import judge, verify
+from curation.cuts.cascade.evidence import COUNT, evidence
 from curation.cuts.cut import Kind
-from curation.cuts.evidence import COUNT, evidence
 from curation.cuts.learning import films, train
 from curation.cuts.learning.compose import compose
 from curation.cuts.learning.footage import Footage

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from curation.cuts import detector, judged
+from curation.cuts import detector
+from curation.cuts.cascade import detector as learned
 from curation.cuts.cut import Cut
 from curation.dataset.segment import Segment
 from curation.source import SourceSettings, SourceStage
@@ -60,7 +61,7 @@ def test_a_quick_transition_is_removed_whole(tmp_path: Path, effect: str, frames
 
 @pytest.mark.parametrize("chunk", [3000, 500])
 def test_a_dissolve_of_five_seconds_is_one_span(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunk: int) -> None:
-    monkeypatch.setattr(judged, "_CHUNK_FRAMES", chunk)
+    monkeypatch.setattr(learned, "_CHUNK_FRAMES", chunk)
     shots = (Shot("carphone", 380), Shot("bunny", 300))
     labels = make_film(tmp_path / "a.mp4", shots, [Join("dissolve", 150)], size=SIZE, rate=30)
     (cut,), (join,) = cuts_of(labels.path), labels.joins

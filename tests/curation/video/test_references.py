@@ -10,7 +10,7 @@ import av
 import numpy as np
 import pytest
 
-from curation.cuts.cascade import CascadeDetector
+from curation.cuts import detector
 from curation.video.decode import decode
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo, packets_of, probe
@@ -99,7 +99,7 @@ def test_frames_kept_for_motion_are_whole(encoded: Encoded) -> None:
     """Those that the cut detector leaves behind are what a fresh decode gives without loop filter, the rest with it."""
     info = encoded(ONE)
     film = FilmFrames(info)
-    CascadeDetector().detect(info, film)
+    detector("paper").detect(info, film)
     kept = set(film._cache)
     assert kept
     pts, pictures = film.small(film.grid(2.0))

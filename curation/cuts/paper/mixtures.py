@@ -10,26 +10,9 @@ motion inside either shot does not matter.
 import functools
 from dataclasses import dataclass
 
-import cv2
 import numpy as np
 
-from curation.cuts.pairs import HEIGHT, WIDTH
-
-_COARSE = (16, 9)
-
-
-def coarse(thumbs: np.ndarray) -> np.ndarray:
-    """(N, 432) float32: each thumb's planes averaged to 16x9."""
-    n, light = len(thumbs), WIDTH * HEIGHT
-    width, height = _COARSE
-
-    def averaged(planes: np.ndarray, across: int, count: int) -> np.ndarray:
-        tall = planes.reshape(-1, across).astype(np.float32)
-        return cv2.resize(tall, (width, count * height), interpolation=cv2.INTER_AREA).reshape(n, -1)
-
-    y = averaged(thumbs[:, :light], WIDTH, n)
-    uv = averaged(thumbs[:, light:], WIDTH // 2, 2 * n)
-    return np.concatenate([y, uv], axis=1)
+from curation.cuts.pairs import coarse as coarse  # released under this module
 
 
 def squared_distances(rows: np.ndarray) -> np.ndarray:

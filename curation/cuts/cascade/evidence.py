@@ -8,8 +8,7 @@ mixture of those around it.
 import cv2
 import numpy as np
 
-from curation.cuts.gradual import coarse
-from curation.cuts.pairs import HEIGHT, WIDTH, colour_bins, halved, histogram, luma
+from curation.cuts.pairs import HEIGHT, WIDTH, coarse, colour_bins, halved, histogram, luma
 
 REACH = 64  # frames on either side that a row depends on
 _APART = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import numpy as np
 
+from curation.cuts.cascade.evidence import REACH, evidence
 from curation.cuts.cut import Kind
-from curation.cuts.evidence import REACH, evidence
 
 WEIGHTS = Path(__file__).with_name("judge.npz")
 DILATIONS = (1, 2, 4, 8, 16)

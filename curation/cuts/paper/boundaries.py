@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from curation.cuts.cut import Kind
-from curation.cuts.gradual import MixtureLimits, coarse, mixtures, off_line_share, ramp, squared_distances
 from curation.cuts.pairs import (
+    coarse,
     colour_bins,
     halved,
     histogram,
@@ -20,6 +20,7 @@ from curation.cuts.pairs import (
     unexplained,
     unexplained_share,
 )
+from curation.cuts.paper.mixtures import MixtureLimits, mixtures, off_line_share, ramp, squared_distances
 
 _STEPS = 8  # in which the motion through a gradual transition is followed
 _MOST = 0.4  # of a window: at 0.2 two transitions of the labelled set change, at 0.3 none

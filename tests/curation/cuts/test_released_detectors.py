@@ -1,6 +1,7 @@
-"""The frames that the cascade leaves undecoded hide no cut, and are as many as can be."""
+"""The released detectors that skip steady GOPs: the frames that they leave undecoded hide no cut."""
 
 import dataclasses
+import importlib
 import math
 import subprocess
 from pathlib import Path
@@ -9,14 +10,16 @@ from typing import Any
 import numpy as np
 import pytest
 
-from curation.cuts import follow, sparse
-from curation.cuts.cascade import CascadeDetector
+from curation._released import follow, judged, sparse
+from curation._released.judged import JudgedDetector
+from curation._released.threshold_cascade import CascadeDetector
 from curation.cuts.pairs import thumb
-from curation.cuts.shots import Limits
+from curation.cuts.paper.boundaries import Limits
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, TWO, A, B, C, Find, spans
-from tests.media import Join, Shot, make_film
+from tests.media import BIKES_CUTS, Join, Labels, Shot, make_film
+from tests.media import film as packaged_video
 
 
 def test_passing_over_steady_gops_loses_nothing(tmp_path: Path) -> None:
@@ -193,3 +196,38 @@ def test_motion_needs_no_second_decode_of_what_was_examined(tmp_path: Path) -> N
     decoded = frames.decoded_frames
     frames.small(frames.grid(2.0))
     assert frames.decoded_frames == decoded
+
+
+def long_film(path: Path) -> Labels:
+    shots = (Shot("bunny", 300, "static"), Shot("bikes.1", 300, "static"), Shot("carphone", 300, "static"))
+    return make_film(path, shots, [Join(), Join("dissolve", 20)], gop=75, size=SIZE)
+
+
+def test_steady_stretches_are_not_decoded_and_lose_nothing(tmp_path: Path) -> None:
+    info = probe(long_film(tmp_path / "a.mp4").path)
+    sparse, whole = FilmFrames(info), FilmFrames(info)
+    cuts = JudgedDetector().detect(info, sparse)
+    assert [cut.kind for cut in cuts] == ["hard", "gradual"]
+    assert [cut.frame for cut in cuts] == [cut.frame for cut in JudgedDetector(steadiness=None).detect(info, whole)]
+    assert sparse.decoded_frames < 0.7 * whole.decoded_frames
+
+
+@pytest.mark.parametrize(("before", "after", "in_doubt"), [(30, 30, True), (1, 30, False), (30, 1, False)])
+def test_a_key_frame_in_the_midst_of_motion_is_judged(before: int, after: int, in_doubt: bool) -> None:
+    """Two key frames that differ are a cut for sure only where the film is calm on one side."""
+    info = probe(packaged_video("bikes.mp4"))
+    sizes, keys = np.full(info.frames, before), np.zeros(info.frames, bool)
+    keys[[0, 100]], sizes[100:], sizes[[0, 100]] = True, after, 100
+    plan = sparse.Plan([], [(100, 2.0)], {})
+    seen = judged._wanted(dataclasses.replace(info, packet_size=sizes, keyframe=keys), plan)
+    assert (seen.any(), seen[100]) == (in_doubt, in_doubt)
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@pytest.mark.parametrize(("module", "name"), [("cascade", "CascadeDetector"), ("judged", "JudgedDetector")])
+def test_the_detectors_run_under_their_released_names(module: str, name: str) -> None:
+    released = getattr(importlib.import_module(f"curation.cuts.{module}"), name)
+    progress = list[float]()
+    cuts = released().detect(probe(packaged_video("bikes.mp4")), seen=progress.append)
+    assert [cut.frame for cut in cuts] == list(BIKES_CUTS)
+    assert progress == sorted(progress)

@@ -7,9 +7,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from curation.cuts.cascade import _merged
 from curation.cuts.pairs import THUMB_BYTES
-from curation.cuts.shots import Boundary, Limits, Run
+from curation.cuts.paper.boundaries import Boundary, Limits, Run
+from curation.cuts.paper.detector import _merged
 from tests.curation.cuts.cut_films import SIZE, TWO, B, Find, spans
 from tests.media import Join, Labels, Shot, make_film
 

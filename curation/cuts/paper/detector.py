@@ -1,14 +1,9 @@
-"""The cascade by thresholds, behind the detector `paper` (_paper.py); judged.py is the default detector.
-
-Passes at 1, 2 and 4 fps, each with its own threshold, each inside what the earlier ones left.
+"""Passes at 1, 2 and 4 fps, each with its own threshold, each inside what the earlier ones left.
 
 After section 2 of the paper (cuts at several frame rates, so that slow transitions show too). A pass compares
 neighbouring frames of its grid as PySceneDetect's ContentDetector does; where the score passes the threshold, the
 frames around are examined at native rate: a step is a hard cut, a mixture is a gradual transition, and anything else
 (camera motion, passers-by, flashes) is thrown out. What is confirmed splits the film for the next pass.
-
-Decoding is a cascade of its own: key frames first; of the GOPs that these and the packets' sizes leave open
-(sparse.py), I- and P-frames, or all frames that others refer to; every frame only around what was found on too few.
 """
 
 from collections.abc import Iterator, Sequence
@@ -16,11 +11,10 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from curation.cuts import sparse
 from curation.cuts.cut import Cut, Seen, cut_time_s, unseen
-from curation.cuts.follow import CONTEXT_S, Chunk, Follower
 from curation.cuts.pairs import THUMB_BYTES, content_scores, plain_steps, thumb
-from curation.cuts.shots import Boundary, Limits, Run
+from curation.cuts.paper.boundaries import Boundary, Limits, Run
+from curation.cuts.paper.frames import CONTEXT_S, Chunk, chunks
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo
@@ -38,10 +32,8 @@ class Pass:
 # darker film. The faster the pass, the less motion there is between its frames, and the lower its threshold may be.
 PASSES = (Pass(1.0, 20.0), Pass(2.0, 18.0), Pass(4.0, 16.0))
 
-KEY_PASS_FPS = 0.0  # pass_fps of a cut that key frames and packet sizes alone made certain
-
 _WINDOW_S, _HOP_S, _MARGIN_S = 5.0, 2.5, 1.0  # windows in which gradual transitions are searched
-_TOUCHING_S = 0.1  # pieces of one transition lie no further apart
+TOUCHING_S = 0.1  # pieces of one transition lie no further apart
 _INSIDE = 5  # more steps than these tell a transition well enough, however far apart they are
 _FEW = 4  # steps that are too few to tell a mixture from a cut in motion, where frames between were left out
 _SPARSE_S = 0.13  # between frames seen: what is found there is looked at again, with all frames
@@ -50,58 +42,30 @@ _AROUND_S = 0.4  # seen on either side of one of which fewer were: a flash is no
 _PLAIN_S = 1.0  # two boundaries around black or white are one transition if no further apart
 
 
-class CascadeDetector:
-    """Cuts by a cascade of sampling rates over frames of which as few as can be are decoded."""
+class PaperDetector:
+    """Cuts by a cascade of sampling rates. `thresholds` are those of the passes at 1, 2 and 4 fps."""
 
-    name = "cascade"
+    name = "paper"
 
-    def __init__(
-        self,
-        limits: Limits | None = None,
-        passes: Sequence[Pass] = PASSES,
-        steadiness: sparse.Steadiness | None = sparse.Steadiness(),  # noqa: B008 (frozen)
-    ) -> None:
-        """`steadiness` says when a GOP need not be decoded; None decodes the whole film."""
-        self.steadiness = steadiness
-        self.limits = limits or Limits()
-        self.passes = tuple(passes)
+    def __init__(self, thresholds: Sequence[float] | None = None) -> None:
+        thresholds = thresholds or [each.threshold for each in PASSES]
+        self.passes = tuple(Pass(each.rate_fps, threshold) for each, threshold in zip(PASSES, thresholds, strict=True))
+        self.limits = Limits()
 
     def detect(self, info: VideoInfo, frames: FilmFrames | None = None, seen: Seen = unseen) -> list[Cut]:
-        """See `CutDetector`. Of a film lent to others more is decoded, as they need it, and so more is seen: a
-        transition on the edge may be found in one of the two cases alone.
-        """
+        """See `CutDetector`."""
         film = frames or FilmFrames(info)
         decoded = film.decoded_frames
-        todo = sparse.scouted(info, film, self.limits, self.steadiness, seen) if self.steadiness else sparse.whole(info)
-        spared = sparse.spared_frames(info)
-        follower = Follower(info, film, todo, self.limits, self.steadiness or sparse.Steadiness(), leave=frames is None)
-        found = self._examine(info, film, _told(info, follower.chunks(spared), seen))
-        for first, stop in list(follower.seen):
-            if first > 0 and any(c.kind == "gradual" and first <= c.start_frame <= first + 3 for c in found):
-                # a transition that was under way where a stretch began has begun before
-                keys = np.flatnonzero(info.keyframe[:first])
-                plan = sparse.Plan([sparse.Look(int(keys[-1]) if len(keys) else 0, stop)], [], {})
-                again = Follower(info, film, plan, self.limits, sparse.Steadiness(beyond_s=0.0), leave=True)
-                wider = self._examine(info, film, again.chunks(spared))
-                follower.seen += again.seen
-                wider = [c for c in wider if c.end_frame >= first]
-                found = [c for c in found if not first <= c.start_frame < stop and not _clash(c, wider)] + wider
-        touching = round(_TOUCHING_S * float(info.nominal_rate))
-        certain = [(at, score) for at, score in (*todo.key_cuts, *follower.key_cuts)]
-        found += [
-            Cut(at, cut_time_s(info, at), "hard", at, at, score, KEY_PASS_FPS)
-            for at, score in certain
-            if not any(first < at < stop for first, stop in follower.seen)  # examined
-            and not any(c.start_frame <= at <= c.end_frame + touching for c in found)  # its end
-        ]
+        found = self._examine(info, film, chunks(info, film, keep_small=frames is not None), seen)
         if film.decoded_frames == decoded:
             raise CannotDecode("no_frames", f"{info.path}: not one frame could be decoded")
         return sorted(found, key=lambda cut: cut.frame)
 
-    def _examine(self, info: VideoInfo, film: FilmFrames, chunks: Iterator[Chunk]) -> list[Cut]:
+    def _examine(self, info: VideoInfo, film: FilmFrames, stretches: Iterator[Chunk], seen: Seen) -> list[Cut]:
         """Cuts in stretches of consecutive frames that come in chunks."""
         cuts: list[Cut] = []
-        for numbers, thumbs, is_last in chunks:
+        for numbers, thumbs, is_last in stretches:
+            seen(int(numbers[-1]) / info.frames)
             until = info.times_s[numbers[-1]] - (0 if is_last else CONTEXT_S / 2)
             begin = -1 if not cuts else cuts[-1].frame
             for cut in self._cuts(info, film, numbers, thumbs):
@@ -116,7 +80,7 @@ class CascadeDetector:
             cut: before
             for cut in cuts
             for before in [int(numbers[np.searchsorted(numbers, cut.frame) - 1])]
-            if cut.kind == "hard" and cut.frame - before > 1 and not any(_within(cut, *doubt) for doubt in doubts)
+            if cut.kind == "hard" and cut.frame - before > 1 and not any(within(cut, *doubt) for doubt in doubts)
         }
         missing = np.setdiff1d(_all_of([*doubts, *((before, cut.frame) for cut, before in steps.items())]), numbers)
         if not len(missing):
@@ -128,7 +92,7 @@ class CascadeDetector:
         for first, last in doubts:
             near = np.array([n for n in sorted(seen) if times[first] - _NEAR_S <= times[n] <= times[last] + _NEAR_S])
             closely, _ = self._located(info, near, np.stack([seen[n] for n in near.tolist()]))
-            cuts = [c for c in cuts if not _within(c, first, last)] + [c for c in closely if _within(c, first, last)]
+            cuts = [c for c in cuts if not within(c, first, last)] + [c for c in closely if within(c, first, last)]
         return sorted(cuts, key=lambda cut: cut.frame)
 
     def _located(
@@ -153,7 +117,7 @@ class CascadeDetector:
             for ranges, around_s in ((wide, _AROUND_S), (short, 0.0))
             for a, b in ranges
         ]
-        return cuts, _joined([(int(low), min(int(high), info.frames - 1)) for low, high in ends])
+        return cuts, joined_ranges([(int(low), min(int(high), info.frames - 1)) for low, high in ends])
 
     def _passes(self, run: Run, first: int, last: int) -> list[tuple[Boundary, float]]:
         found: list[tuple[Boundary, float]] = []
@@ -173,7 +137,7 @@ class CascadeDetector:
         nominated = self._nominated(run, low, high, step)
         abrupt = [
             b
-            for a, z in _joined([*nominated, *((k, k + 1) for k in self._lone_steps(run, low, high))])
+            for a, z in self._searched_for_steps(run, low, high, nominated)
             for b in run.abrupt(max(a, first), min(z, last))
             if low <= b.before and b.after <= high
         ]
@@ -186,9 +150,11 @@ class CascadeDetector:
         found += [b for b in abrupt if not any(_overlap(b, other) for other in found)]
         return sorted(found, key=lambda b: b.before)
 
-    def _lone_steps(self, run: Run, low: int, high: int) -> list[int]:
-        """Steps that are examined whatever a pass's threshold says."""
-        return run.lone_steps(low, high)
+    def _searched_for_steps(
+        self, run: Run, low: int, high: int, nominated: list[tuple[int, int]]
+    ) -> list[tuple[int, int]]:
+        """The ranges of a segment in which hard cuts are searched."""
+        return nominated
 
     def _nominated(self, run: Run, low: int, high: int, step: Pass) -> list[tuple[int, int]]:
         """Ranges of positions between neighbouring grid frames that differ, adjacent ones joined."""
@@ -202,17 +168,15 @@ class CascadeDetector:
             return []
         scores = content_scores(run.thumbs[grid], grey=run.grey)
         thresholds = step.threshold * np.maximum(run.contrast[grid[:-1]], run.contrast[grid[1:]])
-        return _joined([(int(grid[k]), int(grid[k + 1])) for k in np.flatnonzero(scores >= thresholds)])
+        return joined_ranges([(int(grid[k]), int(grid[k + 1])) for k in np.flatnonzero(scores >= thresholds)])
 
 
-def _told(info: VideoInfo, chunks: Iterator[Chunk], seen: Seen) -> Iterator[Chunk]:
-    """The chunks; `seen` hears where in the film they end."""
-    for chunk in chunks:
-        seen(sparse.KEYS_SHARE + (1 - sparse.KEYS_SHARE) * int(chunk[0][-1]) / info.frames)
-        yield chunk
+def cuts_per_pass(cuts: Sequence[Cut]) -> dict[str, int]:
+    """The number of cuts that each pass found, by column of `schema.SOURCES`."""
+    return {f"cuts_{each.rate_fps:g}fps": sum(cut.pass_fps == each.rate_fps for cut in cuts) for each in PASSES}
 
 
-def _joined(ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:
+def joined_ranges(ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:
     """Ranges of positions in order, those that touch made one."""
     joined: list[tuple[int, int]] = []
     for a, b in sorted(ranges):
@@ -221,10 +185,6 @@ def _joined(ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:
         else:
             joined.append((a, b))
     return joined
-
-
-def _clash(cut: Cut, others: list[Cut]) -> bool:
-    return any(_within(cut, c.start_frame, c.end_frame) for c in others)
 
 
 def _overlap(one: Boundary, other: Boundary) -> bool:
@@ -275,7 +235,7 @@ def _merged(found: list[tuple[Boundary, float]], run: Run) -> list[tuple[Boundar
             gap_s = run.times_s[boundary.before] - run.times_s[earlier.after]
             lasts_s = run.times_s[boundary.after] - run.times_s[earlier.after]
             is_shot = boundary.kind == earlier.kind == "hard" and lasts_s > run.limits.around_s  # of a single frame
-            if (gap_s <= _TOUCHING_S and not is_shot and not _outdoes(run, earlier, boundary)) or (
+            if (gap_s <= TOUCHING_S and not is_shot and not _outdoes(run, earlier, boundary)) or (
                 gap_s <= _PLAIN_S and run.plain[earlier.after : boundary.before + 1].any()
             ):
                 score = max(earlier.score, boundary.score)
@@ -309,5 +269,5 @@ def _all_of(ranges: list[tuple[int, int]]) -> np.ndarray:
     return np.concatenate([np.zeros(0, np.int64), *(np.arange(a, b + 1) for a, b in ranges)])
 
 
-def _within(cut: Cut, first: int, last: int) -> bool:
+def within(cut: Cut, first: int, last: int) -> bool:
     return cut.start_frame <= last and first <= cut.end_frame

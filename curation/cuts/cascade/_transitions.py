@@ -8,12 +8,12 @@ from dataclasses import replace
 
 import numpy as np
 
-from curation.cuts import judge, verify
-from curation.cuts._bars import without_bars
-from curation.cuts._bursts import bursts
-from curation.cuts._extent import widened
-from curation.cuts._jumps import jump_cuts
-from curation.cuts.judge import Transition
+from curation.cuts.cascade import judge, verify
+from curation.cuts.cascade._bars import without_bars
+from curation.cuts.cascade._bursts import bursts
+from curation.cuts.cascade._extent import widened
+from curation.cuts.cascade._jumps import jump_cuts
+from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import luma
 
 _SLOW_FPS = 6.0  # at this rate a dissolve of five seconds is as short as those that the networks were trained on

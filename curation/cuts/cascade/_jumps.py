@@ -7,7 +7,7 @@ far larger than its steps before and after. When a subtitle appears, the rest of
 import cv2
 import numpy as np
 
-from curation.cuts.judge import Transition
+from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import HEIGHT, WIDTH, luma
 
 _BLOCK_PX = 4

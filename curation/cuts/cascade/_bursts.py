@@ -6,7 +6,7 @@ change between them, the burst is a transition, or a whip pan that serves as one
 
 import numpy as np
 
-from curation.cuts.judge import Transition
+from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import halved, plain_steps
 
 _LONGEST_S, _CALM_S = 1.2, 0.6

@@ -4,21 +4,16 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from curation.cuts import sparse
+from curation._released import sparse
 from curation.cuts.pairs import thumb
-from curation.cuts.shots import Limits, Run
+from curation.cuts.paper.boundaries import Limits, Run
+from curation.cuts.paper.frames import CHUNK_FRAMES, CONTEXT_S, LEAST_FPS, Chunk
 from curation.video.decode import SKIPS
 from curation.video.frames import FilmFrames, least
 from curation.video.probe import VideoInfo
 
-_CHUNK_FRAMES = 1500  # decoded frames examined together
-_LEAST_FPS = 16  # films of fewer frames a second are seen whole
 _APART_S = 0.2  # I- and P-frames that lie further apart, most of them, are too few to scout by
-CONTEXT_S = 5.0  # of one chunk repeated in the next: more than the longest transition and its surroundings
 _AGAIN_S = 0.5  # a picture that does not yet agree with the next key frame is compared again after this time
-
-Chunk = tuple[np.ndarray, np.ndarray, bool]
-"""Frame numbers (N,), thumbs (N, THUMB_BYTES), and whether the stretch of consecutive frames ends here."""
 
 
 class Follower:
@@ -60,7 +55,7 @@ class Follower:
             beyond = times[look.stop] + self._steadiness.beyond_s
             wanted[look.first : max(look.stop, int(np.searchsorted(info.times_s, beyond)))] = True
         stretch = np.cumsum(np.diff(wanted.astype(np.int8), prepend=0) > 0)
-        most = max(_CHUNK_FRAMES, round(2 * CONTEXT_S * info.frames / info.duration_s))
+        most = max(CHUNK_FRAMES, round(2 * CONTEXT_S * info.frames / info.duration_s))
         held: list[int] = []
         rows: list[np.ndarray] = []
         at, compare_from = -1, 0
@@ -99,7 +94,7 @@ class Follower:
     def _levels(self) -> tuple[np.ndarray, int]:
         """What of the film the decoder may leave out where a look only scouts, and where it is close (see SKIPS)."""
         info = self._info
-        if info.frames < _LEAST_FPS * info.duration_s:
+        if info.frames < LEAST_FPS * info.duration_s:
             return np.full(info.frames, SKIPS.index("nothing"), np.int8), SKIPS.index("nothing")
         close = SKIPS.index("nonref")
         apart_s = np.diff(info.times_s[info.anchors])

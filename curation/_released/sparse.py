@@ -14,7 +14,8 @@ import numpy as np
 
 from curation.cuts.cut import Seen
 from curation.cuts.pairs import luma, thumb
-from curation.cuts.shots import Limits, Run
+from curation.cuts.paper.boundaries import Limits, Run
+from curation.cuts.paper.frames import spared_frames as spared_frames
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo
 
@@ -77,26 +78,6 @@ class Plan:
     looks: list[Look]
     key_cuts: list[tuple[int, float]]  # (key frame's number, difference)
     keys: dict[int, np.ndarray]  # thumbs of the key frames by number
-
-
-def spared_frames(info: VideoInfo, jump: float = 3.0) -> np.ndarray:
-    """Bool per frame: frames that no other refers to, and yet worth decoding, since a hard cut may fall among them.
-
-    Those between the two neighbouring frames in whose decoding order a packet several times larger than its
-    surroundings, or a key frame, comes.
-    """
-    sizes = info.packet_size.astype(float)
-    rate = info.frames / max(info.duration_s, 1e-6)
-    reach = max(4, round(0.5 * rate))
-    padded = np.pad(np.where(info.keyframe, 0, sizes), reach, mode="reflect" if info.frames > reach else "edge")
-    # B-packets are small; reference frames are compared with the larger quarter.
-    usual = np.quantile(np.lib.stride_tricks.sliding_window_view(padded, 2 * reach + 1), 0.75, axis=1) + 1.0
-    spared = np.zeros(info.frames, bool)
-    anchors = info.anchors
-    for at in np.flatnonzero((sizes > jump * usual) | info.keyframe):
-        k = int(np.searchsorted(anchors, at))
-        spared[anchors[k - 1] + 1 if k else 0 : anchors[k] if k < len(anchors) else None] = True
-    return spared
 
 
 def unsteady(
@@ -164,6 +145,11 @@ def scouted(info: VideoInfo, film: FilmFrames, limits: Limits, steadiness: Stead
         return whole(info)  # damaged key frames: look at everything that can be read
     numbers, rows = zip(*found, strict=True)
     return plan(info, np.array(numbers), np.stack(rows), limits, steadiness)
+
+
+def after_keys(seen: Seen) -> Seen:
+    """Reports the progress of the pass that follows `scouted`."""
+    return lambda fraction: seen(KEYS_SHARE + (1 - KEYS_SHARE) * fraction)
 
 
 def plan(info: VideoInfo, numbers: np.ndarray, thumbs: np.ndarray, limits: Limits, steadiness: Steadiness) -> Plan:

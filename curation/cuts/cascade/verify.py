@@ -11,7 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.cuts.judge import Transition
+from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import HEIGHT, WIDTH
 
 WEIGHTS = Path(__file__).with_name("verify.npz")

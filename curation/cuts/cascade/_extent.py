@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from curation.cuts.judge import Transition
+from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import luma, plain_steps
 
 _MAX_GROWTH_S = 0.8  # what lasts longer is motion in the shot
