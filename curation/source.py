@@ -27,14 +27,13 @@ from curation.dataset.entries import Entry
 from curation.dataset.segment import FinishedClip, Segment
 from curation.decisions.gates import apply_gates
 from curation.decisions.rules import Rule
-from curation.errors import CannotDecode, CannotScore
-from curation.scorers.evidence import Evidence
-from curation.scorers.flaws.measures import flaw_columns, no_flaws
-from curation.scorers.motion.coarse_flow import CoarseMotion
-from curation.scorers.motion.scorer import motion_values
+from curation.errors import CannotDecode
+from curation.moved import former
+from curation.scorers.built_in import SCORERS
 from curation.scorers.overlays.overlays import SourceLayout, source_layout
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
-from curation.scoring.scorer_stage import source_stages
+from curation.scoring.plan import Task
+from curation.scoring.runner import in_this_process
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Context, LumaFrames
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
 from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
@@ -77,11 +76,11 @@ class SourceSettings:
     min_confidence: float = 0.5
     thresholds: Sequence[float] | None = None
     overlays: bool = False
-    _exact_key_frames: bool = True  # else the nearest 2 fps luma frames do, which saves a second decode
+    exact_key_frames: bool = True  # else the nearest 2 fps luma frames do, which saves a second decode
 
     @property
-    def _decodes_key_frames(self) -> bool:
-        return self.key_frames and (self._exact_key_frames or not self.motion)
+    def decodes_key_frames(self) -> bool:
+        return self.key_frames and (self.exact_key_frames or not self.motion)
 
 
 @dataclass(frozen=True)
@@ -157,7 +156,7 @@ class SourceStage:
         return FilmFrames(
             info,
             small_short_side_px=SMALL_SHORT_SIDE_PX,
-            preview_short_side_px=None if self.settings._decodes_key_frames else THUMBNAIL_SHORT_SIDE_PX,
+            preview_short_side_px=None if self.settings.decodes_key_frames else THUMBNAIL_SHORT_SIDE_PX,
             cache_bytes=_SMALL_CACHE_BYTES if info.duration_s <= KEPT_UP_TO_S else _SMALL_CACHE_BYTES // 4,
         )
 
@@ -241,7 +240,7 @@ class SourceStage:
         layout: SourceLayout | None,
     ) -> list[FinishedClip]:
         """Rows, thumbnails and frames of a few consecutive clips, from one more pass if shot detection left any out."""
-        chosen, exact = self.settings, self.settings._decodes_key_frames
+        chosen, exact = self.settings, self.settings.decodes_key_frames
         grids = [frames.grid(MOTION_FPS, clip.span.start_pts, clip.span.end_pts) for clip in clips]
         wanted = [_key_pts(info, clip) if exact else [] for clip in clips]
         motion_pts = np.unique(np.concatenate(grids)) if self._scorers.need_frames and grids else np.zeros(0, np.int64)
@@ -268,11 +267,12 @@ class SourceStage:
                 shown = luma.key_frames()
             middle = pictures.get(_middle_pts(info, clip))
             thumbnail = preview or (b"" if middle is None else _thumbnail(middle))
-            finished.append(FinishedClip(row, clip.data, thumbnail, shown if len(shown) >= len(keys) else []))
-            evidence = Evidence(*luma.frames(), layout)
+            scored = FinishedClip(row, clip.data, thumbnail, shown if len(shown) >= len(keys) else [])
+            scored.luma, scored.source = LumaFrames(*luma.frames()), {"layout": layout}
             if candidates is not None:
-                evidence.continuity = continuity(candidates, clip.span.start_frame, clip.span.end_frame)
-            self._scorers.score(finished[-1], info, frames, grid, clip.span.start_pts, evidence, broken)
+                scored.source["continuity"] = continuity(candidates, clip.span.start_frame, clip.span.end_frame)
+            self._scorers.score(scored, info, frames, grid, clip.span.start_pts, broken)
+            finished.append(scored)
         return finished
 
 
@@ -281,7 +281,11 @@ class _SharedFrameScorers:
 
     def __init__(self, settings: SourceSettings) -> None:
         self._settings = settings
-        self._stages = source_stages(overlays=settings.overlays) if settings.motion else []
+        scorers = [each for each in SCORERS if settings.motion and each.stage == SOURCE]
+        tasks = [
+            Task(each, tuple(each.columns), {}) for each in scorers if settings.overlays or not each.only_with_role
+        ]
+        self._runners = [in_this_process(task, Context(), {}) for task in tasks]
         self.need_frames = settings.motion or settings.small_frames
 
     def score(
@@ -291,7 +295,6 @@ class _SharedFrameScorers:
         frames: FilmFrames,
         grid: np.ndarray,
         start_pts: int,
-        evidence: Evidence,
         broken: CannotDecode | None = None,
     ) -> None:
         """`grid`: the pts of its 2 fps frames. `broken`: why there are none, where that is known."""
@@ -301,47 +304,18 @@ class _SharedFrameScorers:
             if self.need_frames:
                 used, small = frames.small(grid)
                 clip.small = small, (used - start_pts) * float(info.time_base)
-            clip._evidence = evidence
-            for stage in self._stages:
-                stage.run([clip])
-            clip._evidence = None
+            for runner in self._runners:
+                runner.run([clip])
         except CannotDecode as error:
             self.fail(clip, error.reason)
+        clip.luma, clip.source = None, {}
         apply_gates(clip, self._settings.gates)
         if not self._settings.small_frames:
             clip.small = None
 
     def fail(self, clip: FinishedClip, reason: str) -> None:
-        for stage in self._stages:
-            stage.fail(clip, reason)
-
-
-def motion_columns(
-    motion: CoarseMotion,
-    info: VideoInfo,
-    frames: FilmFrames,
-    grid: np.ndarray,
-    end_pts: int,
-    broken: CannotDecode | None = None,
-) -> tuple[dict[str, Any], tuple[np.ndarray, np.ndarray] | None]:
-    """The columns that come from the 2 fps frames of a clip that ends at `end_pts`, and these with their times.
-
-    `broken`: why there are no frames, where that is known.
-    """
-    columns: dict[str, Any] = {"motion_coarse_model": motion.name, "camera_model": motion.name}
-    small: tuple[np.ndarray, np.ndarray] | None = None
-    try:
-        if broken is not None:
-            raise broken
-        used, pictures = frames.small(grid)
-        small = pictures, (used - info.pts[0]) * float(info.time_base)
-        columns |= flaw_columns(pictures, np.diff(used, append=end_pts) * float(info.time_base))
-        scored = motion.score(*small)
-    except (CannotScore, CannotDecode) as error:
-        if small is None:
-            columns |= no_flaws(error.reason)
-        return columns | {"motion_coarse_error": error.reason, "camera_error": error.reason}, small
-    return columns | motion_values(scored), small
+        for runner in self._runners:
+            runner.fail(clip, reason)
 
 
 def damage_in(info: VideoInfo, frames: FilmFrames, span: ClipSpan) -> ClipFailure | None:
@@ -414,3 +388,6 @@ def _thumbnail(picture: np.ndarray) -> bytes:
         size = (round(width * scale), round(height * scale))
         picture = cv2.resize(picture, size, interpolation=cv2.INTER_AREA)
     return jpeg(picture)
+
+
+__getattr__ = former(__name__, "curation._released.source")

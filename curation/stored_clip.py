@@ -14,7 +14,7 @@ import numpy as np
 
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
-from curation.scorers.evidence import Evidence
+from curation.scoring.scorer import LumaFrames
 from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SourceSettings, _SharedFrameScorers
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma, collecting
@@ -52,7 +52,8 @@ class StoredClipStage:
                 pictures = dict(frames.full(keys, short_side_px=KEY_SHORT_SIDE_PX)) if keys else {}
                 if all(pts in pictures for pts in keys):
                     clip.frames = [pictures[pts] for pts in keys]
-                self._scorers.score(clip, info, frames, grid, int(info.pts[0]), Evidence(*luma.frames(), None))
+                clip.luma = LumaFrames(*luma.frames())
+                self._scorers.score(clip, info, frames, grid, int(info.pts[0]))
             except CannotDecode as error:
                 self._scorers.fail(clip, error.reason)
             except Exception as error:  # the boundary of one item, whatever it does to a library

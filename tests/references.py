@@ -20,8 +20,10 @@ import pyarrow as pa
 from pydantic import BaseModel
 
 from curation.dataset.schema import CLIPS, SCORES, SOURCES
-from curation.scoring.built_in import SOURCE, built_in, columns_of
+from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
+from curation.scoring.dependencies import columns_of
+from curation.scoring.scorer import SOURCE
 from pipelines.job.spec import Spec
 from pipelines.job.spec.spec_template import sentences
 
@@ -38,9 +40,9 @@ def table(header: str, rows: Rows) -> str:
 
 def scores(default: bool) -> str:
     """The scores of a job with the default spec, or all others."""
-    scorers = {name: scorer for scorer in built_in() for name in columns_of([scorer])}
+    scorers = {name: scorer for scorer in SCORERS for name in columns_of([scorer])}
     spec, rows = Spec(input={"uris": ["videos"]}), []
-    for name, column in (columns_of(built_in()) | {each.column: each for each in SCORES}).items():
+    for name, column in (columns_of(SCORERS) | {each.column: each for each in SCORES}).items():
         if (spec.why_off(column.name) is None) != default:
             continue
         scorer = scorers.get(name)
@@ -67,7 +69,7 @@ def fields(found: Iterable[pa.Field]) -> str:
 
 
 def clip_columns() -> str:
-    columns = [*columns_of(built_in()).values(), *SCORES]
+    columns = [*columns_of(SCORERS).values(), *SCORES]
     scored = {field.name for column in columns for field in all_fields(column)}
     return fields(field for field in CLIPS if field.name not in scored)
 
@@ -178,7 +180,7 @@ GENERATORS: dict[str, Callable[[str, str], str]] = {
     # name: (the block's present text, the page) -> its text
     "default-scores": lambda *_: scores(default=True),
     "model-scores": lambda *_: scores(default=False),
-    "beside-scores": lambda *_: fields(each for column in columns_of(built_in()).values() for each in column.beside),
+    "beside-scores": lambda *_: fields(each for column in columns_of(SCORERS).values() for each in column.beside),
     "clip-columns": lambda *_: clip_columns(),
     "source-columns": lambda *_: fields(SOURCES),
     "spec-keys": lambda *_: spec_keys(),

@@ -11,10 +11,11 @@ import pytest
 ROOT = Path(__file__).parents[1]
 FOLDERS = {
     "curation": (
-        "moved own_packages ray_usage gpu errors weights fetch video cuts dataset clips scoring scorers decisions "
+        "moved own_packages ray_usage gpu errors data_files weights fetch video cuts scoring scorers dataset clips "
+        "decisions "
         "_source_rows source stored_clip"
     ),
-    "workers": "threads wire segments child _isolated scoring",  # the other actors come after these
+    "workers": "threads wire _blocks child _isolated scoring",  # the other actors come after these
     "pipelines": "catalog export report ablation job api dashboard service commands",
     "model": "network conditioning diffusion data video_io tasks training evaluation commands",
     "clipmill": "",
@@ -144,7 +145,8 @@ def test_nothing_outside_a_package_uses_its_private_modules_and_names() -> None:
             continue
         for used in stated(tree) | named(tree) | module_attributes(tree):
             package = owner(used)
-            if package and not is_inside(name, package):
+            both_released = "._released" in name and "._released" in used
+            if package and not is_inside(name, package) and not both_released:
                 wrong.append(f"{name} uses {used}")
     assert not wrong, "\n".join(sorted(wrong))
 

@@ -14,11 +14,11 @@ from curation.decisions.gates import apply_gates
 from curation.decisions.rules import Rule
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task
+from curation.scoring.runner import Runner, in_this_process
 from curation.scoring.scorer import Context
-from curation.scoring.scorer_stage import ScorerStage, in_this_process
+from workers._blocks import score_block
 from workers._isolated import Isolated
 from workers.child import CannotStart
-from workers.segments import score_segments
 from workers.threads import limit_threads
 
 
@@ -51,14 +51,14 @@ class ScorerActor:
         self._fields = [field for task in tasks for column in task.columns for field in all_fields(column)]
         context = Context("cpu" if problem or device == "cpu" else "cuda", threads)
         loaded: dict[str, Any] = {}
-        self._stages = [self._stage(task, context, loaded) for task in tasks]
-        self.models = {column: model for each in self._stages for column, model in each.models.items()}
+        self._runners = [self._runner(task, context, loaded) for task in tasks]
+        self.models = {column: model for each in self._runners for column, model in each.models.items()}
 
     def __call__(self, batch: pa.Table) -> pa.Table:
         """The messages of a block."""
         key, small = self._keep
-        return score_segments(
-            batch, self, self._clock, key_frames=key, small_frames=small, spent=self._spent, fields=self._fields
+        return score_block(
+            batch, self.apply, self._clock, key_frames=key, small_frames=small, spent=self._spent, fields=self._fields
         )
 
     def apply(self, clips: Sequence[FinishedClip]) -> None:
@@ -66,19 +66,19 @@ class ScorerActor:
         if self._warning:
             logging.getLogger("curation").warning(self._warning)
             self._warning = None
-        for stage in self._stages:
-            stage.run(clips)
+        for runner in self._runners:
+            runner.run(clips)
         for clip in clips:
             apply_gates(clip, self._gates)
 
-    def _stage(self, task: Task, context: Context, loaded: dict[str, Any]) -> ScorerStage:
+    def _runner(self, task: Task, context: Context, loaded: dict[str, Any]) -> Runner:
         if task.scorer.timeout_s is None:
             return in_this_process(task, context, loaded)
         isolated = Isolated(task, context, self._clock)
-        return ScorerStage(isolated, task.models(), task.frames, task.scorer.batch, context.threads, isolated.spent)
+        return Runner(task.scorer, isolated, task.models(), context.threads, isolated.spent)
 
     def _spent(self) -> dict[str, float]:
         spent: Counter[str] = Counter()
-        for stage in self._stages:
-            spent.update(stage.spent())
+        for runner in self._runners:
+            spent.update(runner.take_usage())
         return dict(spent)

@@ -1,17 +1,20 @@
-"""Built-in scorers around models that the caller has loaded, for `curation.scoring.stages.run`."""
+"""Built-in scorers around models that the caller has loaded, for `curation._released.stages.run`."""
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
+
+import numpy as np
 
 from curation.dataset.segment import FinishedClip
-from curation.moved import former
-from curation.scoring.built_in import built_in
+from curation.scorers.base import FrameModel
+from curation.scorers.built_in import SCORERS
+from curation.scorers.captions import caption_flaws
+from curation.scorers.captions.captioners import Captioners
 from curation.scoring.column import NON_FINITE as NON_FINITE
 from curation.scoring.column import Column
-from curation.scoring.frame_model import FrameModel
 from curation.scoring.loaded import Loaded
-from curation.scoring.scorer import SMALL_FRAMES, Context, Scorer
-from curation.scoring.scorer_stage import ScorerStage
+from curation.scoring.runner import Runner
+from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, Scorer
 
 FLOW_FPS = SMALL_FRAMES.fps
 
@@ -24,7 +27,7 @@ class _Stages:
             if on := [each for each in on if not each.made_of or stored.intersection(each.made_of)]:
                 loaded = Loaded(scorer, on, Context(models={str(each.role): models[each.role] for each in on}))
                 names = {each.column: models[each.role].name for each in on}
-                self._stages.append(ScorerStage(loaded, names, loaded.scorer.frames, threads=threads))
+                self._stages.append(Runner(loaded.scorer, loaded, names, threads))
         self.models = {column: name for stage in self._stages for column, name in stage.models.items()}
 
     def apply(self, clips: Sequence[FinishedClip]) -> None:
@@ -37,14 +40,14 @@ class FlowStage(_Stages):
     """Fills in `motion_flow`, with a model of the role `flow`."""
 
     def __init__(self, motion: Any, *, threads: int = 1) -> None:
-        super().__init__(built_in(), {"flow": motion}, set(), threads)
+        super().__init__(SCORERS, {"flow": motion}, set(), threads)
 
 
 class ImageStage(_Stages):
     """Scores of the first, middle and last frame, with models by role. `captions`: the kinds that the clips have."""
 
     def __init__(self, *, captions: Collection[str] = (), **models: Any) -> None:
-        scorers, head = list(built_in()), models.get("aesthetic")
+        scorers, head = list(SCORERS), models.get("aesthetic")
         if head is not None and head.takes == "frames":
             scorers.append(FrameModel())
             scorers[-1].columns = (Column(head.score_name, "per_frame", role="frames"),)
@@ -54,4 +57,16 @@ class ImageStage(_Stages):
         super().__init__(scorers, models, {f"caption_{kind}" for kind in captions}, 1)
 
 
-__getattr__ = former(__name__, "curation.scorers.captions.stage")
+class CaptionStage(Captioners):
+    """Fills in `caption_*`."""
+
+    def spent(self) -> dict[str, float]:
+        """What servers have counted since the last call, by column of `schema.SOURCES`."""
+        return self.take_usage()
+
+    def apply(self, clips: Sequence[FinishedClip]) -> None:
+        """Fill in the columns of `models`, and `caption_flaw`."""
+        given = [ClipInput(cast(np.ndarray, clip.frames), np.zeros(0), clip.data, clip.row) for clip in clips]
+        names = {f"{column}_model": name for column, name in self.models.items()}
+        for clip, row in zip(clips, self.captioned(given), strict=True):
+            clip.row |= row | names | {"caption_flaw_model": caption_flaws.NAME}

@@ -10,11 +10,12 @@ from typing import Any, Literal, get_args
 
 import pyarrow as pa
 
+from curation.scorers.built_in import SCORERS
 from curation.scorers.captions.kinds import CAPTIONS as CAPTIONS
 from curation.scorers.captions.kinds import clip_caption as clip_caption
-from curation.scoring.built_in import built_in, columns_of
 from curation.scoring.column import Column, all_fields, is_score
 from curation.scoring.column import field as _field
+from curation.scoring.dependencies import columns_of
 
 VERSION = 1
 
@@ -26,7 +27,7 @@ Score = Column
 """One measured property of a clip."""
 
 _COLUMNS = (
-    *columns_of(built_in()).values(),
+    *columns_of(SCORERS).values(),
     # No scorer gives these: the one depends on all other clips, and the other is known when the clip is cut.
     Score(
         "near_duplicate",

@@ -7,7 +7,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from curation.scoring.built_in import STAGES
+from curation.scoring.scorer import STAGES
 
 _CUSTOM = "scorer:"
 

@@ -16,9 +16,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.schema import SCORES
-from curation.scoring.built_in import SOURCE, built_in, columns_of, inputs_of
+from curation.scorers.built_in import SCORERS
 from curation.scoring.column import Column, all_fields
+from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import Task, plan
+from curation.scoring.scorer import SOURCE
 from curation.weights.registry import Choice, class_of
 
 MOTION = "motion"
@@ -44,10 +46,10 @@ def measures(choices: Mapping[str, Choice], *, motion: bool) -> dict[str, Measur
     Raises:
         curation.weights.packaged.WeightsUnavailable: of a model whose weights say its name.
     """
-    return _measures(plan(choices, motion=motion))
+    return measures_of_tasks(plan(SCORERS, choices, motion=motion))
 
 
-def _measures(tasks: Iterable[Task]) -> dict[str, Measure]:
+def measures_of_tasks(tasks: Iterable[Task]) -> dict[str, Measure]:
     """In the order of the tasks, so each column comes after its inputs."""
     found = {}
     for task in tasks:
@@ -64,7 +66,7 @@ def read_columns(wanted: Iterable[str]) -> list[str]:
 
 def written_columns(columns: Iterable[str]) -> list[str]:
     """All columns of `schema.CLIPS` that are filled in with these."""
-    known = {each.column: each for each in SCORES} | columns_of(built_in())
+    known = {each.column: each for each in SCORES} | columns_of(SCORERS)
     names = (field.name for each in columns for field in all_fields(known.get(each) or Column(each)))
     return list(dict.fromkeys(names))
 

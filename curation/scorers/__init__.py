@@ -1,5 +1,5 @@
-"""The built-in scorers, one per file. The schema, the pools, the preflight and the score reference derive from them.
+"""The built-in scorers, each beside its algorithm. `built_in.py` lists them.
 
-Every command imports these files in order to build the schema. So they import `curation.dataset`, decoders and models
-inside their methods only.
+The schema, the pools, the preflight and the score reference derive from that list, so every command imports the scorer
+classes. They import decoders and models inside their methods only.
 """

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 
 from curation.errors import CannotDecode, CannotScore
-from curation.scoring.built_in import SOURCE, BuiltIn
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column
-from curation.scoring.scorer import ClipInput
+from curation.scoring.scorer import SOURCE, ClipInput
 
 
 class Continuity(BuiltIn):
@@ -16,7 +16,7 @@ class Continuity(BuiltIn):
     def score(self, clips: Sequence[ClipInput]) -> list[float]:
         from curation.cuts.continuity import continuity_of_file
 
-        known = [getattr(clip._evidence, "continuity", None) for clip in clips]
+        known = [clip.source.get("continuity") for clip in clips]
         try:
             return [
                 continuity_of_file(clip.data) if value is None else value

@@ -1,8 +1,7 @@
-"""What the built-in scorers of the source stage see of a clip beyond its small frames."""
+"""A clip's luma frames with what is known of its bars and logos, for the scorers that set `needs_luma`."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import cached_property
 from typing import Any
 
 from curation.errors import CannotScore
@@ -15,17 +14,17 @@ _MIN_SIDE_PX = 16
 
 @dataclass
 class Evidence:
-    """See `curation.video.luma.ClipLuma` for `frames` and `run`. A stored clip has no `source`."""
+    """`frames` and `run` are those of `ClipInput.luma`.
+
+    Attributes:
+        source: None for a stored clip.
+        picture: the image inside the bars.
+    """
 
     frames: Luma
     run: Luma
     source: SourceLayout | None
-    continuity: float | None = None  # where shot detection gave it
-
-    @cached_property
-    def picture(self) -> Box:
-        """The image inside the bars."""
-        return inside_bars(self.frames, self.source.picture if self.source else None)
+    picture: Box
 
     def columns(self, box: Box, area: str, prefix: str) -> dict[str, float]:
         """A box's area and edges as fractions of the frame."""
@@ -36,18 +35,21 @@ class Evidence:
 
 def evidence_of(clip: ClipInput) -> Evidence:
     """Raises CannotScore: `no_frames`, `too_small`."""
-    evidence: Evidence | None = clip._evidence
-    if evidence is None or not len(evidence.frames):
+    if clip.luma is None or not len(clip.luma.frames):
         raise CannotScore("no_frames", "no frame was decoded")
-    if min(clip.frames.shape[1:3]) < _MIN_SIDE_PX:
+    if min(clip.row["width"], clip.row["height"]) < _MIN_SIDE_PX:
         raise CannotScore("too_small", f"below {_MIN_SIDE_PX} px a side")
-    return evidence
+    (frames, run), layout = clip.luma, clip.source.get("layout")
+    if clip.row.get("picture_area"):  # the bars have been found
+        return Evidence(frames, run, layout, _box(clip.row, "crop", *frames.shape[1:]))
+    return Evidence(frames, run, layout, inside_bars(frames, layout.picture if layout else None))
 
 
 def clean_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
     """A clip's clean rectangle in a frame of this size; None if it has none."""
-    if not row.get("crop_area"):
-        return None
-    return Box(
-        *(round(row[f"clean_{name}"] * side) for name, side in zip(Box._fields, (width, height) * 2, strict=True))
-    )
+    return _box(row, "clean", height, width) if row.get("crop_area") else None
+
+
+def _box(row: Mapping[str, Any], prefix: str, height: int, width: int) -> Box:
+    sides = zip(Box._fields, (width, height) * 2, strict=True)
+    return Box(*(round(row[f"{prefix}_{name}"] * side) for name, side in sides))

@@ -19,9 +19,9 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from curation.errors import CannotScore
+from curation.scorers.base import FrameModel
 from curation.scoring.batching import Batches
 from curation.scoring.column import Column
-from curation.scoring.frame_model import FrameModel
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import OPEN_NSFW, WeightsUnavailable
 
@@ -30,7 +30,7 @@ _MEAN_BGR = np.array([104.0, 117.0, 123.0], np.float32)
 _MIN_SIDE_PX = 32
 
 
-class _Nsfw(FrameModel):
+class Nsfw(FrameModel):
     gpu_memory_gb = 0.5
     columns = (Column("nsfw", "per_frame", "probability", "the frame is not safe for work", "low", "any", role="nsfw"),)
 

@@ -6,10 +6,10 @@ from typing import Any
 import numpy as np
 
 from curation.errors import CannotScore
+from curation.scorers.base import BuiltIn
 from curation.scorers.captions.kinds import clip_caption
 from curation.scorers.captions.scorer import ANY_CAPTION
 from curation.scorers.embedding.scorer import embeddings
-from curation.scoring.built_in import BuiltIn
 from curation.scoring.column import Column
 from curation.scoring.scorer import ClipInput, Context
 

@@ -1,1 +1,1 @@
-"""The scorer interface, and what derives from it. The schema does, so nothing here imports `curation.dataset`."""
+"""The scorer interface (`scorer.py`, `column.py`) and its runner (`runner.py`). It knows no particular scorer."""

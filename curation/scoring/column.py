@@ -1,7 +1,7 @@
 """A column that a scorer gives: its description, its Parquet fields, and which values fit it."""
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 import numpy as np
@@ -57,6 +57,10 @@ class Column:
     def column(self) -> str:
         """Its name in Parquet."""
         return self.name.replace(".", "_")
+
+    def needing(self, inputs: tuple[str, ...]) -> "Column":
+        """The same column, whose stored field names the columns that it is computed from."""
+        return replace(self, _needs=inputs)
 
     def fields(self) -> list[pa.Field]:
         """Value, error and model. The metadata let a dataset be read without the scorer's code."""

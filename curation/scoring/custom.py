@@ -11,7 +11,6 @@ import sysconfig
 import traceback
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from importlib.metadata import entry_points
 from pathlib import Path
 from types import ModuleType
@@ -19,9 +18,9 @@ from typing import Any
 
 import cloudpickle
 
-from curation.scoring.built_in import SOURCE, inputs_of
 from curation.scoring.column import TYPES, Column
-from curation.scoring.scorer import ClipInput, Context, Frames, Scorer
+from curation.scoring.dependencies import inputs_of
+from curation.scoring.scorer import SOURCE, ClipInput, Context, Frames, Scorer
 
 ENTRY_POINTS = "clipmill.scorers"
 _NAME = r"[a-z][a-z0-9_]{0,62}"
@@ -83,7 +82,7 @@ class Packed(Scorer):
         scorer = _instance(given)
         for key in inspect.get_annotations(Scorer):
             setattr(self, key, getattr(scorer, key))
-        self.columns = [replace(each, _needs=inputs_of(scorer, each)) for each in scorer.columns]
+        self.columns = [each.needing(inputs_of(scorer, each)) for each in scorer.columns]
         self.weights = [Path(path).expanduser().absolute() for path in scorer.weights]
         self.stage = None if scorer.stage == SOURCE else scorer.stage
         self.loads_model = type(scorer).setup is not Scorer.setup
@@ -107,8 +106,8 @@ class Packed(Scorer):
     def score(self, clips: Sequence[ClipInput]) -> Sequence[Any]:
         return self._scorer.score(clips)
 
-    def _spent(self) -> Mapping[str, float]:
-        return self._scorer._spent()
+    def take_usage(self) -> Mapping[str, float]:
+        return self._scorer.take_usage()
 
 
 def _instance(given: Any) -> Scorer:

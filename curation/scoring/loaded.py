@@ -54,7 +54,7 @@ def load(task: Task, context: Context, models: dict[str, Any]) -> Loaded:
     """Set a task's scorer up. `models`: those that this process has loaded, by role; new ones are added."""
     for role, choice in task.choices.items():
         if role not in models:
-            models[role] = task.scorer._load(choice, context)
+            models[role] = task.scorer.load_role(choice, context)
     return Loaded(task.scorer, task.columns, replace(context, models={role: models[role] for role in task.choices}))
 
 

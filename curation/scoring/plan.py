@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from curation.scoring.built_in import SOURCE, built_in, in_order, inputs_of
 from curation.scoring.column import Column
-from curation.scoring.scorer import Frames, Scorer, covers
+from curation.scoring.dependencies import in_order, inputs_of
+from curation.scoring.scorer import SOURCE, Frames, Scorer, covers
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import Choice, name_of
 from curation.weights.remote import LocalWeights
@@ -30,7 +30,7 @@ class Task:
 
     @property
     def frames(self) -> Frames | None:
-        return self.scorer._frames_with(self.choices)
+        return self.scorer.frames_with_models(self.choices)
 
     def models(self) -> dict[str, str]:
         """What is recorded as the model of each column. Raises WeightsUnavailable."""
@@ -51,12 +51,17 @@ def by_role(choices: Mapping[str, Choice]) -> dict[str, Choice]:
 
 
 def plan(
-    choices: Mapping[str, Choice], *, motion: bool = True, custom: Sequence[Scorer] = (), stored: Collection[str] = ()
+    built_in: Sequence[Scorer],
+    choices: Mapping[str, Choice],
+    *,
+    motion: bool = True,
+    custom: Sequence[Scorer] = (),
+    stored: Collection[str] = (),
 ) -> list[Task]:
     """The tasks of a job, in order. `stored`: columns that the clips have already."""
     choices, on, tasks = by_role(choices), set(stored), []
-    for scorer in _ordered(custom):
-        if scorer._only_with not in (None, *choices):
+    for scorer in _ordered(built_in, custom):
+        if scorer.only_with_role not in (None, *choices):
             continue
         columns = []
         for column in scorer.columns if motion or scorer.stage != SOURCE else ():
@@ -68,9 +73,9 @@ def plan(
     return tasks
 
 
-def _ordered(custom: Sequence[Scorer]) -> list[Scorer]:
+def _ordered(built_in: Sequence[Scorer], custom: Sequence[Scorer]) -> list[Scorer]:
     """Users' scorers go as early as their inputs allow, so that their gates spare the most work."""
-    scorers = list(built_in())
+    scorers = list(built_in)
     for scorer in in_order(sorted(custom, key=lambda each: each.expensive)):
         needed = {name for column in scorer.columns for name in inputs_of(scorer, column)}
         before = [each for each in scorers if scorer.expensive or needed & _names(each.columns)]

@@ -3,12 +3,20 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from curation.scoring.column import Column
+
+if TYPE_CHECKING:
+    from curation.weights.registry import Choice
+
+SOURCE = "source"
+"""The stage that decodes the source video. Its scorers are on unless `scores.motion` is off."""
+STAGES = (SOURCE, "text", "flow", "captions", "images")
+"""The built-in stages, in order. `images` follows `captions` so that CLIP is loaded once, for frames and captions."""
 
 
 @dataclass(frozen=True)
@@ -21,10 +29,13 @@ class Frames:
     Attributes:
         fps: frames per second; None for the first, middle and last frame.
         short_side: in pixels, at most. Frames are never enlarged.
+        exact: False if grey frames up to half a second from the first, middle and last one do as well. That can save
+            a decode.
     """
 
     fps: float | None = None
     short_side: int = 480
+    exact: bool = True
 
     def __post_init__(self) -> None:
         if self.short_side < 2 or (self.fps is not None and not self.fps > 0):
@@ -40,6 +51,18 @@ def covers(shared: Frames, wanted: Frames | None) -> bool:
     return wanted is not None and wanted.fps == shared.fps and wanted.short_side <= shared.short_side
 
 
+class LumaFrames(NamedTuple):
+    """A clip's whole frames in grey: (N, H, W), upright, full range. H and W are rounded, so pixels are not square.
+
+    Attributes:
+        frames: at 2 fps, with the area of 512x288 pixels whatever the clip's size.
+        run: consecutive frames, at a quarter of that width and height.
+    """
+
+    frames: NDArray[np.uint8]
+    run: NDArray[np.uint8]
+
+
 @dataclass(frozen=True)
 class ClipInput:
     """What a scorer gets of one clip.
@@ -49,13 +72,23 @@ class ClipInput:
         times: (N,) seconds from the clip's start.
         data: the clip as an MP4 file, with its audio.
         row: the clip's columns so far, by their names in Parquet. A missing value is None or absent.
+        luma: for a scorer with `needs_luma`.
+        source: what the decode of the whole source video has shown: its `layout` of bars and logos, and the clip's
+            `continuity`. Empty in later stages and for stored clips, so a scorer must also work without it.
     """
 
     frames: NDArray[np.uint8]
     times: NDArray[np.float64]
     data: bytes | memoryview
     row: Mapping[str, Any]
-    _evidence: Any = field(default=None, repr=False)  # curation.scorers.evidence, in the source stage
+    luma: LumaFrames | None = field(default=None, repr=False)
+    source: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+    def sample(self, wanted: Frames, threads: int = 1) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
+        """Decode other frames than the declared ones; returns them and their times. Raises CannotDecode."""
+        from curation.video.clip_frames import sample_clip  # the decoders, which a declaration does not need
+
+        return sample_clip(self.data, wanted.fps, wanted.short_side, threads=threads)
 
 
 @dataclass(frozen=True)
@@ -82,6 +115,8 @@ class Scorer:
 
     columns: Sequence[Column] = ()
     frames: Frames | None = None
+    needs_luma: bool = False
+    """It reads `ClipInput.luma`. After the source stage, that costs a decode."""
     needs: Sequence[str] = ()
     """Columns that it reads from `ClipInput.row`. It runs after their scorers, and again when they do."""
     version: str | int = 1
@@ -99,7 +134,8 @@ class Scorer:
     """It runs after the cheap scorers; with `scores.expensive: kept`, only on clips that their rules keep."""
     stage: str | None = None
     """Scorers of one stage share their actors. By default each has a stage of its own, called by its name."""
-    _only_with: str | None = None  # a role: where the job has it off, so is this scorer
+    only_with_role: str | None = None
+    """A role of the spec's `models`: where the job has it off, so is this scorer."""
 
     @property
     def name(self) -> str:
@@ -120,20 +156,16 @@ class Scorer:
         """
         raise TypeError(f"{type(self).__name__} has no method score(self, clips)")
 
-    def _frames_with(self, choices: Mapping[str, Any]) -> Frames | None:
-        """`frames` in a job with these models, before they are loaded."""
+    def frames_with_models(self, choices: Mapping[str, "Choice"]) -> Frames | None:
+        """`frames` in a job with these models, by role. The job asks before it loads them, to plan its decode."""
         return self.frames
 
-    def _needs_exact(self, choices: Mapping[str, Any]) -> bool:
-        """False if luma frames up to half a second from the first, middle and last one do as well as these."""
-        return True
-
-    def _load(self, choice: Any, context: Context) -> Any:
-        """The model of a role."""
+    def load_role(self, choice: "Choice", context: Context) -> Any:
+        """Load the model of a `Column.role`. `setup` finds the result in `context.models`."""
         from curation.weights.registry import load
 
         return load(choice, device=context.device)
 
-    def _spent(self) -> Mapping[str, float]:
+    def take_usage(self) -> Mapping[str, float]:
         """Costs other than CPU time since the last call, by column of the table of sources."""
         return {}

@@ -5,6 +5,8 @@ instead of being sent raw frames. Times, rotation and pixel shape are handled as
 """
 
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import numpy as np
@@ -12,7 +14,27 @@ from numpy.typing import NDArray
 
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
-from curation.video.probe import probe
+from curation.video.luma import ClipLuma, collecting
+from curation.video.probe import VideoInfo, probe
+
+
+@contextmanager
+def probed(data: bytes | memoryview) -> Iterator[VideoInfo]:
+    """The clip as a file that can be decoded inside the block. Raises CannotDecode."""
+    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
+        path = Path(folder) / "clip.mp4"
+        path.write_bytes(data)
+        yield probe(path)
+
+
+def sample_luma(data: bytes | memoryview) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
+    """`ClipLuma.frames` of a clip. Raises CannotDecode."""
+    with probed(data) as info:
+        frames = FilmFrames(info)
+        luma = ClipLuma(info, np.arange(info.frames), frames.grid(2.0))
+        with collecting(frames, [luma]):
+            frames.prefetch(info.pts[:0], [], None)
+    return luma.frames()
 
 
 def sample_clip(
@@ -25,10 +47,7 @@ def sample_clip(
     Raises:
         CannotDecode: the bytes are not a film, or no frame of it can be decoded.
     """
-    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
-        path = Path(folder) / "clip.mp4"
-        path.write_bytes(data)
-        info = probe(path)
+    with probed(data) as info:
         frames = FilmFrames(info, small_short_side_px=short_side_px, threads=threads)
         ends = info.pts[[0, (info.frames - 1) // 2, -1]]
         used, pictures = frames.small(np.unique(ends) if rate_fps is None else frames.grid(rate_fps))

@@ -17,8 +17,8 @@ from typing import Any
 import yaml
 from pydantic import TypeAdapter, ValidationError
 
+from curation.data_files import read_yaml
 from curation.dataset.as_written import fault, fitted, shown
-from curation.dataset.data_files import read_yaml
 from model.data.shards import CAPTION_COLUMNS
 from model.training.config import StageConfig, TrainConfig
 from model.training.presets import DOCS, PRESETS, preset

@@ -20,7 +20,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND, FOUND
 from curation.decisions import presets
 from curation.decisions.columns import DERIVED

@@ -25,7 +25,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import yaml
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND, SCORES
 from curation.decisions import decide as decisions
 from curation.decisions.reasons import Bound, judged_score

@@ -20,7 +20,7 @@ from typing import Any, BinaryIO
 import numpy as np
 from PIL import Image, ImageOps, UnidentifiedImageError
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 from curation.dataset.schema import CAPTIONS, FOUND
 from curation.decisions.rules import parse_rules
 from curation.decisions.score_table import ScoreTable, text

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
 from curation.decisions.reasons import KEPT_BY_HAND

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from curation.dataset.data_files import read_json
+from curation.data_files import read_json
 from curation.dataset.schema import BY_HAND, Score
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from pipelines.catalog.decide import read_decision

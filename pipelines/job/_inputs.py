@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 import pyarrow as pa
 
 from curation.dataset.entries import CAPTION, types_of
-from curation.scoring.built_in import columns_of
+from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.errors import Refused
 from pipelines.job.sources.columns import widest

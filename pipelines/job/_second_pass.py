@@ -14,7 +14,7 @@ from curation.decisions.decide import TABLE, decided, resolve
 from curation.decisions.rules import Rules, parse_rules
 from curation.decisions.sampling_rules import BALANCE
 from curation.decisions.score_table import ScoreTable
-from curation.scoring.built_in import columns_of
+from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import expensive_columns, given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import open_scores, with_choices

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 import pyarrow as pa
 
 from curation.dataset.scored_files import write_scored
-from curation.decisions.lacking import _measures
+from curation.decisions.lacking import measures_of_tasks
 from curation.scoring.plan import Task, expensive_columns, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.execution.work import on_clips
@@ -19,7 +19,7 @@ from pipelines.job.store.unscored import Part, StoredSegment, Unscored
 def unscored_clips(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: pa.Table | None) -> Unscored:
     """The clips that lack columns of these tasks. `decided`: `clip_id` and `keep`, where only kept clips count."""
     take_in(dataset)
-    return Unscored(dataset, _measures(tasks), decided, spec.resources.segment, spec.extra_schema())
+    return Unscored(dataset, measures_of_tasks(tasks), decided, spec.resources.segment, spec.extra_schema())
 
 
 def score_clips(

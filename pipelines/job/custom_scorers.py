@@ -6,10 +6,11 @@ from typing import Any
 
 from curation.dataset.schema import CLIPS
 from curation.decisions.columns import BUILT_IN, DERIVED, RESERVED
-from curation.scoring.built_in import STAGES, inputs_of
 from curation.scoring.column import all_fields
 from curation.scoring.custom import Packed, ScorerError, imported
+from curation.scoring.dependencies import inputs_of
 from curation.scoring.plan import by_stage
+from curation.scoring.scorer import STAGES
 from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.errors import Refused

@@ -18,7 +18,8 @@ import pyarrow.compute as pc
 from curation.dataset.timings import custom_timings
 from curation.decisions.crop import INPUTS, MAX_LOSS, repair_of
 from curation.decisions.statistics import COSTS
-from curation.scoring.built_in import built_in, columns_of, inputs_of
+from curation.scorers.built_in import SCORERS
+from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import by_stage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import read_decision
@@ -134,7 +135,7 @@ class Plan:
 _SOURCES = ("probe", "cuts", "clips", "scores")
 
 
-_SCORED_BY = {stage: tuple(columns_of(each for each in built_in() if each.stage == stage)) for stage in STAGES}
+_SCORED_BY = {stage: tuple(columns_of(each for each in SCORERS if each.stage == stage)) for stage in STAGES}
 """The columns that each stage of the models fills in."""
 
 
@@ -208,7 +209,7 @@ def _asked_for(scores: Iterable[str]) -> set[str]:
     """The stages of the models that measure these scores."""
     read = {"found": "similarity", "near_duplicate": "embedding"}  # sets of clips are found by words and by similarity
     columns = {read.get(score, score).replace(".", "_") for score in scores}
-    for scorer in reversed(built_in()):
+    for scorer in reversed(SCORERS):
         columns.update(*[inputs_of(scorer, column) for column in scorer.columns if column.column in columns])
     return {stage for stage, given in _SCORED_BY.items() if columns.intersection(given)}
 

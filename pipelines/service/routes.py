@@ -9,7 +9,7 @@ from fastapi import APIRouter, Depends, Path, Query, Request, Response
 from fastapi.responses import PlainTextResponse, StreamingResponse
 from pydantic import BaseModel, ConfigDict, Field
 
-from curation.dataset.data_files import read_json, read_yaml
+from curation.data_files import read_json, read_yaml
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order
 from pipelines.job.spec import Spec

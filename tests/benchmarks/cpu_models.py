@@ -70,9 +70,9 @@ def flow(spans: dict[str, Any], profile: str) -> None:
     choice = choose(profile, {"flow": {"implementation": "rife"}})["flow"]
     old, new = load(choice, int8=False), load(choice)
     began = time.process_time()
-    new._magnitudes([*{frames.shape[1:]: (frames[:2], times[:2]) for frames, times in clips}.values()])
+    new.magnitudes([*{frames.shape[1:]: (frames[:2], times[:2]) for frames, times in clips}.values()])
     print(f"compiling: {time.process_time() - began:.1f} CPU s")
-    scores = compared("RIFE, clips", clips, lambda some: [each.score for each in old.score_many(some)], new._magnitudes)
+    scores = compared("RIFE, clips", clips, lambda some: [each.score for each in old.score_many(some)], new.magnitudes)
     agreement("motion.flow", *scores)
     print(f"  median ratio {np.median(scores[1] / scores[0]):.3f}")
 

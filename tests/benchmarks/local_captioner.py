@@ -21,8 +21,8 @@ import av
 import numpy as np
 import torch
 
+from curation._released.model_stages import CaptionStage
 from curation.scorers.captions.local import finished, question
-from curation.scorers.captions.stage import CaptionStage
 from curation.weights.compat import ensure_torchvision
 from curation.weights.registry import choose, load
 

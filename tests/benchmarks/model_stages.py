@@ -15,7 +15,7 @@ import cv2
 import numpy as np
 import torch
 
-from curation.scorers.flaws.measures import find_flaws
+from curation._released.flaws import find_flaws
 from curation.scorers.motion.coarse_flow import CoarseMotion
 from curation.source import KEY_SHORT_SIDE_PX, SMALL_SHORT_SIDE_PX
 
@@ -81,7 +81,7 @@ def offline() -> None:
         run()
         spent[name] = (time.process_time() - started) / len(LENGTHS_S)
 
-    timed("motion.flow (RIFE)", lambda: rife._magnitudes(small))
+    timed("motion.flow (RIFE)", lambda: rife.magnitudes(small))
     timed("similarity (CLIP ViT-B/32)", lambda: [clip.embed_images(each) for each in keys])
     timed("niqe", lambda: niqe.score(frames))
     timed("nsfw (Open-NSFW)", lambda: nsfw.score(frames))

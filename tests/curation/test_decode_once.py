@@ -8,7 +8,7 @@ from curation.video import frames
 from curation.video import luma as _luma
 from tests.media import Shot, make_film
 
-SETTINGS = SourceSettings(min_s=1.0, key_frames=True, _exact_key_frames=False)
+SETTINGS = SourceSettings(min_s=1.0, key_frames=True, exact_key_frames=False)
 
 
 @pytest.fixture

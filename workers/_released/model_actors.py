@@ -3,13 +3,14 @@
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
+from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import Task, by_stage, plan
 from curation.weights.registry import Choice
 from workers.scoring import ScorerActor
 
 
 def _tasks(stage: str, choices: Mapping[str, Choice], captions: Collection[str] = ()) -> list[Task]:
-    return by_stage(plan(choices, stored=[f"caption_{kind}" for kind in captions])).get(stage, [])
+    return by_stage(plan(SCORERS, choices, stored=[f"caption_{kind}" for kind in captions])).get(stage, [])
 
 
 class FlowActor(ScorerActor):

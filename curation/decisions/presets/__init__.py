@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from importlib.resources import files
 from typing import Any
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 from curation.decisions.rules import Rules, RulesError, parse_rules
 from curation.decisions.score_table import ScoreTable
 

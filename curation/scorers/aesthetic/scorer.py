@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from curation.errors import CannotScore
+from curation.scorers.base import BuiltIn
 from curation.scorers.embedding.scorer import embeddings
-from curation.scoring.built_in import BuiltIn
 from curation.scoring.column import Column
 from curation.scoring.scorer import ClipInput, Context
 

@@ -3,7 +3,7 @@
 from functools import cache
 from importlib.resources import files
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 
 PROMPT_OF = {
     "caption_spatial": "picture",

@@ -5,8 +5,8 @@ from typing import Any
 
 import pyarrow as pa
 
+from curation.scorers.base import BuiltIn
 from curation.scorers.captions import caption_flaws
-from curation.scoring.built_in import BuiltIn
 from curation.scoring.column import Column, field
 from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context
 
@@ -54,15 +54,13 @@ class Captions(BuiltIn):
         return caption_flaws.NAME
 
     def setup(self, context: Context) -> None:
-        from curation.scorers.captions.stage import CaptionStage
+        from curation.scorers.captions.captioners import Captioners
 
         captioners = {role.removeprefix("caption_"): model for role, model in context.models.items()}
-        self._captions = CaptionStage(**captioners, threads=context.threads)
+        self._captioners = Captioners(**captioners, threads=context.threads)
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        from curation.scoring.stages import _rows_after
+        return self._captioners.captioned(clips)
 
-        return _rows_after(self._captions, clips)
-
-    def _spent(self) -> Mapping[str, float]:
-        return self._captions.spent()
+    def take_usage(self) -> Mapping[str, float]:
+        return self._captioners.take_usage()

@@ -3,14 +3,14 @@
 from collections.abc import Sequence
 from typing import Any
 
-from curation.scoring.built_in import SOURCE, BuiltIn
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column
-from curation.scoring.scorer import SMALL_FRAMES, ClipInput
+from curation.scoring.scorer import SOURCE, ClipInput
 
 
 class Fingerprint(BuiltIn):
     stage = SOURCE
-    frames = SMALL_FRAMES
+    needs_luma = True
     columns = (Column("fingerprint", "vector", doc="perceptual hash of the image inside the bars, for finding copies"),)
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:

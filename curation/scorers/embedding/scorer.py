@@ -6,8 +6,8 @@ from typing import Any
 import numpy as np
 
 from curation.errors import CannotScore
+from curation.scorers.base import FrameModel, in_one_call
 from curation.scoring.column import Column
-from curation.scoring.frame_model import FrameModel, in_one_call
 from curation.scoring.scorer import ClipInput
 
 

@@ -5,9 +5,10 @@ from typing import Any
 
 import numpy as np
 
-from curation.scoring.built_in import SOURCE, BuiltIn
+from curation.errors import CannotScore
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column
-from curation.scoring.scorer import SMALL_FRAMES, ClipInput
+from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
 
 
 class Flaws(BuiltIn):
@@ -24,6 +25,12 @@ class Flaws(BuiltIn):
         return NAME
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        from curation.scorers.flaws.measures import flaw_columns
+        return [self._score(clip) for clip in clips]
 
-        return [flaw_columns(clip.frames, np.diff(clip.times, append=clip.row["duration_s"])) for clip in clips]
+    def _score(self, clip: ClipInput) -> Any:
+        from curation.scorers.flaws.measures import as_grey, black_fraction, frozen_fraction
+
+        grey, shown_s = as_grey(clip.frames), np.diff(clip.times, append=clip.row["duration_s"])
+        too_short = CannotScore("too_short", "a frozen image shows between two frames")
+        frozen = frozen_fraction(grey, shown_s) if len(grey) > 1 else too_short
+        return {"black": black_fraction(grey, shown_s), "frozen": frozen}

@@ -69,7 +69,7 @@ class BatchedMotion:
         """Score clips together; one that cannot be scored is its CannotScore and does not touch the others."""
         return self._aggregated(clips, score_fields, confidence=True)
 
-    def _magnitudes(self, clips: Sequence[Clip]) -> list[float | CannotScore]:
+    def magnitudes(self, clips: Sequence[Clip]) -> list[float | CannotScore]:
         """The `score` of each result of `score_many`, without the cost of fitting the camera's motion."""
         return self._aggregated(clips, mean_flow_magnitude, confidence=False)
 

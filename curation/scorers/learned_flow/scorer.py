@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from curation.scorers.base import BuiltIn
 from curation.scorers.motion.scorer import FLOW_UNIT
-from curation.scoring.built_in import BuiltIn
 from curation.scoring.column import Column
 from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, Frames
 
@@ -18,7 +18,7 @@ class LearnedFlow(BuiltIn):
         Column("motion.flow", "number", FLOW_UNIT, "mean magnitude of learned optical flow", "high", role="flow"),
     )
 
-    def _frames_with(self, choices: Mapping[str, Any]) -> Frames | None:
+    def frames_with_models(self, choices: Mapping[str, Any]) -> Frames | None:
         return SMALL_FRAMES if choices["flow"].implementation.source_frames else None
 
     def setup(self, context: Context) -> None:
@@ -26,4 +26,4 @@ class LearnedFlow(BuiltIn):
         self.frames = replace(SMALL_FRAMES, short_side=max(SMALL_FRAMES.short_side, self._flow.frame_short_side_px))
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        return list(self._flow._magnitudes([(clip.frames, clip.times) for clip in clips]))
+        return list(self._flow.magnitudes([(clip.frames, clip.times) for clip in clips]))

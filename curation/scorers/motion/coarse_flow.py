@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotScore
-from curation.scorers.motion.camera import camera_label, fit_global_motion
+from curation.scorers.motion.camera import GlobalMotion, camera_label, fit_global_motion
 
 PAIR_S = 0.5
 """Time between the frames of a pair at the paper's 2 fps: the unit of time of every displacement."""
@@ -74,21 +74,29 @@ def score_fields(
     Raises:
         CannotScore: `non_finite` flow.
     """
+    values, fit = _measure_fields(fields, gaps_s, confidence)
+    return MotionScore(**values, camera=camera_label(fit, gaps_s / gaps_s.sum()))
+
+
+def _measure_fields(
+    fields: NDArray[np.floating], gaps_s: NDArray[np.floating], confidence: NDArray[np.floating] | None
+) -> tuple[dict[str, float], GlobalMotion]:
+    """The numbers of a `MotionScore`, and the global fit."""
     score = mean_flow_magnitude(fields, gaps_s)
     # Each pair counts for the time it spans: the mean over time of an irregularly sampled clip.
     weight = gaps_s / gaps_s.sum()
     rates = np.asarray(fields, np.float64) * (PAIR_S / gaps_s)[:, None, None, None]
     mean_flow = rates.mean(axis=(1, 2))
     fit = fit_global_motion(rates, confidence)
-    return MotionScore(
-        score=score,
-        mean_dx=float(weight @ mean_flow[:, 0]),
-        mean_dy=float(weight @ mean_flow[:, 1]),
-        divergence=float(weight @ fit.divergence),
-        curl=float(weight @ fit.curl),
-        residual=float(weight @ fit.residual),
-        camera=camera_label(fit, weight),
-    )
+    values = {
+        "score": score,
+        "mean_dx": float(weight @ mean_flow[:, 0]),
+        "mean_dy": float(weight @ mean_flow[:, 1]),
+        "divergence": float(weight @ fit.divergence),
+        "curl": float(weight @ fit.curl),
+        "residual": float(weight @ fit.residual),
+    }
+    return values, fit
 
 
 def mean_flow_magnitude(fields: NDArray[np.floating], gaps_s: NDArray[np.floating]) -> float:
@@ -223,6 +231,16 @@ class CoarseMotion:
         Raises:
             CannotScore: see `check_frames`.
         """
+        return score_fields(*self._fields(frames, times_s))
+
+    def measure(self, frames: NDArray[np.uint8], times_s: NDArray[np.floating]) -> dict[str, float]:
+        """The numbers of `score`, by name, without its camera label."""
+        return _measure_fields(*self._fields(frames, times_s))[0]
+
+    def _fields(
+        self, frames: NDArray[np.uint8], times_s: NDArray[np.floating]
+    ) -> tuple[NDArray[np.float32], NDArray[np.float64], NDArray[np.float32]]:
+        """The arguments of `score_fields`."""
         gaps = check_frames(frames, times_s)
         grey = grey_frames(frames, self.flow_short_side_px)
         fields, confidence = [], []
@@ -230,4 +248,4 @@ class CoarseMotion:
             field = reduce_field(self._flow(before, after), self.field_short_side_px)
             fields.append(field)
             confidence.append(texture(before, (field.shape[1], field.shape[0])))
-        return score_fields(np.stack(fields), gaps, np.stack(confidence))
+        return np.stack(fields), gaps, np.stack(confidence)

@@ -1,15 +1,15 @@
 """How much moves in a clip, from Farneback flow at 2 fps (the paper's appendix C), and how the camera moves."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
+from curation.scorers.base import BuiltIn
 from curation.scorers.motion.camera import LABELS
-from curation.scoring.built_in import SOURCE, BuiltIn
 from curation.scoring.column import Column, field
-from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context
+from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput, Context
 
 FLOW_UNIT = "px of the 16-px field per 0.5 s"
 _FIT = (
@@ -19,6 +19,14 @@ _FIT = (
     field("flow_curl", pa.float32(), "curl of the global fit", "1 per 0.5 s"),
     field("flow_residual", pa.float32(), "mean flow left after the global fit", FLOW_UNIT),
 )
+_COLUMNS = {
+    "score": "motion_coarse",
+    "mean_dx": "flow_dx",
+    "mean_dy": "flow_dy",
+    "divergence": "flow_divergence",
+    "curl": "flow_curl",
+    "residual": "flow_residual",
+}
 
 
 class Motion(BuiltIn):
@@ -51,15 +59,13 @@ class Motion(BuiltIn):
         from curation.scorers.motion._camera_tracks import tracked_label
 
         return [
-            motion_values(self._motion.score(clip.frames, clip.times))
+            motion_values(self._motion.measure(clip.frames, clip.times))
             | {"camera": tracked_label(clip.frames, clip.times)}
             for clip in clips
         ]
 
 
-def motion_values(scored: Any) -> dict[str, Any]:
-    """The columns of a `MotionScore`."""
-    measured = {"motion_coarse": scored.score, "flow_dx": scored.mean_dx, "flow_dy": scored.mean_dy}
-    measured |= {"flow_divergence": scored.divergence, "flow_curl": scored.curl, "flow_residual": scored.residual}
+def motion_values(measured: Mapping[str, float]) -> dict[str, Any]:
+    """The columns for what `CoarseMotion.measure` gives."""
     # Optical flow differs between processes in its last bits; a dataset must not.
-    return {name: float(np.float32(round(value, 6))) for name, value in measured.items()} | {"camera": scored.camera}
+    return {column: float(np.float32(round(measured[name], 6))) for name, column in _COLUMNS.items()}

@@ -1,7 +1,7 @@
 """No-reference image quality."""
 
+from curation.scorers.base import FrameModel
 from curation.scoring.column import Column
-from curation.scoring.frame_model import FrameModel
 
 
 class Niqe(FrameModel):

@@ -7,9 +7,9 @@ import numpy as np
 import pyarrow as pa
 
 from curation.errors import CannotScore
-from curation.scoring.built_in import SOURCE, BuiltIn
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, field
-from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context
+from curation.scoring.scorer import SOURCE, ClipInput, Context
 
 
 def _edges(prefix: str, of: str) -> tuple[pa.Field, ...]:
@@ -21,7 +21,7 @@ def _edges(prefix: str, of: str) -> tuple[pa.Field, ...]:
 
 class Bars(BuiltIn):
     stage = SOURCE
-    frames = SMALL_FRAMES
+    needs_luma = True
     columns = (
         Column(
             "picture_area",
@@ -40,9 +40,9 @@ class Bars(BuiltIn):
 
 class Overlays(BuiltIn):
     stage = SOURCE
-    frames = SMALL_FRAMES
+    needs_luma = True
     needs = ("picture_area",)
-    _only_with = "text"
+    only_with_role = "text"
     columns = (
         Column(
             "crop_area",

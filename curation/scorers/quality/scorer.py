@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from typing import Any
 
 from curation.errors import CannotScore
-from curation.scoring.built_in import SOURCE, BuiltIn
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column
-from curation.scoring.scorer import SMALL_FRAMES, ClipInput
+from curation.scoring.scorer import SOURCE, ClipInput
 
 
 class Quality(BuiltIn):
     stage = SOURCE
-    frames = SMALL_FRAMES
+    needs_luma = True
     needs = ("picture_area", "crop_area")
     columns = (
         Column("sharpness", doc="steepness of the strongest edges at 288p; blurred below 0.3", better="high"),

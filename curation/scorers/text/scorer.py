@@ -6,9 +6,9 @@ from typing import Any
 
 import pyarrow as pa
 
-from curation.scoring.built_in import BuiltIn
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, field
-from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context
+from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context, Frames
 
 _BY = field(
     "text_area_by",
@@ -52,30 +52,25 @@ class Text(BuiltIn):
         ),
     )
 
-    def _load(self, choice: Any, context: Context) -> Any:
+    def load_role(self, choice: Any, context: Context) -> Any:
+        from curation.scorers.text.finder import TextFinder
         from curation.scorers.text.text_look import TextLook
-        from curation.scorers.text.text_stage import TextStage
         from curation.weights.registry import load
 
         # With a GPU the first look, which runs on the CPU, would hold CRAFT up.
         look = TextLook() if choice.implementation.name == "craft" and context.device == "cpu" else None
         detector = load(replace(choice, batch=None), device=context.device, threads=context.threads)
-        return TextStage(detector, batch=choice.batch or 12, look=look)
+        return TextFinder(detector, batch=choice.batch or 12, look=look)
 
-    def _needs_exact(self, choices: Mapping[str, Any]) -> bool:
-        return bool(choices["text"].implementation.name != "fast")
+    def frames_with_models(self, choices: Mapping[str, Any]) -> Frames:
+        return replace(KEY_FRAMES, exact=choices["text"].implementation.name != "fast")
 
     def setup(self, context: Context) -> None:
-        self._text = context.models["text"]
+        self._finder = context.models["text"]
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        from curation.scoring.stages import _rows_after
-
-        rows = _rows_after(self._text, clips)
-        for row in rows:
-            if row.get("text_area_cropped") is None:  # a clip without a clean rectangle is not cropped
-                row |= {
-                    "text_area_cropped": row.get("text_area"),
-                    "text_area_cropped_error": row.get("text_area_error"),
-                }
-        return rows
+        results = self._finder.columns([list(clip.frames) for clip in clips], [clip.row for clip in clips])
+        for columns in results:
+            if isinstance(columns, dict):  # a clip without a clean rectangle is not cropped
+                columns.setdefault("text_area_cropped", columns["text_area"])
+        return list(results)

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 
-from curation.scoring.built_in import built_in
+from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import Task, by_stage
 from curation.weights.registry import Choice
 from pipelines.job.errors import Refused
@@ -42,7 +42,7 @@ class Pools:
 
 STAGES = {
     stage: tuple(dict.fromkeys(each.role for scorer in scorers for each in scorer.columns if each.role))
-    for stage, scorers in groupby(built_in(), lambda scorer: str(scorer.stage))
+    for stage, scorers in groupby(SCORERS, lambda scorer: str(scorer.stage))
     if stage in Resources.model_fields
 }
 """The stages that have a key in the spec's `resources`, in order, and the roles that each plays."""

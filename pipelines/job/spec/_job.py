@@ -19,10 +19,11 @@ from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import FOUND
 from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN, filterable
 from curation.decisions.rules import Rule, RulesError, parse_rules
-from curation.scoring.built_in import SOURCE, built_in, columns_of
+from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
+from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import Task, given_by, plan, uses
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, Scorer
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer
 from curation.weights.implementations import PROFILES
 from curation.weights.registry import Choice, choose
 from pipelines.job.spec._models import Models
@@ -141,7 +142,7 @@ class Spec(_Section):
         if score == "near_duplicate":
             compared = self.why_off("embedding") and self.why_off("fingerprint")
             return compared if self.models.near_duplicates else "models.near_duplicates is off"
-        known, name = columns_of(built_in()), score.replace(".", "_")
+        known, name = columns_of(SCORERS), score.replace(".", "_")
         column = next((each for each in known.values() if name in (field.name for field in all_fields(each))), None)
         if column is None or column.column in (on := given_by(self.scoring_tasks())):
             return None
@@ -165,7 +166,7 @@ class Spec(_Section):
         if "text" in choices:
             choices["text"] = replace(choices["text"], batch=self.scores.text.batch)
         motion = self.scores.motion != "off" if motion is None else motion
-        tasks = plan(choices, motion=motion, custom=list(self.imported_scorers.values()), stored=stored)
+        tasks = plan(SCORERS, choices, motion=motion, custom=list(self.imported_scorers.values()), stored=stored)
         return [task for task in tasks if task.choices or not any(column.role for column in task.scorer.columns)]
 
     def choices(self) -> dict[str, Choice]:
@@ -196,7 +197,7 @@ class Spec(_Section):
             overlays="crop_area" in given_by(tasks),
             gates=gates,
             key_frames=uses(tasks, KEY_FRAMES),
-            _exact_key_frames=uses((each for each in tasks if each.scorer._needs_exact(each.choices)), KEY_FRAMES),
+            exact_key_frames=uses((each for each in tasks if each.frames and each.frames.exact), KEY_FRAMES),
             small_frames=uses(tasks, SMALL_FRAMES),
             segment_bytes=self.resources.segment,
         )

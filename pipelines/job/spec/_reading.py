@@ -9,7 +9,7 @@ from pydantic import (
     ValidationError,
 )
 
-from curation.dataset import data_files
+from curation import data_files
 from curation.dataset.as_written import fault, fitted, shown
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path

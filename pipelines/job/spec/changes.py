@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from curation.dataset import data_files
+from curation import data_files
 from curation.dataset.storage import Storage
 from curation.decisions.rules import RULE_KEYS
 from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml_text

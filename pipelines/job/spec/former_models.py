@@ -8,16 +8,17 @@ from contextlib import suppress
 
 import pyarrow.compute as pc
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 from curation.dataset.storage import Storage
-from curation.scoring.built_in import built_in, columns_of
+from curation.scorers.built_in import SCORERS
+from curation.scoring.dependencies import columns_of
 from curation.weights.implementations import FORMERLY, SUCCESSORS
 from curation.weights.registry import formerly
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Role, Spec, SpecError, parse_spec
 
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}
-_COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(built_in()).items() if each.role in SUCCESSORS}
+_COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(SCORERS).items() if each.role in SUCCESSORS}
 
 
 def with_former_models(spec: Spec) -> Spec:

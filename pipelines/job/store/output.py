@@ -12,7 +12,7 @@ from operator import getitem
 from pathlib import Path
 from typing import Any
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 from curation.dataset.lease import Held, leased
 from curation.dataset.storage import Storage
 from pipelines.job.errors import Refused

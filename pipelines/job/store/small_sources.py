@@ -20,7 +20,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.data_files import read_yaml
+from curation.data_files import read_yaml
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED, FinishedClip, media_file
 from curation.dataset.storage import Storage

@@ -21,13 +21,12 @@ import numpy as np
 import pytest
 import torch
 
-from curation._released.model_stages import FlowStage, ImageStage
+from curation._released.model_stages import CaptionStage, FlowStage, ImageStage
+from curation._released.stages import Stage, run
+from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotScore
-from curation.scorers.captions.stage import CaptionStage
-from curation.scorers.text.text_stage import TextStage
 from curation.scoring.batching import Batches
-from curation.scoring.stages import Stage, run
 from curation.weights.compat import ensure_torchvision
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import choose, load

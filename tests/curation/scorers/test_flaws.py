@@ -4,9 +4,9 @@ import cv2
 import numpy as np
 import pytest
 
+from curation._released.flaws import Crop, Flaws
+from curation._released.flaws import find_flaws as flaws_of_timed
 from curation.errors import CannotScore
-from curation.scorers.flaws.measures import Crop, Flaws
-from curation.scorers.flaws.measures import find_flaws as flaws_of_timed
 from tests.curation.scorers.camera_moves import camera_move, shifts
 from tests.media import film_frames
 

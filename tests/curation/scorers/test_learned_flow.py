@@ -71,7 +71,7 @@ def test_int8_scores_can_be_mixed_with_float32_ones(rife: RifeMotion, still: np.
     clips = [(np.ascontiguousarray(np.swapaxes(pan, 1, 2)) if tall else pan, times(2)) for pan in pans]
     clips.append((np.zeros((2, 40, 50, 3), np.uint8), times(2)))  # black: no peak to scale by
     int8 = RifeMotion(int8=True)
-    scores = int8._magnitudes(clips)
+    scores = int8.magnitudes(clips)
     assert scores == pytest.approx([rife.score(*clip).score for clip in clips], rel=0.06, abs=0.01)
     assert scores[2] == pytest.approx(int8.score(*clips[2]).score, rel=1e-6)
 

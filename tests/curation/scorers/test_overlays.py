@@ -10,12 +10,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip, Segment
 from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.overlays import SourceLayout, find_overlays, largest_rectangle, source_layout
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
-from curation.scorers.text.text_stage import TextStage
 from curation.source import SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
 from tests.curation.scorers.test_quality import SHOTS, luma

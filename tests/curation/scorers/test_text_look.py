@@ -11,12 +11,12 @@ import numpy as np
 import pytest
 from PIL import Image, ImageDraw, ImageFont
 
+from curation._released.stages import run
+from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotScore
 from curation.scorers.text.text_area import Polygon, PPOCRTextArea
 from curation.scorers.text.text_look import SURELY, TextLook
-from curation.scorers.text.text_stage import TextStage
-from curation.scoring.stages import run
 from tests.curation.scorers.drawn_text import with_text
 from tests.media import film_frames
 
@@ -138,7 +138,7 @@ def test_text_is_measured_without_torch_and_with_another_malloc() -> None:
         "from curation.dataset.segment import FinishedClip\n"
         "from curation.scorers.text.text_area import CraftTextArea\n"
         "from curation.scorers.text.text_look import TextLook\n"
-        "from curation.scorers.text.text_stage import TextStage\n"
+        "from curation._released.text_stage import TextStage\n"
         "frame = np.full((96, 160, 3), 60, np.uint8)\n"
         "cv2.putText(frame, 'TITLE', (30, 60), cv2.FONT_HERSHEY_SIMPLEX, 1, (240, 240, 240), 3)\n"
         "clip = FinishedClip({}, b'', b'', [frame] * 3)\n"

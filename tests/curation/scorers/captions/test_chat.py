@@ -10,13 +10,13 @@ import cv2
 import numpy as np
 import pytest
 
+from curation._released.model_stages import CaptionStage
+from curation._released.stages import run
 from curation.dataset.segment import FinishedClip
 from curation.decisions.lacking import measures
 from curation.errors import CannotScore
 from curation.scorers.captions import chat_api
 from curation.scorers.captions.prompts import PROMPT_OF, presets, prompt
-from curation.scorers.captions.stage import CaptionStage
-from curation.scoring.stages import run
 from curation.weights.registry import load
 from pipelines.job.preflight import Refused, check_weights
 from pipelines.job.spec import SpecError, parse_spec

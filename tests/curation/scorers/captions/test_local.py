@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import torch
 
+from curation._released.model_stages import CaptionStage
 from curation.scorers.captions.local import finished
-from curation.scorers.captions.stage import CaptionStage
 from curation.scoring import int8 as _int8
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import Choice, load, name_of

@@ -1,16 +1,22 @@
-"""Scorers whose model looks at the first, middle and last frame, each by itself."""
+"""Defaults that several built-in scorers share."""
 
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import numpy as np
 
-from curation.scoring.built_in import BuiltIn
-from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context
+from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context, Scorer
+
+
+class BuiltIn(Scorer):
+    """A scorer that takes a whole segment at once, in the actor's own process."""
+
+    batch = 64
+    timeout_s = None
 
 
 class FrameModel(BuiltIn):
-    """One `per_frame` column, from the method `score(frames)` of its role's model."""
+    """One `per_frame` column, from `score(frames)` of its role's model, for the first, middle and last frame."""
 
     stage = "images"
     frames = KEY_FRAMES

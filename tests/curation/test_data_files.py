@@ -2,7 +2,7 @@
 
 import pytest
 
-from curation.dataset.data_files import read_json, read_yaml
+from curation.data_files import read_json, read_yaml
 
 
 @pytest.mark.parametrize(

@@ -8,13 +8,13 @@ import pyarrow as pa
 
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.tracing import span
-from curation.scoring.stages import Stage, run
+from curation.scoring.finished_clip import FinishedClip
 from workers.wire import message, messages, pack, unpack
 
 
-def score_segments(
+def score_block(
     batch: pa.Table,
-    stage: Stage,
+    score: Callable[[Sequence[FinishedClip]], None],
     clock: str,
     *,
     key_frames: bool,
@@ -25,6 +25,7 @@ def score_segments(
     """The messages of a block, the clips in them scored; other messages pass.
 
     Args:
+        score: fills in the columns of a segment's clips, and never raises.
         clock: the column of `schema.SOURCES` that the stage's processor seconds count for.
         key_frames, small_frames: whether a later stage needs these; else they are dropped here.
         spent: what a segment has cost besides, by column of `schema.SOURCES`.
@@ -38,7 +39,7 @@ def score_segments(
             began = time.process_time()
             name = clock.removesuffix("_s")
             with _Warnings() as said, span(name, uri, segment=note["index"], clips=len(segment.clips)):
-                run(stage, segment.clips)
+                score(segment.clips)
             note.setdefault("timings", {})[clock] = time.process_time() - began
             note["timings"] |= {key: note["timings"].get(key, 0.0) + more for key, more in spent().items()}
             if said.messages:

@@ -1,8 +1,8 @@
-"""Fills in the caption columns of clips (Stable Video Diffusion, section 3.1)."""
+"""The caption columns of clips, from the models of the caption roles (Stable Video Diffusion, section 3.1)."""
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -11,26 +11,13 @@ from curation.errors import CannotDecode, CannotScore
 from curation.scorers.captions import caption_flaws
 from curation.scorers.captions.caption_flaws import Written
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
-from curation.video.clip_frames import sample_clip
+from curation.scoring.scorer import ClipInput, Frames
+
+Row = dict[str, Any]
 
 
-class Clip(Protocol):
-    """What the stage needs of a clip."""
-
-    row: dict[str, Any]
-    """Its columns, which the stage adds to."""
-
-    @property
-    def frames(self) -> Sequence[NDArray[np.uint8]]:
-        """The first, middle and last frame, RGB."""
-
-    @property
-    def data(self) -> bytes | memoryview:
-        """The mp4 file."""
-
-
-class CaptionStage:
-    """Captions.
+class Captioners:
+    """The models that caption a clip.
 
     Args:
         spatial, temporal, short, long, merge: models of these roles, each or None. Those between the first and the last
@@ -55,7 +42,7 @@ class CaptionStage:
         self._captioners = {"spatial": spatial, **self._whole, "merged": merge}
         self.models = {f"caption_{kind}": model.name for kind, model in self._captioners.items() if model is not None}
 
-    def spent(self) -> dict[str, float]:
+    def take_usage(self) -> dict[str, float]:
         """What servers have counted since the last call, by column of `schema.SOURCES`."""
         counted: Counter[str] = Counter()
         for model in self._captioners.values():
@@ -64,41 +51,47 @@ class CaptionStage:
                 found.clear()
         return dict(counted)
 
-    def apply(self, clips: Sequence[Clip]) -> None:
-        """Fill in `caption_*`."""
+    def captioned(self, clips: Sequence[ClipInput]) -> list[Row]:
+        """The row of each clip with `caption_*` filled in."""
+        rows = [dict(clip.row) for clip in clips]
         caching = [model for model in self._captioners.values() if model is not None and hasattr(model, "forget")]
         step = max((model.batch for model in caching), default=len(clips) or 1)  # bounds the encoded frames in memory
         for start in range(0, len(clips), step):
+            some = slice(start, start + step)
             try:
                 if self._spatial is not None:
-                    self._caption_frames(clips[start : start + step])
-                self._caption_clips(clips[start : start + step])
+                    self._caption_frames(clips[some], rows[some])
+                self._caption_clips(clips[some], rows[some])
             finally:
                 for model in caching:
                     model.forget()
         if self._merge is not None:
-            pairs = [(clip.row.get("caption_spatial"), clip.row.get("caption_temporal")) for clip in clips]
-            shown = [[clip.frames for clip in clips]] if getattr(self._merge, "takes", "") == "key_frames" else []
-            for clip, answer in zip(clips, self._merge.merge(pairs, *shown), strict=True):
-                clip.row["caption_merged_model"] = self._merge.name
-                if isinstance(answer, CannotScore):
-                    clip.row["caption_merged_error"] = answer.reason
-                else:
-                    clip.row |= {"caption_merged": answer.text, "merge_fallback": answer.reason}
-                    clip.row["caption_merged_flaw"] = caption_flaws.flaw(answer.text)
-        for clip in clips:
-            _judge(clip.row)
+            self._merge_captions(clips, rows)
+        for row in rows:
+            _judge(row)
+        return rows
 
-    def _caption_frames(self, clips: Sequence[Clip]) -> None:
+    def _merge_captions(self, clips: Sequence[ClipInput], rows: Sequence[Row]) -> None:
+        assert self._merge is not None
+        pairs = [(row.get("caption_spatial"), row.get("caption_temporal")) for row in rows]
+        shown = [[list(clip.frames) for clip in clips]] if getattr(self._merge, "takes", "") == "key_frames" else []
+        for row, answer in zip(rows, self._merge.merge(pairs, *shown), strict=True):
+            if isinstance(answer, CannotScore):
+                row["caption_merged_error"] = answer.reason
+            else:
+                row |= {"caption_merged": answer.text, "merge_fallback": answer.reason}
+                row["caption_merged_flaw"] = caption_flaws.flaw(answer.text)
+
+    def _caption_frames(self, clips: Sequence[ClipInput], rows: Sequence[Row]) -> None:
         assert self._spatial is not None
         answers: list[str | CannotScore] = [CannotScore("no_frames", "no frame was decoded")] * len(clips)
-        seen = [index for index, clip in enumerate(clips) if clip.frames]
+        seen = [index for index, clip in enumerate(clips) if len(clip.frames)]
         middles = [clips[index].frames[len(clips[index].frames) // 2] for index in seen]
         for index, answer in zip(seen, self._spatial.caption(middles), strict=True):
             answers[index] = answer
-        _write_captions(clips, "spatial", self._spatial.name, answers)
+        _write_captions(rows, "spatial", answers)
 
-    def _caption_clips(self, clips: Sequence[Clip]) -> None:
+    def _caption_clips(self, clips: Sequence[ClipInput], rows: Sequence[Row]) -> None:
         decoded: dict[tuple[int, int], list[Any]] = {}  # frames or CannotScore, for all captioners that want the same
         for kind, model in self._whole.items():
             takes = getattr(model, "takes", "frames")
@@ -106,7 +99,8 @@ class CaptionStage:
                 shown: list[Any] = [bytes(clip.data) for clip in clips]
             elif takes == "key_frames":
                 shown = [
-                    clip.frames or self._frames(clip, model.frame_count, model.frame_short_side_px) for clip in clips
+                    list(clip.frames) or self._frames(clip, model.frame_count, model.frame_short_side_px)
+                    for clip in clips
                 ]
             else:
                 wanted = (model.frame_count, model.frame_short_side_px)
@@ -116,35 +110,31 @@ class CaptionStage:
             usable = [each for each in shown if not isinstance(each, CannotScore)]
             written = iter(model.caption(usable))
             answers = [each if isinstance(each, CannotScore) else next(written) for each in shown]
-            _write_captions(clips, kind, model.name, answers)
+            _write_captions(rows, kind, answers)
 
-    def _frames(self, clip: Clip, count: int, short_side_px: int) -> list[NDArray[np.uint8]] | CannotScore:
+    def _frames(self, clip: ClipInput, count: int, short_side_px: int) -> list[NDArray[np.uint8]] | CannotScore:
         try:
             rate = count / max(clip.row["duration_s"], 1e-3)
-            return list(sample_clip(clip.data, rate, short_side_px, threads=self._threads)[0])
+            return list(clip.sample(Frames(rate, short_side_px), self._threads)[0])
         except CannotDecode as error:
             return CannotScore(error.reason, str(error))
 
 
-def _write_captions(
-    clips: Sequence[Clip], kind: str, model: str, answers: Sequence[str | Written | CannotScore]
-) -> None:
+def _write_captions(rows: Sequence[Row], kind: str, answers: Sequence[str | Written | CannotScore]) -> None:
     assert kind in CAPTIONS
     column = f"caption_{kind}"
-    for clip, answer in zip(clips, answers, strict=True):
-        clip.row[f"{column}_model"] = model
+    for row, answer in zip(rows, answers, strict=True):
         if isinstance(answer, CannotScore):
-            clip.row[f"{column}_error"] = answer.reason
+            row[f"{column}_error"] = answer.reason
         elif isinstance(answer, Written):
-            clip.row |= {column: answer.text, f"{column}_date": answer.date}
-            clip.row[f"{column}_flaw"] = caption_flaws.flaw(answer.text, cut_off=answer.cut_off)
+            row |= {column: answer.text, f"{column}_date": answer.date}
+            row[f"{column}_flaw"] = caption_flaws.flaw(answer.text, cut_off=answer.cut_off)
         else:
-            clip.row |= {column: answer, f"{column}_flaw": caption_flaws.flaw(answer)}
+            row |= {column: answer, f"{column}_flaw": caption_flaws.flaw(answer)}
 
 
-def _judge(row: dict[str, Any]) -> None:
+def _judge(row: Row) -> None:
     """Fill in `caption_flaw` from all of the clip's captions."""
-    row["caption_flaw_model"] = caption_flaws.NAME
     if clip_caption(row):
         written = {kind: row[f"caption_{kind}"] for kind in CAPTIONS if row.get(f"caption_{kind}")}
         found = (row.get(f"caption_{kind}_flaw") or caption_flaws.flaw(text) for kind, text in written.items())

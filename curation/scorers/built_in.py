@@ -1,0 +1,36 @@
+"""The list of the built-in scorers."""
+
+from curation.scorers.aesthetic.scorer import Aesthetic
+from curation.scorers.captions.scorer import Captions
+from curation.scorers.continuity import Continuity
+from curation.scorers.duplicates.scorer import Fingerprint
+from curation.scorers.embedding.scorer import Embedding
+from curation.scorers.flaws.scorer import Flaws
+from curation.scorers.learned_flow.scorer import LearnedFlow
+from curation.scorers.motion.scorer import Motion
+from curation.scorers.niqe.scorer import Niqe
+from curation.scorers.nsfw import Nsfw
+from curation.scorers.overlays.scorer import Bars, Overlays
+from curation.scorers.quality.scorer import Quality
+from curation.scorers.similarity import Similarity
+from curation.scorers.text.scorer import Text
+from curation.scoring.scorer import Scorer
+
+SCORERS: tuple[Scorer, ...] = (
+    Continuity(),
+    Flaws(),
+    Bars(),
+    Fingerprint(),
+    Overlays(),
+    Quality(),
+    Motion(),
+    Text(),
+    LearnedFlow(),
+    Captions(),
+    Embedding(),
+    Niqe(),
+    Nsfw(),
+    Aesthetic(),
+    Similarity(),
+)
+"""In the order in which they run: by stage, and each after those whose columns it reads."""

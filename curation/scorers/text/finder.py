@@ -1,0 +1,96 @@
+"""Text area and watermark of every clip, from the text boxes of its first, middle and last frame."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import Any, Protocol, TypeVar
+
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.errors import CannotScore
+from curation.scorers.evidence import clean_box
+from curation.scorers.text.fast_text import FastTextArea
+from curation.scorers.text.text_area import Polygon, union_mask
+from curation.scorers.text.text_look import TextLook
+from curation.scorers.text.watermark import watermark_columns
+from curation.scoring.batching import Batches
+
+_Answer = TypeVar("_Answer")
+Images = Sequence[NDArray[np.uint8]]
+
+
+class TextDetector(Protocol):
+    """What finds text: see `curation.scorers.text.text_area`."""
+
+    name: str
+
+    def detect(self, frames: Sequence[NDArray[np.uint8]]) -> list[list[Polygon]]:
+        """Text boxes of each frame. Raises CannotScore."""
+
+
+@dataclass(frozen=True)
+class _Found:
+    """The text of a frame, and the name of what had the last word on it."""
+
+    boxes: list[Polygon]
+    by: str
+
+
+class TextFinder:
+    """Measures `text_area`, `text_area_cropped` and `watermark` with a detector."""
+
+    def __init__(self, detector: TextDetector, *, batch: int = 12, look: TextLook | None = None) -> None:
+        """`batch`: frames per call of the detector; frames of several clips go together. `look`: spares the detector
+        what it need not see, clip by clip."""
+        self._detector = detector
+        self._look = look
+        self._batches = Batches(batch, detector.name)
+
+    def columns(self, clips: Sequence[Images], rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any] | CannotScore]:
+        """The columns of each clip, from its frames and its row; `text_area_cropped` only with a clean rectangle."""
+        if self._look or isinstance(self._detector, FastTextArea):  # they compare the frames of one clip
+            texts = [answers_by_clip(self._find, [frames])[0] for frames in clips]
+        else:
+            texts = answers_by_clip(self._find, clips)
+        return [
+            found if isinstance(found, CannotScore) else _columns(frames, row, found)
+            for frames, row, found in zip(clips, rows, texts, strict=True)
+        ]
+
+    def _find(self, frames: Sequence[NDArray[np.uint8]]) -> list[_Found]:
+        """Raises CannotScore."""
+        if self._look is None:
+            return [_Found(boxes, self._detector.name) for boxes in self._batches.map(self._detector.detect, frames)]
+        views = self._look.views(frames)
+        asked = list({id(view): view for view in views if view}.values())
+        boxes = self._batches.map(self._detector.detect, [view.picture for view in asked])
+        seen = {id(view): view.on_frame(found) for view, found in zip(asked, boxes, strict=True)}
+        return [_Found(seen[id(view)], self._detector.name) if view else _Found([], self._look.name) for view in views]
+
+
+def answers_by_clip(
+    model: Callable[[Images], Sequence[_Answer]], clips: Sequence[Images]
+) -> list[Sequence[_Answer] | CannotScore]:
+    """A model's answers for the frames of each clip, or why there are none. Clips share a call where they can."""
+    frames = [frame for clip in clips for frame in clip]
+    try:
+        answers = model(frames) if frames else []
+    except CannotScore as error:
+        if len(clips) == 1:
+            return [error]
+        return [answers_by_clip(model, [clip])[0] for clip in clips]  # to find out which one it cannot take
+    no_frames = CannotScore("no_frames", "no frame was decoded")
+    ends = accumulate(map(len, clips))
+    return [answers[end - len(clip) : end] if len(clip) else no_frames for clip, end in zip(clips, ends, strict=True)]
+
+
+def _columns(frames: Images, row: Mapping[str, Any], found: Sequence[_Found]) -> dict[str, Any]:
+    boxes = [each.boxes for each in found]
+    masks = [union_mask(each, *frame.shape[:2]) for each, frame in zip(boxes, frames, strict=True)]
+    columns = watermark_columns(frames, boxes)
+    columns["text_area"] = [np.count_nonzero(mask) / mask.size for mask in masks]
+    columns["text_area_by"] = [each.by for each in found]
+    if (box := clean_box(row, *masks[0].shape)) and box.area:
+        columns["text_area_cropped"] = [np.count_nonzero(box.of(mask)) / box.area for mask in masks]
+    return columns

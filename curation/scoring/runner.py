@@ -1,0 +1,87 @@
+"""The one way in which a scorer is run: it gets the frames that it declared, and a failure costs one clip's score."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from curation.errors import CannotDecode, CannotScore
+from curation.scoring.batching import Batches
+from curation.scoring.clip_input import clip_input
+from curation.scoring.finished_clip import FinishedClip
+from curation.scoring.loaded import load
+from curation.scoring.plan import Task
+from curation.scoring.scorer import ClipInput, Context, Scorer
+
+
+@dataclass
+class Runner:
+    """Fills in the columns of one scorer.
+
+    Attributes:
+        scorer: its declaration.
+        score: gives the columns of each clip, as `curation.scoring.loaded.Loaded` does, here or in another process.
+        models: the columns, and what measures each.
+        take_usage: see `Scorer.take_usage`.
+    """
+
+    scorer: Scorer
+    score: Callable[[Sequence[ClipInput]], Sequence[Mapping[str, Any]]]
+    models: Mapping[str, str]
+    threads: int = 1
+    take_usage: Callable[[], Mapping[str, float]] = dict
+
+    def run(self, clips: Sequence[FinishedClip]) -> None:
+        """Score the clips that no gate has stopped, a batch at a time. Never raises."""
+        waiting = [clip for clip in clips if clip.row.get("gate") is None]
+        for start in range(0, len(waiting), self.scorer.batch):
+            each_on_failure(self._fill_in, waiting[start : start + self.scorer.batch], self.fail)
+
+    def fail(self, clip: FinishedClip, reason: str) -> None:
+        """Record why the clip has none of the columns."""
+        self._write(clip, {f"{column}_error": reason for column in self.models})
+
+    def _fill_in(self, clips: Sequence[FinishedClip]) -> None:
+        """Raises what the scorer raises."""
+        shown = []
+        for clip in clips:
+            try:
+                given = clip_input(clip, self.scorer.frames, needs_luma=self.scorer.needs_luma, threads=self.threads)
+                shown.append((clip, given))
+            except CannotDecode as error:
+                self.fail(clip, error.reason)
+        results = self.score([given for _, given in shown]) if shown else []
+        for (clip, _), columns in zip(shown, results, strict=True):
+            self._write(clip, columns)
+
+    def _write(self, clip: FinishedClip, columns: Mapping[str, Any]) -> None:
+        clip.row |= {f"{column}_model": model for column, model in self.models.items()} | dict(columns)
+
+
+def in_this_process(task: Task, context: Context, models: dict[str, Any]) -> Runner:
+    """Load a task. `models`: see `curation.scoring.loaded.load`."""
+    loaded = load(task, context, models)
+    scorer = loaded.scorer
+    batches = Batches(scorer.batch, scorer.name)
+    return Runner(scorer, partial(batches.map, loaded), task.models(), context.threads, scorer.take_usage)
+
+
+def each_on_failure(
+    work: Callable[[Sequence[FinishedClip]], None],
+    clips: Sequence[FinishedClip],
+    fail: Callable[[FinishedClip, str], None],
+) -> None:
+    """`work` on all clips, and if that raises, on each alone. An exception becomes the reason of its clip."""
+    before = [dict(clip.row) for clip in clips]
+    try:
+        work(clips)
+    except Exception as error:  # the boundary of one item, whatever it does to a model
+        for clip, row in zip(clips, before, strict=True):
+            clip.row = row
+        if len(clips) > 1:
+            for clip in clips:
+                each_on_failure(work, [clip], fail)
+        elif isinstance(error, CannotScore):
+            fail(clips[0], error.reason)
+        else:
+            fail(clips[0], f"internal_error: {type(error).__name__}: {error}")

@@ -1,0 +1,45 @@
+"""The built-in scorers are ordinary scorers: users can copy them."""
+
+import importlib
+import pkgutil
+
+import pytest
+
+import curation.scorers
+from curation.scorers.built_in import SCORERS
+from curation.scorers.overlays.scorer import Bars
+from curation.scoring.custom import Packed
+from curation.scoring.dependencies import columns_of, inputs_of
+from curation.scoring.finished_clip import FinishedClip
+from curation.scoring.plan import Task
+from curation.scoring.runner import in_this_process
+from curation.scoring.scorer import STAGES, ClipInput, Context, Scorer
+from curation.source import SourceSettings, SourceStage
+from tests.media import Shot, make_film
+
+
+def test_the_list_has_every_scorer_by_stage_and_after_its_inputs():
+    listed = pkgutil.iter_modules(curation.scorers.__path__, "curation.scorers.")
+    modules = [importlib.import_module(f"{each.name}.scorer" if each.ispkg else each.name) for each in listed]
+    classes = {kind for module in modules for kind in vars(module).values() if isinstance(kind, type)}
+    assert {kind for kind in classes if issubclass(kind, Scorer) and kind.columns} == set(map(type, SCORERS))
+    stages = [STAGES.index(scorer.stage) for scorer in SCORERS]
+    assert stages == sorted(stages)
+    for place, scorer in enumerate(SCORERS):
+        needed = {name for column in scorer.columns for name in inputs_of(scorer, column)}
+        assert not needed & columns_of(SCORERS[place + 1 :]).keys(), scorer.name
+
+
+@pytest.mark.parametrize("interface", [Scorer, ClipInput, Context])
+def test_the_interface_has_no_private_hook(interface):
+    assert not [name for name in vars(interface) if name.startswith("_") and not name.endswith("__")]
+
+
+def test_a_users_copy_of_a_scorer_that_reads_luma_gives_the_same(tmp_path):
+    make_film(tmp_path / "a.mp4", [Shot("bunny", 40)])
+    segment, _ = SourceStage(SourceSettings(min_s=1.0)).run(tmp_path / "a.mp4")
+    (scored,) = segment.clips
+    copy = Packed(Bars())
+    clip = FinishedClip({name: scored.row[name] for name in ("width", "height")}, scored.data, b"")
+    in_this_process(Task(copy, tuple(copy.columns), {}), Context(), {}).run([clip])
+    assert clip.row["picture_area"] == scored.row["picture_area"] == 1.0
