@@ -63,6 +63,6 @@ def test_the_flow_actor_scores_a_segment():
 def test_the_caption_actor_judges_the_captions_that_a_clip_has():
     from workers.model_actors import CaptionActor
 
-    row = {"caption_spatial": "I cannot help with that request."}
+    row = {"duration_s": 1.0, "caption_spatial": "I cannot help with that request."}
     clip = FinishedClip(row, b"", b"", list(film_frames("bikes.mp4", 3)))
     assert scored_by(CaptionActor({}, False), clip)["caption_flaw"] == "refusal"
