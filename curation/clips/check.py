@@ -7,23 +7,32 @@ import numpy as np
 from av.video.frame import VideoFrame
 
 from curation.clips.clip import ClipSpan
+from curation.video.order import OrderCheck, corrected_times
 from curation.video.probe import VideoInfo
 
 
 def check_clip(data: bytes, info: VideoInfo, span: ClipSpan, decoded: int = 1) -> str | None:
-    """What is wrong with the clip of `span`, or None. Reads every packet, decodes the first `decoded` frames only."""
+    """What is wrong with the clip of `span`, or None.
+
+    Reads every packet. Decodes the first `decoded` frames only, unless the order of its times is suspect.
+    """
     try:
         with av.open(io.BytesIO(data), "r", format="mp4") as container:
             stream = container.streams.video[0]
             clip, film = stream.time_base, info.time_base
             assert clip is not None
             size = stream.codec_context.width, stream.codec_context.height
-            frames, times = list[VideoFrame](), []
+            frames, times, order = list[VideoFrame](), [], OrderCheck(stream.codec_context)
+            # The headers of MPEG-4 do not show a packed stream, and it decodes quickly.
+            may_be_packed = stream.codec_context.name == "mpeg4" and stream.codec_context.has_b_frames
             for packet in container.demux(stream):
                 if packet.size and packet.pts is not None:
                     times.append(packet.pts)
+                    order.see(packet, packet.pts)
                 if len(frames) < decoded:
                     frames += stream.codec_context.decode(packet if packet.size else None)
+        if (order.suspect or may_be_packed) and _is_out_of_order(data):
+            return "its frame times are not in the order in which its frames are shown"
     except (av.error.FFmpegError, IndexError) as error:
         return f"the clip cannot be read back ({error})"
     shown = np.sort(np.array(times, dtype=np.int64))
@@ -39,3 +48,9 @@ def check_clip(data: bytes, info: VideoInfo, span: ClipSpan, decoded: int = 1) -
     if any((frame.width, frame.height) != size for frame in frames):
         return f"its frames are not all {size[0]}x{size[1]}, as its header says"
     return None
+
+
+def _is_out_of_order(data: bytes) -> bool:
+    with av.open(io.BytesIO(data), "r", format="mp4") as container:
+        stream = container.streams.video[0]
+        return corrected_times(stream.codec_context, container.demux(stream)) is not None

@@ -17,7 +17,7 @@ from av.video.frame import VideoFrame
 from curation.clips.assemble import ClipError, Job
 from curation.clips.clip import MODES, Clip, ClipFailure, ClipSpan, Mode
 from curation.clips.encode import keeps_pixels, output_codec
-from curation.clips.keys import SPLICED_CODECS, entry_frames, lacks_presentation_times
+from curation.clips.keys import SPLICED_CODECS, entry_frames
 from curation.clips.layout import Layout, exact_layout, keyframe_layout, smart_layout
 from curation.clips.pictures import Pictures, telecined_pictures
 from curation.clips.sound import Sound, SoundReader
@@ -93,14 +93,14 @@ class _Pass:
         self.weaver = Weaver(pictures.first) if pictures is not None and pictures.first is not None else None
         if pictures is not None:
             self.decoded[:-1] |= self.decoded[1:] & pictures.split[1:]
-        self.ranges = deque(decode_ranges(info, np.flatnonzero(self.decoded)))
+        # Only from a true keyframe are the frames surely exact, and one pass can afford to start there.
+        self.ranges = deque(decode_ranges(replace(info, recovery_points=()), np.flatnonzero(self.decoded)))
         self.number_of = {int(at): number for number, at in enumerate(info.pts)}
         self.open: deque[Job] = deque()
         self.next_span = 0
         self._decoding = False  # the decoder is inside a range
         self._begun = False  # a listed packet was read
         self._unlisted = False  # the packet before this one shows no frame of the film
-        self._untimed = False  # the file does not say when frames are shown
 
     def run(self) -> Iterator[Clip | ClipFailure]:
         container, stream = open_video(self.info.path, index=self.info.stream)
@@ -108,13 +108,12 @@ class _Pass:
             self.stream = stream
             audio = first_audio_stream(container)
             self.sound = None if audio is None else SoundReader(audio)
-            self._untimed = lacks_presentation_times(self.info, stream)
             self.decoder = open_decoder(self.info, stream, self.threads)
             streams = [stream] if self.sound is None else [stream, self.sound.stream]
             broken: str | None = None
             self._open_jobs(0)
             try:
-                for packet in packets_of(container, *streams):
+                for packet in packets_of(container, *streams, times=self.info.corrected_times):
                     if packet.size == 0:
                         continue
                     if packet.stream_index != stream.index:
@@ -241,21 +240,15 @@ class _Pass:
     def _finish(self, job: Job, broken: str | None) -> Clip | ClipFailure:
         span = self.spans[job.index]  # the job's own may count in the times of a film's pictures
         try:
-            if self._untimed:
-                raise ClipError(
-                    "no_presentation_times",
-                    f"{self.info.path}: its packets do not say when their frames are shown (B-frames in AVI); "
-                    "re-encode it first: ffmpeg -i VIDEO NEW.mp4",
-                )
             if broken is not None and not job.complete and job.failure is None:
                 raise ClipError("corrupt", broken)
             clip = job.finish(self._sound_of(job), self.mode)
             scan = clip.scan if clip.frames == job.span.frames else "detelecined"
             return replace(clip, span=span, scan=scan)
         except (ClipError, av.error.FFmpegError, ValueError) as error:
-            if job.layout.copied and self.mode == "smart" and broken is None and not self._untimed:
-                # This stream's packets do not go together with ours, or not with a decoder that begins at a key frame
-                # (periodic intra refresh). Re-encoding the whole clip works where anything does.
+            if job.layout.copied and self.mode == "smart" and broken is None:
+                # This stream's packets do not go together with ours, or not with a decoder that begins at a key frame.
+                # Re-encoding the whole clip works where anything does.
                 pictures = self.pictures and replace(self.pictures, spans=[self.pictures.spans[job.index]])
                 return next(_Pass(self.info, [span], "exact", self.threads, pictures).run())
             if isinstance(error, ClipError):

@@ -1,7 +1,7 @@
 """Which key frames copied packets may begin at. A key flag alone does not say so in H.264.
 
-There it also stands on the intra pictures of open GOPs and on the recovery points of periodic intra refresh. Frames
-after these may name frames before them (only to be forgotten, in the best case), which a decoder reports as an error;
+There it also stands on the intra pictures of open GOPs. Frames after these may name frames before them (only to be
+forgotten, in the best case), which a decoder reports as an error;
 and nothing in H.264 tells it that a splice lies before them. So only IDR pictures count. In HEVC every key frame
 does, because its BLA picture type is made for splices (H.265, 3.11); in VP9, AV1 and MPEG-4 a key frame stands alone.
 """
@@ -37,15 +37,8 @@ def entry_frames(info: VideoInfo) -> np.ndarray:
 
 
 def lacks_presentation_times(info: VideoInfo, stream: VideoStream) -> bool:
-    """Whether times in the file follow decoding order although frames are reordered: H.264 with B-frames in AVI."""
-    in_order = bool((info.decode_rank[1:] > info.decode_rank[:-1]).all())
-    return (
-        info.container == "avi"
-        and info.codec in ("h264", "hevc")
-        and in_order
-        and info.frames > 1
-        and bool(stream.codec_context.has_b_frames)
-    )
+    """Whether the file's own times are not in display order, as with B-frames in AVI. `info` has the right ones."""
+    return info.corrected_times is not None
 
 
 def _idr_frames(info: VideoInfo) -> np.ndarray:
@@ -53,11 +46,9 @@ def _idr_frames(info: VideoInfo) -> np.ndarray:
     found: list[int] = []
     container, stream = open_video(info.path, index=info.stream)
     with container:
-        if lacks_presentation_times(info, stream):
-            return np.empty(0, dtype=np.int64)
         try:
             size = bitstream.length_size("h264", stream.codec_context.extradata)
-            for packet in packets_of(container, stream):
+            for packet in packets_of(container, stream, times=info.corrected_times):
                 if packet.is_keyframe and packet.size:
                     at = packet.pts if packet.pts is not None else packet.dts
                     number = number_of.get(at) if at is not None else None

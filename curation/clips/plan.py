@@ -117,12 +117,17 @@ def _as_stored(info: VideoInfo, cuts: "Sequence[Cut]") -> "Sequence[Cut]":
 
 def _first_decodable(info: VideoInfo, start: int) -> int:
     """The first frame from `start` on that can be decoded: none before the first key frame of its recording, but in an
-    mp4 whose key frame is hidden by an edit list (it is still there to decode from)."""
+    mp4 whose key frame is hidden by an edit list (it is still there to decode from). The first whole frame of intra
+    refresh counts as a key frame."""
     recording = max((each for each in (*info.clock_restarts, *info.dropouts) if each <= start), default=0)
-    if not recording and info.container.startswith("mov") and not info.keyframe[int(np.argmin(info.decode_rank))]:
+    refreshes = [(first, whole) for first, whole in info.recovery_points if first >= recording]
+    starts_refreshing = bool(refreshes) and refreshes[0][0] == 0
+    key_is_hidden = info.container.startswith("mov") and not info.keyframe[int(np.argmin(info.decode_rank))]
+    if not recording and key_is_hidden and not starts_refreshing:
         return start
     key = recording + int(np.argmax(info.keyframe[recording:]))
-    return max(start, key) if info.keyframe[key] else info.frames
+    first_whole = min([key if info.keyframe[key] else info.frames, *(whole for _, whole in refreshes[:1])])
+    return max(start, first_whole)
 
 
 def _shots(frames: int, cuts: Sequence[tuple[int, int]]) -> tuple[list[tuple[int, int]], list[tuple[int, int]]]:

@@ -60,9 +60,9 @@ def check_supported(path: str, width: int, height: int, color: Color) -> None:
 
 
 def first_frame(context: VideoCodecContext, key_frames: Iterable[av.Packet]) -> VideoFrame | None:
-    """The first of these packets that can be decoded alone, without deblocking."""
+    """The first of these packets that can be decoded alone, without deblocking; of a recovery point, in part."""
     context.thread_count = 1  # more would take longer to start than one frame takes
-    context.options = {**context.options, **DECODER_LIMIT, "skip_loop_filter": "all"}
+    context.options = {**context.options, **DECODER_LIMIT, "skip_loop_filter": "all", "flags2": "+showall"}
     for packet in key_frames:
         with suppress(av.error.FFmpegError, ValueError):
             for frame in [*context.decode(packet), *context.decode(None)]:

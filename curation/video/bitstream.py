@@ -160,6 +160,27 @@ def undecorated(codec: str, nals: Iterable[bytes]) -> list[bytes]:
     return [nal for nal in kept if nal_type(codec, nal) not in _SEI[codec] or nal[header] in _HDR10]
 
 
+def sei_messages(codec: str, nals: Iterable[bytes]) -> dict[int, bytes]:
+    """The payloads of an access unit's supplemental information, by type (H.264, 7.3.2.3.1)."""
+    messages = {}
+    for nal in nals:
+        if nal_type(codec, nal) != _SEI[codec][0]:
+            continue
+        data, at = unescaped(nal), 1 if codec == "h264" else 2
+        while at + 2 < len(data):
+            kind, at = _sei_number(data, at)
+            size, at = _sei_number(data, at)
+            messages[kind] = data[at : at + size]
+            at += size
+    return messages
+
+
+def _sei_number(data: bytes, at: int) -> tuple[int, int]:
+    """The sum of the bytes from `at` to the first below 255, and the offset after it."""
+    end = len(data) - len(data[at:].lstrip(b"\xff")) + 1
+    return sum(data[at:end]), end
+
+
 def is_idr(nals: Iterable[bytes]) -> bool:
     """Whether an H.264 access unit is an instantaneous decoder refresh: no later frame looks behind it."""
     return any(nal_type("h264", nal) == H264_IDR for nal in nals)

@@ -38,20 +38,19 @@ def decode_ranges(info: VideoInfo, wanted: np.ndarray) -> list[tuple[int, int]]:
     """Ranges of decoding order that yield the frames `wanted` (frame numbers), each starting at a key frame.
 
     A frame shown before its GOP's key frame (a leading picture of an open GOP) also needs the GOP before.
+    With intra refresh, a range starts at the last recovery point from which its first frame is whole.
     """
     wanted = np.unique(np.asarray(wanted, dtype=np.int64))
     if len(wanted) == 0:
         return []
-    keys = np.flatnonzero(info.keyframe)
-    key_ranks = np.sort(info.decode_rank[keys])
-    if len(key_ranks) == 0 or key_ranks[0] != 0:
-        key_ranks = np.concatenate([[0], key_ranks])  # no key flag at the start: decoding starts there all the same
-    by_rank = np.argsort(info.decode_rank)
+    keys = [(key, key) for key in np.flatnonzero(info.keyframe).tolist()]
+    refreshes = [point for point in info.recovery_points if point[0] > 0]  # one at frame 0 may be behind an edit list
+    entries, first_whole = np.array(sorted([*keys, *refreshes]), dtype=np.int64).reshape(-1, 2).T
+    entry_ranks = np.append(0, info.decode_rank[entries])  # before the first entry, decoding starts at the first packet
     ranks = info.decode_rank[wanted]
-    gops = np.searchsorted(key_ranks, ranks, side="right") - 1
-    leading = info.pts[wanted] < info.pts[by_rank[key_ranks[gops]]]
-    starts = key_ranks[np.maximum(gops - leading, 0)]
-    stops = ranks + 1
+    whole_by_then = np.searchsorted(np.maximum.accumulate(first_whole), wanted, side="right")
+    stored_before = np.searchsorted(np.maximum.accumulate(entry_ranks), ranks, side="right") - 1
+    starts, stops = entry_ranks[np.minimum(whole_by_then, stored_before)], ranks + 1
     merged: list[tuple[int, int]] = []
     for start, stop in sorted(zip(starts.tolist(), stops.tolist(), strict=True)):
         if merged and start < merged[-1][1]:
@@ -98,7 +97,8 @@ def decode(
     ranges = decode_ranges(info, numbers)
     if not ranges:
         return
-    container, stream = open_video(info.path, known=info.container.startswith("mov"), index=info.stream)
+    header_suffices = info.container.startswith("mov") and info.corrected_times is None  # else it hides B-frames
+    container, stream = open_video(info.path, known=header_suffices, index=info.stream)
     with container:
         if stream.codec_context is None:
             raise CannotDecode("unknown_codec", f"{info.path}: no decoder for its video stream")
@@ -137,8 +137,10 @@ def _feed(
     ranks = [*info.decode_rank.tolist(), info.frames]  # the last one: of `resume_at` where nothing more is wanted
     skips = [_SKIP_FRAME[level] for level in levels.tolist()]
     by_rank = np.argsort(info.decode_rank)
-    # A seek would miss what `packets_of` carries along: shifted times and new parameter sets.
-    can_seek = info.container.split(",")[0] in _INDEXED_CONTAINERS and not info.restarts and not info.format_runs
+    # A seek would miss what `packets_of` carries along: shifted or corrected times, new parameter sets, and
+    # the frames of packed MPEG-4.
+    carries = info.restarts or info.format_runs or info.corrected_times is not None or info.codec == "mpeg4"
+    can_seek = info.container.split(",")[0] in _INDEXED_CONTAINERS and not carries
     unfiltered = not loop_filter and info.codec == "vp9" and not info.side_alpha
     given = -1  # the last frame that was given out
 
@@ -158,7 +160,7 @@ def _feed(
             return []  # a damaged packet; the decoder resumes at the next usable one
 
     at_rank = -1  # of the last packet read
-    packets = packets_of(container, stream)
+    packets = packets_of(container, stream, times=info.corrected_times)
     for start, stop in ranges:
         if info.packets is not None:
             packets = map(info.packets.__getitem__, range(start, len(info.packets)))  # none comes before its rank

@@ -6,6 +6,7 @@
 
 Two frames in one chunk are two packets here, and the empty ones none. Each frame is shown in the chunk that it belongs
 to: B-frames one packet earlier than they are stored, the frame that they refer to in place of the last of them.
+A remux into Matroska or MP4 keeps the chunks as they are.
 """
 
 import re
@@ -36,7 +37,7 @@ def relabelled(data: bytes) -> bytes:
 
 def _is_packed(stream: VideoStream) -> bool:
     context = stream.codec_context
-    if context is None or context.codec.canonical_name != "mpeg4" or stream.container.format.name != "avi":
+    if context is None or context.codec.canonical_name != "mpeg4":
         return False
     return _PACKED.search(context.extradata or b"") is not None
 
@@ -81,6 +82,9 @@ def _kind(packet: av.Packet) -> int | None:
 def _timed(group: list[av.Packet]) -> list[av.Packet]:
     """The same packets, with the times at which they are shown."""
     times = [packet.dts for packet in group]
+    if group and group[0].stream.container.format.name != "avi":  # a remux has guessed the chunks' presentation times
+        stated = [packet.pts if packet.pts is not None else packet.dts for packet in group]
+        times = [*sorted(stated, key=lambda at: at or 0)]
     for packet, at in zip(group, times[-1:] + times[:-1], strict=True):
         packet.pts = at
     return group

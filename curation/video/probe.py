@@ -1,17 +1,15 @@
-"""What a film is, read from its headers and packets without decoding a frame.
+"""What a film is, read from its headers and packets without decoding a frame, unless its times are suspect.
 
 Everything downstream speaks in presentation timestamps (pts) of the video stream; a frame's number is its rank
 in presentation order, counted from 0. `probe` demuxes the whole file once (about 1000 times real time).
 """
 
-import bisect
 import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from fractions import Fraction
-from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -19,16 +17,22 @@ import av
 import numpy as np
 from av.audio.stream import AudioStream
 from av.stream import Stream
-from av.video.format import VideoFormat
+from av.video.codeccontext import VideoCodecContext
 from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 
 from curation.errors import CannotDecode
 from curation.video._format import DECODER_LIMIT, Format, FormatChanges, check_supported, first_frame, with_extradata
+from curation.video._keyframes import Keyframes
 from curation.video._lost_frames import after_losses
 from curation.video.color import Color
+from curation.video.info import AudioInfo as AudioInfo
+from curation.video.info import VideoInfo as VideoInfo
+from curation.video.info import _in_format
+from curation.video.order import OrderCheck, corrected_times, retimed
 from curation.video.packed import unpacked
 from curation.video.references import BFrameReferences
+from curation.video.stereo import layout_of_tags
 from curation.video.timeline import continued, is_gap, usual_step
 
 _FORMATS = (
@@ -46,153 +50,6 @@ _KEPT_BYTES = 64 << 20  # files up to this size are kept in memory while they ar
 _VP8_SHOWN = 0x10  # of a packet's first byte (RFC 6386, 9.1): else it is only there to predict others from
 _REORDERED = 8  # frames by which a damaged packet may be shown from the gap that it is stored beside
 _ENTRIES = 3  # key frames tried for the film's rotation: the first may be damaged
-
-
-@dataclass(frozen=True)
-class AudioInfo:
-    """The audio stream that players choose."""
-
-    codec: str
-    sample_rate: int  # Hz
-    channels: int
-    start_s: float
-    duration_s: float
-
-
-@dataclass(frozen=True, eq=False)
-class VideoInfo:
-    """One film's video stream. Arrays have one entry per frame, in presentation order."""
-
-    path: str
-    container: str
-    codec: str
-    profile: str
-    pixel_format: str
-    bit_depth: int
-    width: int  # stored pixels, before rotation and aspect correction
-    height: int
-    rotation: int  # degrees clockwise that show the film upright, after `flipped`: 0, 90, 180 or 270
-    sample_aspect_ratio: Fraction
-    color_range: str  # "tv", "pc" or "unspecified"
-    color_space: str
-    time_base: Fraction  # seconds per pts unit
-    nominal_rate: Fraction  # frames per second
-    pts: np.ndarray  # int64, strictly increasing
-    packet_size: np.ndarray  # int64, bytes of the packet that carries the frame
-    keyframe: np.ndarray  # bool: the packet is flagged as a random-access point
-    decode_rank: np.ndarray  # int64: position of the frame's packet in decoding (file) order, from 0
-    end_pts: int  # pts at which the last frame's display ends
-    audio: AudioInfo | None
-    flipped: bool = False  # shown as in a mirror: its rows change places, top for bottom, before the rotation
-    b_frames_optional: bool = False  # surely no other frame refers to B-frames (references.py)
-    references_kept: int = 16  # reference frames that the decoder keeps, at most; known where b_frames_optional
-    restarts: bool = False  # its timestamps start again, as in joined recordings; `pts` runs on
-    packets: list[av.Packet] | None = field(default=None, repr=False)  # as read, of a small file: it is not read again
-    stream: int | None = None  # its index in the file
-    field_order: int = 1  # libav's AVFieldOrder, as the file states it: 0 unknown, 1 progressive, else interlaced
-    interlaced: bool = False  # its fields were taken one after the other: fields.py looks at them, not `probe`
-    decoder_options: dict[str, str] = field(default_factory=dict)  # needed to start anywhere but at the first packet
-    color: Color | None = None  # with what players assume where tags are missing
-    clock_restarts: tuple[int, ...] = ()  # first frames after a restart of the clock
-    dropouts: tuple[int, ...] = ()  # first frames after a gap in which packets were lost
-    format_runs: tuple[tuple[int, Format], ...] = ()  # (first frame, format) of each run, if there are several
-    side_alpha: bool = False  # VP8 or VP9 with an alpha channel beside the packets
-
-    @property
-    def frames(self) -> int:
-        return len(self.pts)
-
-    @cached_property
-    def times_s(self) -> np.ndarray:
-        """Display time of each frame in seconds from the first frame (float64)."""
-        return (self.pts - self.pts[0]) * float(self.time_base)
-
-    @property
-    def duration_s(self) -> float:
-        return float((self.end_pts - int(self.pts[0])) * self.time_base)
-
-    @cached_property
-    def gaps(self) -> np.ndarray:
-        """Per frame, the time after it in which there is no video (pts units); 0 for most."""
-        if self.frames < 3:
-            return np.zeros(self.frames, np.int64)
-        steps, usual = np.diff(self.pts, append=self.end_pts), usual_step(self.pts)
-        return np.where(is_gap(steps, usual, self.time_base), steps - usual, 0)
-
-    @cached_property
-    def footage_s(self) -> float:
-        """The duration without gaps."""
-        return float((self.end_pts - int(self.pts[0]) - int(self.gaps.sum())) * self.time_base)
-
-    @cached_property
-    def breaks(self) -> list[int]:
-        """Frames that no clip may continue into: after a gap, a restart of the clock, or a change of format."""
-        after_gaps = (np.flatnonzero(self.gaps[:-1]) + 1).tolist()
-        return sorted({*after_gaps, *self.clock_restarts, *(first for first, _ in self.format_runs[1:])})
-
-    @cached_property
-    def _by_format(self) -> "dict[Format, VideoInfo]":
-        return {
-            each: self if each == self.format_runs[0][1] else _in_format(self, each) for _, each in self.format_runs
-        }
-
-    def at_frame(self, frame: int) -> "VideoInfo":
-        """The same video, described by the format of this frame."""
-        run = bisect.bisect_right(self.format_runs, frame, key=lambda each: each[0])
-        return self._by_format[self.format_runs[run - 1][1]] if run else self
-
-    @cached_property
-    def anchors(self) -> np.ndarray:
-        """Numbers, increasing, of the frames before which no frame is decoded that is shown later: I- and P-frames."""
-        order = np.argsort(self.decode_rank)
-        return np.sort(order[order == np.maximum.accumulate(order)])
-
-    @cached_property
-    def leads(self) -> np.ndarray:
-        """Bool per frame: after it frames are decoded that are shown before it (the key frame of an open GOP)."""
-        latest = np.maximum.accumulate(self.decode_rank)
-        return np.append(False, latest[:-1]) > self.decode_rank
-
-    @property
-    def note(self) -> str:
-        """What a person should know about breaks in the video; nothing as a rule."""
-        return self.discontinuity[1]
-
-    @property
-    def discontinuity(self) -> tuple[str | None, str]:
-        """(reason, message) about the first kind of break that the video has."""
-        gaps = (np.flatnonzero(self.gaps[:-1]) + 1).tolist()
-        changes = [first for first, _ in self.format_runs[1:]]
-        for reason, frames, what in (
-            ("timestamps_restart", self.clock_restarts, "its timestamps start again"),
-            ("format_changes", changes, "its frame size, rate or color format changes"),
-            ("timestamp_gaps", gaps, f"its timestamps skip {self.duration_s - self.footage_s:.1f} s in all, first"),
-        ):
-            if frames:
-                before = frames[0] - 1
-                at_s = float((int(self.pts[before + 1] - self.pts[0]) - int(self.gaps[before])) * self.time_base)
-                more = f" ({len(frames)} times)" * (len(frames) > 1)
-                return reason, f"{what} after {at_s:.1f} s{more}; clips are cut there"
-        return None, ""
-
-    @property
-    def display_size(self) -> tuple[int, int]:
-        """(width, height) in square pixels, upright."""
-        width, height = round(self.width * self.sample_aspect_ratio), self.height
-        return (height, width) if self.rotation in (90, 270) else (width, height)
-
-    @property
-    def start_s(self) -> float:
-        """The first frame's time in the container's clock, in seconds."""
-        return float(int(self.pts[0]) * self.time_base)
-
-    @cached_property
-    def is_vfr(self) -> bool:
-        """Whether frame durations differ by more than the rounding of the time base."""
-        if self.frames < 3:
-            return False
-        steps = np.diff(self.pts)
-        return bool(steps.max() - steps.min() > max(1.0, 0.02 * float(np.median(steps))))
 
 
 def open_video(
@@ -248,7 +105,9 @@ class Restarted(av.error.InvalidDataError):
     """No longer raised: `packets_of` reads on where timestamps restart. Kept for programs that catch it."""
 
 
-def packets_of(container: av.container.InputContainer, *streams: Stream) -> Iterator[av.Packet]:
+def packets_of(
+    container: av.container.InputContainer, *streams: Stream, times: np.ndarray | None = None
+) -> Iterator[av.Packet]:
     """The packets of these streams, and at the end an empty one for each. The film's own stream comes first.
 
     Empty ones in between are left out: with them Theora shows a frame for longer, and a decoder takes them for the end.
@@ -257,11 +116,12 @@ def packets_of(container: av.container.InputContainer, *streams: Stream) -> Iter
     and at the very end, after the empty packets, raises an IndexError; which means nothing for the streams asked for.
 
     Where the clock restarts, the later times are shifted to follow the earlier ones.
+    `times`: `VideoInfo.corrected_times`, which fit only a file that is read from its start.
 
     Raises:
         av.error.FFmpegError: the file breaks off.
     """
-    return _continued_packets(container, streams, [])
+    return retimed(_continued_packets(container, streams, []), streams[0].index, times)
 
 
 def _continued_packets(
@@ -279,6 +139,17 @@ def probe(path: str | Path) -> VideoInfo:
         CannotDecode: see `open_video`; also when it is encrypted, no packet carries a usable timestamp, or the size is
             zero.
     """
+    info, order = _indexed(path, None)
+    if not order.suspect:
+        return info
+    container, stream = open_video(path, index=info.stream)
+    with container:
+        times = corrected_times(stream.codec_context, packets_of(container, stream))
+    return info if times is None else _indexed(path, times)[0]
+
+
+def _indexed(path: str | Path, times: np.ndarray | None) -> tuple[VideoInfo, OrderCheck]:
+    """`probe` with these corrected times, and what is known about the order of its packets."""
     container, stream = open_video(path)
     with container:
         if stream.codec_context is None:
@@ -291,14 +162,10 @@ def probe(path: str | Path) -> VideoInfo:
             raise CannotDecode("no_dimensions", f"{path}: the video stream has no frame size")
         aspect, stated = stream.sample_aspect_ratio or context.sample_aspect_ratio or Fraction(1), Color.of(context)
         check_supported(str(path), max(context.width, round(context.width * aspect)), context.height, stated)
-        changes = FormatChanges(str(path), context)
         is_h264 = context.codec.canonical_name == "h264"
-        references = BFrameReferences(context.extradata) if is_h264 else None
-        kept: list[av.Packet] | None = [] if container.size <= _KEPT_BYTES else None
-        restarts, damaged = list[int](), list[int]()
-        pts, sizes, keys, durations, is_b, entries, untimed = _packets(
-            container, stream, references, kept, changes, restarts, damaged
-        )
+        scan = _PacketScan(str(path), context, keep=container.size <= _KEPT_BYTES)
+        pts, sizes, keys, durations, is_b = scan.read(container, stream, times)
+        entries, untimed, damaged, references = scan.entries, scan.untimed, scan.damaged, scan.references
         if any(packet.has_sidedata("encryption_info") for packet in entries):
             raise CannotDecode("encrypted", f"{path}: its frames are encrypted, and no key is known")
         if len(pts) == 0 and entries:
@@ -352,26 +219,30 @@ def probe(path: str | Path) -> VideoInfo:
             audio=_audio(container),
             stream=stream.index,
             field_order=int(context.field_order),
-            restarts=bool(restarts),
-            packets=kept,
+            restarts=bool(scan.restarts),
+            packets=scan.kept,
             decoder_options=_x264_options(path, stream.index) if is_h264 and "4:4:4" in str(context.profile) else {},
             color=(stated if first is None else Color.of(first).over(stated)).assumed(*size, pixels),
-            clock_restarts=tuple(np.searchsorted(pts, restarts).tolist()),
+            clock_restarts=tuple(np.searchsorted(pts, scan.restarts).tolist()),
             side_alpha=any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items()),
+            corrected_times=times,
+            recovery_points=tuple((a, b) for a, b in np.searchsorted(pts, scan.keyframes.recovery_points).tolist()),
+            stereo=scan.keyframes.stereo or layout_of_tags(first, {**container.metadata, **stream.metadata}),
         )
         if is_h264 and not keys[info.breaks].all():
             again, same = open_video(path, index=stream.index)
             with again:
-                damaged += after_losses(packets_of(again, same), same.codec_context.extradata)
+                damaged += after_losses(packets_of(again, same, times=times), same.codec_context.extradata)
         if damaged:
             near = np.searchsorted(pts, damaged)
             lost = (frame for frame in info.breaks if np.abs(near - frame).min() <= _REORDERED)
             info = replace(info, dropouts=tuple(lost))
-        if changes.runs:
-            info = _with_formats(info, changes.runs, stated)
-        if references is None or not references.optional or is_b[info.anchors].any():
-            return info  # or its timestamps do not tell where B-frames belong, as in AVI
-        return replace(info, b_frames_optional=True, references_kept=references.kept)
+        if scan.changes.runs:
+            info = _with_formats(info, scan.changes.runs, stated)
+        # A decoder that skips the frame which ends a refresh would wait for it.
+        if references and references.optional and not is_b[info.anchors].any() and not info.recovery_points:
+            info = replace(info, b_frames_optional=True, references_kept=references.kept)
+        return info, scan.order
 
 
 def _with_formats(info: VideoInfo, runs: list[tuple[int, Format]], stated: Color) -> VideoInfo:
@@ -389,21 +260,6 @@ def _with_formats(info: VideoInfo, runs: list[tuple[int, Format]], stated: Color
     return _in_format(replace(info, format_runs=tuple(zip(starts, formats, strict=True))), formats[0])
 
 
-def _in_format(info: VideoInfo, found: Format) -> VideoInfo:
-    return replace(
-        info,
-        width=found.width,
-        height=found.height,
-        sample_aspect_ratio=found.sample_aspect_ratio or Fraction(1),
-        pixel_format=found.pixel_format,
-        bit_depth=VideoFormat(found.pixel_format).components[0].bits,
-        nominal_rate=found.rate
-        if found.rate and len({each.rate for _, each in info.format_runs}) > 1
-        else info.nominal_rate,
-        color=found.color.assumed(found.width, found.height, found.pixel_format),
-    )
-
-
 def _x264_options(path: str | Path, index: int) -> dict[str, str]:
     """Before build 151, x264's 4:4:4 and lossless streams broke the standard. FFmpeg allows for that if it knows the
     build, which only the first packet states (an edit list may hide that one)."""
@@ -413,56 +269,59 @@ def _x264_options(path: str | Path, index: int) -> dict[str, str]:
     return {"x264_build": found[1].decode()} if found and int(found[1]) < 151 else {}
 
 
-def _packets(
-    container: av.container.InputContainer,
-    stream: VideoStream,
-    references: BFrameReferences | None,
-    kept: list[av.Packet] | None,
-    changes: FormatChanges,
-    restarts: list[int],
-    damaged: list[int],
-) -> tuple[np.ndarray, np.ndarray, np.ndarray, np.ndarray, np.ndarray, list[av.Packet], int]:
-    """Timestamps, sizes, key flags, durations and whether they hold B-frames, of the stream's packets, in file order;
-    its first key frames; and how many packets have no timestamp.
+class _PacketScan:
+    """One pass over the packets of a video stream, and all that follows them."""
 
-    All packets that come are added to `kept`, if it is a list; the times at which the clock restarts to `restarts`,
-    and those of packets that the demuxer marks as damaged to `damaged`.
-    """
-    rows: list[tuple[int, int, bool, int, bool]] = []
-    entries: list[av.Packet] = []
-    untimed = 0
-    whole = 0  # rows up to the last undamaged packet: a file that was cut off ends in part of one
-    vp8 = stream.codec_context is not None and stream.codec_context.name == "vp8"
-    try:
-        for packet in _continued_packets(container, [stream], restarts):
-            if kept is not None:
-                kept.append(packet)
-            if packet.size == 0 or packet.is_discard or (vp8 and not memoryview(packet)[0] & _VP8_SHOWN):
-                continue
-            is_b = False
-            if references is not None and references.optional:
-                is_b = references.see(bytes(packet))
-            if packet.is_keyframe:
-                if references is not None and packet.has_sidedata("new_extradata"):
-                    references.optional = False  # other parameter sets, unseen
-                if len(entries) < _ENTRIES:
-                    entries.append(packet)
-            at = packet.pts if packet.pts is not None else packet.dts
-            if at is not None:
-                rows.append((at, packet.size, packet.is_keyframe, packet.duration or 0, is_b))
-                whole = whole if packet.is_corrupt else len(rows)
-                if packet.is_corrupt:
-                    damaged.append(at)
-                if packet.is_keyframe:
-                    changes.see(packet, at)
-            else:
-                untimed += 1
-    except av.error.FFmpegError:
-        pass  # a broken tail: what was read before it stands; decoding reports where it stops
-    pts, sizes, keys, durations, b_frames = zip(*rows[:whole], strict=True) if whole else ((), (), (), (), ())
-    as_int = lambda values: np.array(values, dtype=np.int64)  # noqa: E731
-    as_bool = lambda values: np.array(values, dtype=bool)  # noqa: E731
-    return as_int(pts), as_int(sizes), as_bool(keys), as_int(durations), as_bool(b_frames), entries, untimed
+    def __init__(self, path: str, context: VideoCodecContext, *, keep: bool) -> None:
+        self.changes, self.order, self.keyframes = FormatChanges(path, context), OrderCheck(context), Keyframes(context)
+        self.references = BFrameReferences(context.extradata) if context.codec.canonical_name == "h264" else None
+        self.kept: list[av.Packet] | None = [] if keep else None  # all packets
+        self.entries: list[av.Packet] = []  # the first that are flagged as keyframes
+        self.restarts: list[int] = []  # times at which the clock restarts
+        self.damaged: list[int] = []  # times of packets that the demuxer marks as damaged
+        self.untimed = 0  # packets without a timestamp
+        self._is_vp8 = context.name == "vp8"
+        self._rows: list[tuple[int, int, bool, int, bool]] = []
+        self._whole = 0  # rows up to the last undamaged packet: a file that was cut off ends in part of one
+
+    def read(
+        self, container: av.container.InputContainer, stream: VideoStream, times: np.ndarray | None
+    ) -> tuple[np.ndarray, np.ndarray, np.ndarray, np.ndarray, np.ndarray]:
+        """Timestamps, sizes, key flags, durations and whether they hold B-frames, of the packets in file order."""
+        # A broken tail: what was read before it stands; decoding reports where it stops.
+        with suppress(av.error.FFmpegError):
+            for packet in retimed(_continued_packets(container, [stream], self.restarts), stream.index, times):
+                if self.kept is not None:
+                    self.kept.append(packet)
+                if packet.size and not (self._is_vp8 and not memoryview(packet)[0] & _VP8_SHOWN):
+                    self._see(packet)
+        pts, sizes, keys, durations, is_b = np.array(self._rows[: self._whole], dtype=np.int64).reshape(-1, 5).T
+        return pts, sizes, keys.astype(bool), durations, is_b.astype(bool)
+
+    def _see(self, packet: av.Packet) -> None:
+        at = packet.pts if packet.pts is not None else packet.dts
+        is_key = at is not None and self.keyframes.see(packet, at)  # a refresh may start behind an edit list
+        if packet.is_discard:
+            return
+        is_b = False
+        if self.references is not None and self.references.optional:
+            is_b = self.references.see(bytes(packet))
+        if packet.is_keyframe:
+            if self.references is not None and packet.has_sidedata("new_extradata"):
+                self.references.optional = False  # other parameter sets, unseen
+            if len(self.entries) < _ENTRIES:
+                self.entries.append(packet)
+        if at is None:
+            self.untimed += 1
+            return
+        self._rows.append((at, packet.size, is_key, packet.duration or 0, is_b))
+        self.order.see(packet, at)
+        if packet.is_corrupt:
+            self.damaged.append(at)
+        else:
+            self._whole = len(self._rows)
+        if packet.is_keyframe:
+            self.changes.see(packet, at)
 
 
 def _nominal_rate(stream: VideoStream, pts: np.ndarray) -> Fraction:

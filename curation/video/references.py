@@ -52,6 +52,8 @@ class BFrameReferences:
                 kind = nal[0] & 0x1F
                 if kind == H264_SPS:
                     number, self._sps[number] = _sps(Bits(unescaped(nal[1:])))
+                    if not self._sps[number].frames_only:
+                        raise ValueError("interlaced film is not followed")
                 elif kind == H264_PPS:
                     bits = Bits(unescaped(nal[1:]))
                     number, self._pps[number] = bits.ue(), _pps(bits, self._sps)
@@ -135,6 +137,7 @@ class _Sps:
     order_bits: int
     order_always_zero: bool
     most_references: int
+    frames_only: bool
 
 
 @dataclass(frozen=True)
@@ -187,11 +190,17 @@ def _sps(bits: Bits) -> tuple[int, _Sps]:
             bits.se()
     most_references = bits.ue()
     bits.u(1), bits.ue(), bits.ue()  # gaps allowed, width, height
-    if not bits.u(1):
-        raise ValueError("interlaced film is not followed")
+    frames_only = bits.u(1) == 1
     has_chroma = chroma != 0 and not separate_planes
     return number, _Sps(
-        has_chroma, separate_planes, frame_num_bits, order_type, order_bits, order_always_zero, most_references
+        has_chroma,
+        separate_planes,
+        frame_num_bits,
+        order_type,
+        order_bits,
+        order_always_zero,
+        most_references,
+        frames_only,
     )
 
 

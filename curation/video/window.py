@@ -27,6 +27,7 @@ class Window(FilmFrames):
             clock_restarts=(),
             dropouts=(),
             format_runs=(),
+            recovery_points=(),
         )
         super().__init__(part, small_short_side_px=min(whole.small_size), threads=whole.threads)
         self._whole, self._first = whole, first

@@ -20,6 +20,7 @@ from curation.fetch.path_option import LocalPath
 from curation.source import MOTION_FPS, damage_in
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo, probe
+from curation.video.stereo import refuse_stereo
 from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.spec.units import seconds
@@ -98,6 +99,7 @@ def _clip(
     """
     try:
         info = probe(file)
+        refuse_stereo(info.path, info.stereo)
         if info.note:
             bar.print(f"warning: {file}: {info.note}", error=True)
         frames = FilmFrames(info, small_short_side_px=_LOOK_SHORT_SIDE_PX)

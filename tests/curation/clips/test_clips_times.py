@@ -39,16 +39,6 @@ def test_a_transport_stream_whose_clock_wraps_is_copied(tmp_path: Path) -> None:
     assert copied == [each.frames for each in spans]
 
 
-def test_times_that_follow_decoding_order_are_refused_by_name(tmp_path: Path) -> None:
-    """AVI has no presentation times: with B-frames, nothing in the file says which frame is where."""
-    path = tmp_path / "film.avi"
-    make_film(path, [Shot("bunny", 40)], [], size=SIZE, gop=20, bframes=3)
-    info = probe(path)
-    (clip,) = cut_clips(info, [span(info, 0, 40)])
-    assert isinstance(clip, ClipFailure)
-    assert clip.reason == "no_presentation_times"
-
-
 def test_a_frame_that_lasts_longer_than_mp4_counts_fails_by_name(tmp_path: Path) -> None:
     """Recordings that were joined byte by byte, the second made half a day after the first."""
     parts = [tmp_path / "first.ts", tmp_path / "second.ts"]

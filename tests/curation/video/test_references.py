@@ -120,9 +120,12 @@ def test_frames_that_refer_to_b_frames_come_out_wrong_without_them(encoded: Enco
     )
 
 
+def test_b_frames_in_avi_are_optional_as_in_any_container(encoded: Encoded) -> None:
+    assert encoded(ONE, suffix=".avi").b_frames_optional
+
+
 def test_what_cannot_be_told_is_not_optional(encoded: Encoded) -> None:
     assert not encoded(f"{ONE}:interlaced=1").b_frames_optional
-    assert not encoded(ONE, suffix=".avi").b_frames_optional  # it has no timestamps of presentation
     assert not BFrameReferences(b"\x01\x64").optional
     assert not BFrameReferences(b"\x00\x00\x00\x01\x67").optional
 

@@ -1,0 +1,175 @@
+"""What the first slice header of an H.264 or HEVC packet says about its frame, without decoding it.
+
+References are to ITU-T H.264 (7.3.3) and H.265 (7.3.2 and 7.3.6).
+"""
+
+from dataclasses import dataclass, field
+
+from curation.video import bitstream
+from curation.video.bitstream import Bits, unescaped
+from curation.video.references import _I, _SLICE, _Sps, _sps
+
+_HEADER_BYTES = 32  # more than a slice header takes up to its order count
+_HEVC_LAST_SLICE = 21  # NAL unit types
+_HEVC_RANDOM_ACCESS, _HEVC_IDR = range(16, 22), (19, 20)
+_HEVC_PROFILE_BITS, _HEVC_LEVEL_BITS = 88, 8
+_RECOVERY_POINT = 6  # SEI payload type
+
+
+@dataclass(frozen=True)
+class Counter:
+    """A count of which the stream holds only the low bits."""
+
+    value: int
+    bits: int
+
+    def since(self, earlier: "Counter") -> int:
+        """How far it has advanced."""
+        return (self.value - earlier.value) % (1 << self.bits)
+
+    def is_before(self, other: "Counter") -> bool:
+        """Whether it is the smaller of two counts that are close."""
+        return self.since(other) > 1 << (self.bits - 1)
+
+
+@dataclass(frozen=True)
+class Header:
+    """Of one frame.
+
+    Attributes:
+        order: its place in display order (picture order count); None where H.264 derives it from other counts.
+        refresh: when decoding starts here, the reference frames that it takes until the image is whole: 0 for a true
+            keyframe, more for a recovery point of intra refresh. None where decoding cannot start.
+        frame_num: counts H.264's reference frames; None for other frames.
+        messages: its SEI payloads by type.
+    """
+
+    order: Counter | None
+    refresh: int | None
+    frame_num: Counter | None = None
+    messages: dict[int, bytes] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class _HevcSps:
+    separate_planes: bool
+    order_bits: int
+
+
+@dataclass(frozen=True)
+class _HevcPps:
+    sps_id: int
+    has_output_flag: bool
+    extra_bits: int
+
+
+class Headers:
+    """Reads the packets of one stream, and keeps their parameter sets."""
+
+    def __init__(self, codec: str, extradata: bytes | None) -> None:
+        self._codec, self._extradata = codec, extradata
+        self._length_size: int | None = None
+        self._h264_sps: dict[int, _Sps] = {}
+        self._h264_sps_ids: dict[int, int] = {}  # by PPS id
+        self._hevc_sps: dict[int, _HevcSps] = {}
+        self._hevc_pps: dict[int, _HevcPps] = {}
+
+    def read(self, packet: bytes) -> Header | None:
+        """None for other codecs, and for a packet that is damaged or lacks its parameter sets."""
+        if self._codec not in bitstream.PARAMETER_SETS:
+            return None
+        try:
+            sets = []
+            if self._extradata is not None:
+                extradata, self._extradata = self._extradata, None
+                self._length_size = bitstream.length_size(self._codec, extradata)
+                sets = bitstream.parameter_sets(self._codec, extradata)
+            nals = [*sets, *bitstream.split(packet, self._length_size)]
+            return self._h264(nals) if self._codec == "h264" else self._hevc(nals)
+        except (ValueError, LookupError):
+            return None
+
+    def _h264(self, nals: list[bytes]) -> Header | None:
+        slices = []
+        for nal in nals:
+            kind = bitstream.nal_type("h264", nal)
+            if kind == bitstream.H264_SPS:
+                number, self._h264_sps[number] = _sps(Bits(unescaped(nal[1:])))
+            elif kind == bitstream.H264_PPS:
+                bits = Bits(unescaped(nal[1:_HEADER_BYTES]))
+                number, self._h264_sps_ids[number] = bits.ue(), bits.ue()
+            elif kind in (_SLICE, bitstream.H264_IDR):
+                slices.append(nal)
+        if not slices:
+            return None
+        is_idr, is_reference = bitstream.is_idr(slices[:1]), slices[0][0] & 0x60 != 0
+        is_intra, bits = _h264_slice(slices[0])
+        sps = self._h264_sps[self._h264_sps_ids[bits.ue()]]
+        bits.u(2 * sps.separate_planes)
+        frame_num = Counter(bits.u(sps.frame_num_bits), sps.frame_num_bits)
+        if not sps.frames_only and bits.u(1):
+            bits.u(1)  # bottom_field_flag
+        if is_idr:
+            bits.ue()  # idr_pic_id
+        order = Counter(bits.u(sps.order_bits), sps.order_bits) if sps.order_type == 0 else None
+
+        messages = bitstream.sei_messages("h264", nals)
+        refresh = 0 if is_intra else None
+        if _RECOVERY_POINT in messages and not all(_h264_slice(each)[0] for each in slices):
+            refresh = Bits(messages[_RECOVERY_POINT]).ue()
+        return Header(order, 0 if is_idr else refresh, frame_num if is_reference else None, messages)
+
+    def _hevc(self, nals: list[bytes]) -> Header | None:
+        for nal in nals:
+            kind = bitstream.nal_type("hevc", nal)
+            if nal[0] & 1 or nal[1] >> 3:  # not the base layer
+                continue
+            if kind == bitstream.HEVC_SPS:
+                number, self._hevc_sps[number] = _hevc_sps(Bits(unescaped(nal[2:])))
+            elif kind == bitstream.HEVC_PPS:
+                bits = Bits(unescaped(nal[2:_HEADER_BYTES]))
+                number, sps_id, _ = bits.ue(), bits.ue(), bits.u(1)
+                self._hevc_pps[number] = _HevcPps(sps_id, has_output_flag=bits.u(1) == 1, extra_bits=bits.u(3))
+            elif kind <= _HEVC_LAST_SLICE:
+                refresh = 0 if kind in _HEVC_RANDOM_ACCESS else None
+                return Header(self._hevc_order(kind, nal), refresh, messages=bitstream.sei_messages("hevc", nals))
+        return None
+
+    def _hevc_order(self, kind: int, nal: bytes) -> Counter:
+        bits = Bits(unescaped(nal[2:_HEADER_BYTES]))
+        if not bits.u(1):
+            raise ValueError("the frame's first slice is missing")
+        if kind in _HEVC_RANDOM_ACCESS:
+            bits.u(1)  # no_output_of_prior_pics_flag
+        pps = self._hevc_pps[bits.ue()]
+        sps = self._hevc_sps[pps.sps_id]
+        bits.u(pps.extra_bits)
+        bits.ue()  # slice_type
+        bits.u(pps.has_output_flag + 2 * sps.separate_planes)
+        return Counter(0 if kind in _HEVC_IDR else bits.u(sps.order_bits), sps.order_bits)
+
+
+def _h264_slice(nal: bytes) -> tuple[bool, Bits]:
+    """Whether the slice is intra-coded, and the rest of its header."""
+    bits = Bits(unescaped(nal[1:_HEADER_BYTES]))
+    bits.ue()  # first_mb_in_slice
+    return bits.ue() % 5 in _I, bits
+
+
+def _hevc_sps(bits: Bits) -> tuple[int, _HevcSps]:
+    bits.u(4)  # sps_video_parameter_set_id
+    sub_layers = bits.u(3)
+    bits.u(1 + _HEVC_PROFILE_BITS + _HEVC_LEVEL_BITS)
+    stated = [(bits.u(1), bits.u(1)) for _ in range(8 if sub_layers else 0)]
+    for has_profile, has_level in stated[:sub_layers]:
+        bits.u(has_profile * _HEVC_PROFILE_BITS + has_level * _HEVC_LEVEL_BITS)
+    number = bits.ue()
+    separate_planes = bits.ue() == 3 and bits.u(1) == 1
+    bits.ue(), bits.ue()  # width, height
+    if bits.u(1):
+        bits.ue(), bits.ue(), bits.ue(), bits.ue()  # conformance window
+    bits.ue(), bits.ue()  # bit depths
+    order_bits = bits.ue() + 4
+    if order_bits > 16:
+        raise ValueError("a damaged sequence parameter set")
+    return number, _HevcSps(separate_planes, order_bits)
