@@ -32,6 +32,7 @@ MOVED = {
     "curation.captions.videoblip": "curation.scorers.captions.videoblip",
     "curation.clip": "curation.scorers.embedding.clip_embeddings",
     "curation.clip_frames": "curation.video.clip_frames",
+    "curation.clips.retime": "curation._released.retime",
     "curation.compat": "curation.weights.compat",
     "curation.conse": "curation.scorers.embedding.conse",
     "curation.cuts.evidence": "curation.cuts.cascade.evidence",

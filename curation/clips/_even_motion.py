@@ -5,36 +5,51 @@ that way before (24 in 30 fps) holds repeated frames; these are dropped first. Q
 `tests.benchmarks.even_motion`.
 """
 
-from collections.abc import Iterable
-from itertools import pairwise
+from collections.abc import Iterator
 
 import cv2
 import numpy as np
-from numpy.lib.stride_tricks import sliding_window_view
+from av.video.frame import VideoFrame
 
-_REPEAT = 0.15  # a repeated frame changes by less than this fraction of the motion before and after it
-_HOLD = 4  # most repeats in a row (12 in 60 fps); a longer hold is a real pause
+from curation.clips._delivered_frames import DeliveredFrames
+from curation.video.color import Color
+
 _SMOOTH = 12  # frames on each side: two periods of the slowest common cadence (25 in 30)
 _SNAP = 0.05  # of a frame interval: this close, the real frame is better than an interpolated one
 _FLOW_PX = 480  # longer side at which the flow is estimated
 
 
-def distinct_frames(thumbnails: Iterable[np.ndarray], times_s: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """The numbers of the frames that are not repeats, and the times at which they were captured."""
-    change = np.array([cv2.absdiff(a, b).mean() for a, b in pairwise(thumbnails)])
-    if len(change) <= 2 * _HOLD:
-        return np.arange(len(times_s)), times_s
-    nearby = sliding_window_view(np.pad(change, _HOLD, mode="reflect"), _HOLD).max(axis=1)
-    repeats = change < _REPEAT * np.minimum(nearby[: len(change)], nearby[_HOLD + 1 :])
-    numbers = np.flatnonzero(np.r_[True, ~repeats])
-    times = times_s[numbers]
-    if not repeats.any():
-        return numbers, times
-    # The earlier conversion rounded each time to its own frame grid; a moving average undoes that.
+def even_frames(source: DeliveredFrames, wanted_s: list[np.ndarray]) -> Iterator[VideoFrame]:
+    """Frames at exactly the times of each piece, from frames in 8-bit 4:2:0."""
+    times_s = _captured_s(source.timing.times_s) if source.has_repeats else source.timing.times_s
+    places = np.maximum.accumulate(np.concatenate([positions(times_s, each) for each in wanted_s]))
+    needed = np.union1d(np.floor(places), np.ceil(places)).astype(int)
+    decoded = zip(needed.tolist(), source.at(needed), strict=True)
+    at, after = next(decoded)
+    before = after
+    for place in places.tolist():
+        while at < place:
+            before, (at, after) = after, next(decoded)
+        yield after if at == place else _between(before, after, place % 1)
+
+
+def _captured_s(times_s: np.ndarray) -> np.ndarray:
+    """When the frames were captured. An earlier conversion rounded each time to its grid; an average undoes that."""
     window = np.hanning(2 * _SMOOTH + 1)
-    smooth = np.convolve(np.pad(times, _SMOOTH, mode="reflect", reflect_type="odd"), window / window.sum(), "valid")
-    interval = np.median(np.diff(times_s))
-    return numbers, np.clip(smooth, times - interval, times + interval)
+    padded = np.pad(times_s, _SMOOTH, mode="reflect", reflect_type="odd")
+    smooth = np.convolve(padded, window / window.sum(), "valid")
+    interval = np.diff(times_s).min(initial=np.inf)
+    return np.clip(smooth, times_s - interval, times_s + interval)
+
+
+def _between(before: VideoFrame, after: VideoFrame, fraction: float) -> VideoFrame:
+    """In YUV throughout: by way of RGB, the new frames would be darker than the real ones around them."""
+    planes = (each.to_ndarray(format="yuv444p", threads=1) for each in (before, after))
+    first, second = (cv2.merge(list(each)) for each in planes)
+    made = np.stack(cv2.split(interpolate(first, second, fraction)))
+    frame = VideoFrame.from_ndarray(made, "yuv444p").reformat(format="yuv420p", threads=1)
+    Color.of(after).tag(frame)
+    return frame
 
 
 def positions(times_s: np.ndarray, wanted_s: np.ndarray) -> np.ndarray:
@@ -48,14 +63,11 @@ def positions(times_s: np.ndarray, wanted_s: np.ndarray) -> np.ndarray:
 
 
 def interpolate(before: np.ndarray, after: np.ndarray, fraction: float) -> np.ndarray:
-    """The RGB frame at `fraction` of the time between two: both are warped to that time, and blended."""
+    """The image (height, width, 3; luma first) at `fraction` of the time between two: both warped, and blended."""
     height, width = before.shape[:2]
     scale = min(1.0, _FLOW_PX / max(width, height))
     small = max(64, round(width * scale)), max(64, round(height * scale))  # DIS needs room for its pyramid
-    a, b = (
-        cv2.resize(cv2.cvtColor(each, cv2.COLOR_RGB2GRAY), small, interpolation=cv2.INTER_AREA)
-        for each in (before, after)
-    )
+    a, b = (cv2.resize(cv2.extractChannel(each, 0), small, interpolation=cv2.INTER_AREA) for each in (before, after))
     return cv2.addWeighted(
         _warped(before, a, b, fraction), 1 - fraction, _warped(after, b, a, 1 - fraction), fraction, 0
     )

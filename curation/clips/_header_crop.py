@@ -2,12 +2,16 @@
 
 Decoders must apply this crop, as 1080p is coded as 1088 rows. Offsets at the left and the top exist too, but
 FFmpeg's libraries round the left one, and several hardware decoders ignore both.
+
+It is an option, not the default: the pixels stay in the file, and clips get one coded size with different display
+sizes, which some GPU decoders mix up.
 """
 
 from pathlib import Path
 
 import av
 
+from curation.clips.delivery import Box
 from curation.clips.mux import _filtered
 from curation.video.color import Color
 from curation.video.probe import VideoInfo, probe
@@ -15,9 +19,12 @@ from curation.video.probe import VideoInfo, probe
 _MACROBLOCK_PX = 16
 
 
-def cropped_in_header(clip: bytes, info: VideoInfo, size: tuple[int, int], scratch: Path) -> bytes | None:
-    """The top left `size` (width, height) of a clip as an mp4; None if that takes re-encoding. Writes `scratch`."""
+def cropped_in_header(clip: bytes, info: VideoInfo, box: Box) -> bytes | None:
+    """The box of a clip as an mp4; None if that takes re-encoding. Writes a file beside `info.path`."""
+    size, scratch = box.size, Path(info.path).with_stem("cropped")
     upright = not (info.rotation or info.flipped) and info.sample_aspect_ratio == 1
+    if (box.left, box.top) != (0, 0):
+        return None
     if not (upright and info.codec == "h264" and (info.color or Color()).tone_mapping == "none"):
         return None
     coded = (side + -side % _MACROBLOCK_PX for side in (info.width, info.height))

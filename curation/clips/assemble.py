@@ -6,7 +6,6 @@ the sets stand in-band before every key frame (sample entry hev1). VP9 has none.
 their sets in-band too.
 """
 
-import io
 import logging
 from collections.abc import Sequence
 from contextlib import suppress
@@ -25,7 +24,7 @@ from curation.clips.clip import Clip, ClipSpan
 from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, output_codec
 from curation.clips.keys import COPIED_CODECS
 from curation.clips.layout import Layout
-from curation.clips.mux import Sample, VideoTrack, write_mp4
+from curation.clips.mux import Sample, VideoTrack, encoded_track, write_mp4
 from curation.clips.sound import Sound
 from curation.video import bitstream
 from curation.video.packed import relabelled
@@ -211,19 +210,9 @@ class Job:
         return self._video_track(self.stream, [*made[0], *samples, *made[1]], extradata, tag)
 
     def _encoded_track(self) -> VideoTrack:
-        """All frames re-encoded: parameter sets stand in the index alone."""
         piece = self._pieces[self.layout.start]
-        sets = bitstream.PARAMETER_SETS[self.codec]
-        samples = []
-        for each in piece:
-            nals = bitstream.undecorated(self.codec, bitstream.split(each.data, None))
-            kept = [nal for nal in nals if bitstream.nal_type(self.codec, nal) not in sets]
-            samples.append(self._sample(_packet(bitstream.join(kept, None)), each.pts, each.key))
-        # The first frame, opened as a film of its own, describes the stream to the muxer. It must stay open till then.
-        self._described = av.open(io.BytesIO(piece[0].data), format=self.codec)
-        extradata = bitstream.join(bitstream.parameter_sets(self.codec, piece[0].data), None)
-        tag = "hvc1" if self.codec == "hevc" else "avc1"
-        return self._video_track(self._described.streams.video[0], samples, extradata, tag)
+        track = encoded_track(self.codec, piece, self.info.time_base, self.span.start_pts, self.span.end_pts)
+        return self._video_track(track.template, track.samples, track.extradata, track.tag)
 
     def _video_track(
         self, template: VideoStream, samples: Sequence[Sample], extradata: bytes | None, tag: str | None

@@ -26,7 +26,7 @@ class ClipSpan:
 
 @dataclass(frozen=True)
 class Stretch:
-    """Frames `[start, start + frames)` of a clip, counted at another rate than its own (`curation.clips.retime`)."""
+    """Frames `[start, start + frames)` of a clip, counted at its own rate or at the one that it is delivered at."""
 
     start: int
     frames: int

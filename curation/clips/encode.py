@@ -1,4 +1,5 @@
 """Re-encoding of a run of frames so that the result can stand beside copied packets of the same film.
+It is the only encoder of clips: `render` uses it for what is exported.
 
 Settings were chosen for fidelity first, then speed (`python -m tests.benchmarks.clips --presets`): x264 ultrafast with
 B-frames and small blocks is 1.5 to 1.8 times as fast as superfast, for 15 to 80 % more bytes at the same PSNR (the
@@ -10,6 +11,7 @@ film of another codec may have odd ones: then its last column or row is left out
 """
 
 import functools
+from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
@@ -75,9 +77,13 @@ class PieceEncoder:
     Args:
         codec: "h264", "hevc" or "vp9".
         splice: the piece stands beside copied packets, so it keeps to the profile and reordering of the film.
+        x264_options: replace those of `X264_OPTIONS`.
     """
 
-    def __init__(self, info: VideoInfo, codec: str, *, splice: bool) -> None:
+    def __init__(
+        self, info: VideoInfo, codec: str, *, splice: bool, x264_options: Mapping[str, str] | None = None
+    ) -> None:
+        self._x264_options = X264_OPTIONS | dict(x264_options or {})
         self.info = info
         self.codec = codec
         self.splice = splice
@@ -163,7 +169,7 @@ class PieceEncoder:
             params += f":mastering-display={display}" * bool(display) + f":cll={light}" * bool(light)
             if self.splice:
                 params += f":sps-id={OUR_SPS_ID}"
-            options = {**X264_OPTIONS, "x264-params": params}
+            options = {**self._x264_options, "x264-params": params}
             if self.splice and self.info.profile in _X264_PROFILES:
                 options["profile"] = _X264_PROFILES[self.info.profile]
             if self.splice and _never_reorders(self.info):

@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from curation.clips.delivery import crop_loss, delivered_rate, even_span
 from curation.dataset import schema
-from curation.decisions import crop as _crop
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 
 BOOLEAN = ("false", "true")
@@ -74,13 +74,13 @@ DERIVED = (
     Column("bits_per_pixel", "number", "bit", "file size, audio included, per pixel and frame",
            inputs=("media_size", "width", "height", "frames"), formula=_bits_per_pixel),
     Column("crop_loss", "number", "fraction", "part of the image inside the bars that the crop removes", "low",
-           inputs=("crop_area", "picture_area"), formula=_crop.loss),
+           inputs=("crop_area", "picture_area"), formula=crop_loss),
 )  # fmt: skip
 
 
 def _of_rectangle(name: str, unit: str, formula: Callable[[np.ndarray, np.ndarray], np.ndarray]) -> Column:
     def values(*given: np.ndarray) -> np.ndarray:
-        width, height = (np.fmin(side[0], _crop.span(*side)[1]) for side in (given[:3], given[3:]))
+        width, height = (np.fmin(side[0], even_span(*side)[1]) for side in (given[:3], given[3:]))
         return formula(width, height)
 
     inputs = ("width", "clean_left", "clean_right", "height", "clean_top", "clean_bottom")
@@ -93,7 +93,7 @@ CROPPED = (
     _of_rectangle("short_side", "px", np.minimum),
     _of_rectangle("aspect_ratio", "", np.divide),
     Column("rate_fps.cropped", "number", "1/s", "rate_fps after `crop: auto`", inputs=("rate_fps", "true_fps"),
-           formula=_crop.delivered_rate),
+           formula=delivered_rate),
 )  # fmt: skip
 """With `crop: auto`, a rule on NAME reads NAME.cropped where there is such a score or column."""
 

@@ -20,7 +20,7 @@ A clip is kept when no rule drops it. A rule names a score or any scalar column 
 - `on_error` says where a clip goes that has no value for this score: `drop` or `keep`. Never is it given a number.
 
 `crop: auto`, beside the rules or among them, judges clips by their clean rectangle and makes exports deliver it
-(`curation.decisions.crop`). It brings the rule `crop_loss: {max: 0.4}`, unless there is one on `crop_loss`.
+(`curation.clips.delivery`). It brings the rule `crop_loss: {max: 0.4}`, unless there is one on `crop_loss`.
 """
 
 import math
@@ -32,10 +32,10 @@ from difflib import get_close_matches
 from fractions import Fraction
 from typing import Any, Literal, get_args
 
+from curation.clips.delivery import MAX_LOSS
 from curation.dataset import schema
 from curation.dataset.as_written import number, shown
 from curation.decisions.columns import BOOLEAN, BUILT_IN, Column, suggested
-from curation.decisions.crop import MAX_LOSS
 from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance, read_balance
 
 Frames = Literal["any", "all", "mean"]

@@ -30,8 +30,8 @@ from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import SPLIT
 from curation.decisions.score_table import ScoreTable, nullable
 from curation.decisions.split import SPLITS, VALIDATION, held_out
-from pipelines.api.clip import Clip as Clip
 from pipelines.catalog import editing, formatting, listing
+from pipelines.catalog.clip import Clip as Clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import bounds_of, check_name, names, open_scores, read_decision, write_decision
 from pipelines.catalog.edits import TAGS, Change, Edits

@@ -174,13 +174,20 @@ def _is_outdated(dataset: Dataset, name: str) -> bool:
     help="h264: re-encode clips of other codecs. stored: copy them.  [default: as in the existing shards, else stored]",
 )
 @click.option("--fps", type=int, help="Resample every clip in the shards to this frame rate.")
+@click.option(
+    "--header-crop/--no-header-crop",
+    default=None,
+    help="Crop the right and bottom of H.264 clips without re-encoding. The pixels stay in the file, and some GPU "
+    "decoders fail on such shards.  [default: as in the existing shards, else off]",
+)
 @click.option("--address", metavar="ADDRESS", help="Write on this Ray cluster.  [default: in this process]")
 @click.option("--verify", is_flag=True, help="Check existing shards and rewrite damaged ones.")
 @trainer_folder.options
 @plainly
 def export_command(
     dataset: str, name: str, shard_size: str, shard_clips: int, verify: bool, layout: str = "auto",
-    address: str | None = None, codec: str | None = None, fps: int | None = None, **for_trainer: Any,
+    address: str | None = None, codec: str | None = None, fps: int | None = None, header_crop: bool | None = None,
+    **for_trainer: Any,
 ) -> None:  # fmt: skip
     """Write the WebDataset shards of a decision to DATASET/shards/NAME. Clips are copied, unless they are HDR,
     `crop: auto` repairs them, or --codec, --size or --fps asks for one format.
@@ -197,7 +204,8 @@ def export_command(
         raise click.BadParameter(str(error), param_hint="--shard-size") from None
     where = Dataset(dataset)
     context = click.get_current_context()
-    to_trainer = trainer_folder.is_wanted(context, {"shard_size", "shard_clips", "layout", "verify", "codec", "fps"})
+    for_shards = {"shard_size", "shard_clips", "layout", "verify", "codec", "fps", "header_crop"}
+    to_trainer = trainer_folder.is_wanted(context, for_shards)
     if _is_outdated(where, name):
         click.echo(
             f"warning: the dataset has other clips or scores than when decision {name!r} was made; this exports what "
@@ -222,6 +230,7 @@ def export_command(
             size=trainer_folder.parse_size(for_trainer.get("size")),
             fps=fps,
             even_motion=for_trainer.get("even_motion", False),
+            header_crop=header_crop,
             verify=verify,
             show=lambda done: bar.seen(done.clips),
         )

@@ -11,11 +11,12 @@ from typing import Any
 
 import numpy as np
 
+from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.columns import Column, suggested
-from curation.decisions.reasons import Bound, choices
+from curation.decisions.reasons import Bound, choices, crop_limit
 from curation.decisions.score_table import high_column
-from pipelines.catalog import formatting, listing
+from pipelines.catalog import display, formatting, listing
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
 from pipelines.catalog.edits import TAGS
@@ -86,14 +87,18 @@ class Browser:
     def tiles(self, key: str, offset: int, sort: str, details: bool) -> list[dict[str, Any]]:
         result = self.result(key)
         numbers, text = listing.sort_values(self.scores, result, sort)
-        rows = self.rows(result.places[offset : offset + PAGE].tolist(), [*text, *_DETAILS * details])
+        limit = crop_limit(self.bounds)
+        planned = COLUMNS if details or limit is not None else ()  # without a crop, thumbnails are as stored
+        rows = self.rows(result.places[offset : offset + PAGE].tolist(), [*text, *planned, *_DETAILS * details])
         rows = self.edits.overlay(rows)
         tiles = self._judged(rows)
         for row, tile in zip(rows, tiles, strict=True):
             value = row[text[0]] if text else None if numbers is None else float(numbers[row["place"]])
             tile |= {"source": row["source_id"], "uri": row["source_uri"], "image": bool(row["thumbnail_size"])}
             tile |= {"tags": row[TAGS], "badge": _shown(value) if text or numbers is not None else ""}
-            tile |= {"details": self._details(row)} if details else {}
+            tile |= {"details": self._details(row, limit)} if details else {}
+            if planned:
+                tile["media"] = display.shown_as_delivered(row, limit)["_media"]
         return tiles
 
     def _judged(self, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -106,19 +111,21 @@ class Browser:
             for row, why in zip(rows, whys, strict=True)
         ]
 
-    def _details(self, row: dict[str, Any]) -> dict[str, Any]:
+    def _details(self, row: dict[str, Any], limit: float | None) -> dict[str, Any]:
         scores, values = self.scores, []
         for score in scores.known:
             if scores.measured[score.name].scored:
                 value = scores.column(high_column(score, "any"))[row["place"]].item()
                 value = [None, *scores.labels[score.name]][value] if score.kind == "label" else value
                 values.append((score.name, _shown(value)))
+        stored = f"{row['width']}×{row['height']}, {formatting.value(row['rate_fps'])} fps"
+        repair = plan_delivery(row, limit).words()
         return {
             "caption": clip_caption(row) or "",
             "original": original(row) or "",
             "edited": bool(row["caption_edited"]),
             "captions": [(kind, text) for kind in CAPTIONS if (text := row[f"caption_{kind}"])],
-            "format": f"{row['width']}×{row['height']}, {formatting.value(row['rate_fps'])} fps",
+            "format": f"{stored}; {repair}" if repair else stored,
             "scores": values,
         }
 

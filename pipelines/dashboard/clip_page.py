@@ -73,15 +73,15 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
     with ui.element("div").classes("clip-page"):
         with ui.element("section").classes("panel"):
             film = f"{link}/clip/{row['clip_id']}"
+            which = f"place={row['place']}{row['_media']}"
             if row["media_file"] not in (None, "", PRUNED) and row["media_size"]:
                 with ui.element("div").classes("framed"):
                     video = ui.element("video").props(
-                        f'controls muted loop autoplay playsinline src="{film}.mp4?place={row["place"]}" '
-                        'aria-label="The clip"'
+                        f'controls muted loop autoplay playsinline src="{film}.mp4?{which}" aria-label="The clip"'
                     )
                     html(figure("rectangle", row))
                 if row["thumbnail_size"]:
-                    video.props(f'poster="{film}.jpg?place={row["place"]}"')
+                    video.props(f'poster="{film}.jpg?{which}"')
             else:
                 html(part("about", "This dataset has the clip's scores, but not its video."))
             kept = KEPT_BY_HAND if row["clip_id"] in view.by_hand.keep else "kept"

@@ -11,13 +11,13 @@ from nicegui import ui
 from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
 from curation.decisions.columns import CROPPED, WITHOUT_COLUMN, Column, suggested
-from curation.decisions.crop import outline
 from curation.decisions.reasons import Bound, choices, judged_score
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError, read_decision
+from pipelines.catalog.display import shown_with_outline
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.export_dialog import Cancelled, Export
 from pipelines.dashboard.page import background, dressed, figure, html, may_change, part
@@ -306,7 +306,7 @@ class DecidePage:
             row
             | {"choice": chosen.get(row["clip_id"], ""), "reasons": [], "look": side.look}
             | {"query": self.view.query(), "badge": formatting.score(row[column])}
-            | outline(row, 1.0 if bound.crop else None)
+            | shown_with_outline(row, 1.0 if bound.crop else None)
             for side, row in rows
         ]
         return part("clips", shown, self.link) if shown else ""

@@ -8,32 +8,40 @@ plain name of a tar that lies in the dataset's own media folder.
 import os
 import re
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 from fastapi import APIRouter, HTTPException, Request
+from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import FileResponse, Response, StreamingResponse
 from pyarrow import csv
 from starlette.background import BackgroundTask
 
+from curation.clips.delivery import COLUMNS, Delivery, plan_delivery
 from curation.decisions.decide import TABLE
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError, ScoreTable
+from curation.errors import CannotDecode
 from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.display import delivered_thumbnail
 from pipelines.catalog.spreadsheet import cells
+from pipelines.dashboard._delivered_media import DeliveredVideos
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.view import read_view
 
 _MEDIA = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*\.tar")
 _RANGE = re.compile(r"bytes=(\d*)-(\d*)")
 _CHUNK = 1 << 20
+_Read = Callable[[int, int], bytes]
+"""So many bytes from an offset."""
+_Planned = tuple[OpenDataset, dict[str, Any], Delivery]
 
 
 def routes(registry: Registry) -> APIRouter:
     """The routes for these datasets."""
-    router = APIRouter()
+    router, videos = APIRouter(), DeliveredVideos()
 
     def dataset(name: str) -> OpenDataset:
         found = registry.get(name)
@@ -64,13 +72,52 @@ def routes(registry: Registry) -> APIRouter:
         except FileNotFoundError:
             raise HTTPException(404, f"media/{found['media_file']} is missing") from None
 
+    def planned(name: str, clip_id: str, place: int | None, limit: float | None) -> _Planned:
+        where, found = row(name, clip_id, place)
+        if not found.keys() >= set(COLUMNS):  # a tile of Browse, with fewer columns
+            found = where.clip(clip_id, place) or found
+        check_media(where, found["media_file"] or "")
+        return where, found, plan_delivery(found, limit)
+
     @router.get("/d/{name}/clip/{clip_id}.mp4")
-    def clip(request: Request, name: str, clip_id: str, place: int | None = None) -> Response:
-        return piece(request, name, clip_id, place, "media", "video/mp4")
+    async def clip(
+        request: Request,
+        name: str,
+        clip_id: str,
+        place: int | None = None,
+        delivery: str = "",
+        crop_limit: float | None = None,
+    ) -> Response:
+        """The stored clip; with `delivery`, whose value only tells a browser's cache of a change, the exported one."""
+        if not delivery:
+            return await run_in_threadpool(piece, request, name, clip_id, place, "media", "video/mp4")
+        where, found, plan = await run_in_threadpool(planned, name, clip_id, place, crop_limit)
+        try:
+            data = await videos.get(request, where.dataset, found, plan)
+        except CannotDecode as error:
+            raise HTTPException(404, str(error)) from None
+        if data is None:
+            return Response(status_code=204)
+        return _ranged(request, len(data), f"{clip_id}-{plan.key}", "video/mp4", lambda at, n: data[at : at + n])
 
     @router.get("/d/{name}/clip/{clip_id}.jpg")
-    def thumbnail(request: Request, name: str, clip_id: str, place: int | None = None) -> Response:
-        return piece(request, name, clip_id, place, "thumbnail", "image/jpeg")
+    def thumbnail(
+        request: Request,
+        name: str,
+        clip_id: str,
+        place: int | None = None,
+        delivery: str = "",
+        crop_limit: float | None = None,
+    ) -> Response:
+        if not delivery:
+            return piece(request, name, clip_id, place, "thumbnail", "image/jpeg")
+        where, found, plan = planned(name, clip_id, place, crop_limit)
+        try:
+            size, read = _member(where, found, "thumbnail")
+            data = delivered_thumbnail(read(0, size), plan)
+        except FileNotFoundError:
+            raise HTTPException(404, f"media/{found['media_file']} is missing") from None
+        return _ranged(request, len(data), f"{clip_id}-{plan.key}", "image/jpeg", lambda at, n: data[at : at + n])
 
     @router.get("/d/{name}/download.{kind}")
     def download(request: Request, name: str, kind: str) -> Response:
@@ -122,30 +169,37 @@ def as_cells(column: pa.Array) -> pa.Array:
 
 def _piece(request: Request, where: OpenDataset, row: dict[str, Any], what: str, kind: str) -> Response:
     """A clip or a thumbnail, whole or the range asked for. Raises FileNotFoundError without its tar."""
+    size, read = _member(where, row, what)
+    return _ranged(request, size, f"{row['clip_id']}-{what}", kind, read)
+
+
+def _member(where: OpenDataset, row: dict[str, Any], what: str) -> tuple[int, _Read]:
+    """The size of a stored clip or thumbnail, and what reads it."""
     name, offset, size = row["media_file"], row[f"{what}_offset"], row[f"{what}_size"]
     if not name or not size or offset is None or offset < 0 or size < 0:
         raise HTTPException(404, f"this clip has no {what}")
     check_media(where, name)
-    first, last, partial = _asked(request.headers.get("range"), size)
     storage = where.dataset.storage
     if offset + size > storage.fs.size(storage.path(f"media/{name}")):
         raise HTTPException(404, f"media/{name} is shorter than the clip's row says")
+    return size, lambda at, count: storage.read_range(f"media/{name}", offset + at, count)
+
+
+def _ranged(request: Request, size: int, tag: str, kind: str, read: _Read) -> Response:
+    first, last, partial = _asked(request.headers.get("range"), size)
     headers = {
         "Accept-Ranges": "bytes",
         "Content-Length": str(last - first + 1),
         "Cache-Control": "private, max-age=3600",
-        "ETag": f'"{row["clip_id"]}-{what}-{size}"',
+        "ETag": f'"{tag}-{size}"',
         "X-Content-Type-Options": "nosniff",
     }
     if partial:
         headers["Content-Range"] = f"bytes {first}-{last}/{size}"
 
     def body() -> Iterator[bytes]:
-        at = offset + first
-        while at <= offset + last:
-            count = min(_CHUNK, offset + last + 1 - at)
-            yield storage.read_range(f"media/{name}", at, count)
-            at += count
+        for at in range(first, last + 1, _CHUNK):
+            yield read(at, min(_CHUNK, last + 1 - at))
 
     return StreamingResponse(body(), status_code=206 if partial else 200, media_type=kind, headers=headers)
 

@@ -6,9 +6,8 @@ from typing import Any, ParamSpec, TypeVar, cast
 from nicegui import run, ui
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions.crop import outline
 from curation.decisions.reasons import Bound, choices, crop_limit, judged_score
-from pipelines.catalog import formatting
+from pipelines.catalog import display, formatting
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.report import figures
 
@@ -140,7 +139,6 @@ def dressed(
         value = row.get(judged_score(dataset.scores, badge, limit is not None).column) if badge else None
         shown = formatting.score(value) if value not in (None, []) else ""
         told = {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
-        exported = not why or told["choice"] == "keep"  # of a dropped clip, also a rectangle that is too small
-        told |= outline(row, limit if exported or limit is None else 1.0)
+        told |= display.shown(row, limit, exported=told["choice"] == "keep" or not (why or told["choice"]))
         found.append(row | told | {"query": query, "badge": shown})
     return found

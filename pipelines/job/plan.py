@@ -15,8 +15,8 @@ from dataclasses import dataclass
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
 from curation.dataset.timings import custom_timings
-from curation.decisions.crop import INPUTS, MAX_LOSS, repair_of
 from curation.decisions.statistics import COSTS
 from curation.scorers.built_in import SCORERS
 from curation.scoring.dependencies import columns_of, inputs_of
@@ -157,7 +157,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
     spent = {stage: _sum(sources[column]) for column, stage in COSTS.items()} | custom_timings(sources)
     tokens = [_sum(sources[f"caption_tokens_{way}"]) for way in ("in", "out")]
     models = [f"{column}_model" for columns in _SCORED_BY.values() for column in columns]
-    clips = dataset.clips(["clip_id", "duration_s", "media_size", "codec", *INPUTS, *models])
+    clips = dataset.clips(["clip_id", "media_size", *COLUMNS, *models])
     sizes = clips.group_by("source_id").aggregate([("media_size", "sum")])["media_size_sum"]
     number, kept_s = _sum(sources["clips"]), _sum(sources["kept_s"])
     if decision is not None:
@@ -185,12 +185,9 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
 
 
 def _cropped_pixels(clips: pa.Table) -> float:
-    pixels = 0
-    for row in clips.filter(pc.is_valid(clips["picture_area"])).select(["codec", *INPUTS]).to_pylist():
-        if each := repair_of(row, MAX_LOSS):
-            in_header = (row["codec"], each.left, each.top, each.frames) == ("h264", 0, 0, row["frames"])
-            pixels += 0 if in_header else each.width * each.height * each.frames
-    return pixels
+    rows = clips.filter(pc.is_valid(clips["picture_area"])).select(COLUMNS).to_pylist()
+    deliveries = (plan_delivery(row, MAX_LOSS) for row in rows)
+    return sum(math.prod(each.size) * each.frames for each in deliveries if not each.is_stored)
 
 
 def _sum(column: pa.ChunkedArray) -> float:

@@ -16,12 +16,13 @@ from typing import Any
 
 import numpy as np
 
-from curation.decisions.crop import outline
+from curation.clips.delivery import plan_delivery
 from curation.decisions.decide import Marked, marked, repairs
 from curation.decisions.reasons import Bound, crop_limit
 from curation.decisions.score_columns import spread
 from curation.decisions.score_table import ScoreTable
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
+from pipelines.catalog import display
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import bounds_of, check_name, open_scores, outdated, read_decision, write_parquet
 from pipelines.report import figures
@@ -85,10 +86,12 @@ def render(
     kept, dropped = _kept_and_dropped(dataset, scores, bounds)
     limit = crop_limit(bounds)
     repaired = [] if limit is None else _repaired(dataset, scores, bounds)
-    for row in (*kept, *(row for group in repaired for row in group["shown"])):
-        row.update(outline(row, limit))
+    for row in kept:
+        row |= display.shown_as_delivered(row, limit) | {"thumbnail": _thumbnail(dataset, row, limit)}
+    for row in (row for group in repaired for row in group["shown"]):
+        row |= display.shown_with_outline(row, limit)
     for row in (row for group in dropped for row in group["shown"]):
-        row["_box"] = outline(row, None if limit is None else 1.0)["_box"]  # also a rectangle that is too small
+        row["_box"] = display.shown(row, limit, exported=False)["_box"]
     return (
         figures.environment()
         .get_template("report/report.html.j2")
@@ -150,8 +153,8 @@ def _thumbnails(dataset: Dataset, scores: ScoreTable, where: np.ndarray, most: i
     return [row | {"thumbnail": _thumbnail(dataset, row)} for row in rows]
 
 
-def _thumbnail(dataset: Dataset, row: dict[str, Any]) -> str | None:
-    """The clip's JPEG as a data URI; None when there is none or it cannot be read."""
+def _thumbnail(dataset: Dataset, row: dict[str, Any], limit: float | None = None) -> str | None:
+    """The clip's JPEG, cropped under that crop limit, as a data URI; None when there is none or it cannot be read."""
     if not row["thumbnail_size"]:
         return None
     try:
@@ -160,6 +163,7 @@ def _thumbnail(dataset: Dataset, row: dict[str, Any]) -> str | None:
         return None
     if not data.startswith(b"\xff\xd8"):
         return None
+    data = display.delivered_thumbnail(data, plan_delivery(row, limit))
     return "data:image/jpeg;base64," + base64.b64encode(data).decode()
 
 

@@ -11,11 +11,17 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from curation._released.retime import retimed
 from curation.clips._even_motion import interpolate
 from curation.clips.clip import Stretch
-from curation.clips.retime import _pictures, retimed
+from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from pipelines.export.trainers.sizes import best
+
+
+def halfway(before: np.ndarray, after: np.ndarray) -> np.ndarray:
+    first, second = (cv2.cvtColor(each, cv2.COLOR_RGB2YCrCb) for each in (before, after))
+    return cv2.cvtColor(interpolate(first, second, 0.5), cv2.COLOR_YCrCb2RGB)
 
 
 def main(videos: list[str]) -> None:
@@ -24,9 +30,9 @@ def main(videos: list[str]) -> None:
         info = probe(path)
         size, rate = best(info.display_size, 832 * 480, 16), round(1 / np.diff(info.times_s).mean())
         assert size is not None
-        frames = [each.copy() for each in _pictures(info, len(info.times_s) // 2 + np.arange(41), size)]
+        frames = [each for _, each in FilmFrames(info).stream(size=size, numbers=info.frames // 2 + np.arange(41))]
         psnr = [
-            [cv2.PSNR(true, made) for made in (a, cv2.addWeighted(a, 0.5, b, 0.5, 0), interpolate(a, b, 0.5))]
+            [cv2.PSNR(true, made) for made in (a, cv2.addWeighted(a, 0.5, b, 0.5, 0), halfway(a, b))]
             for a, true, b in zip(frames[::2], frames[1::2], frames[2::2], strict=False)
         ]
         (clip,) = retimed(path.read_bytes(), [Stretch(0, round(2.2 * rate))], rate_fps=rate, size=size, sound=False)

@@ -20,7 +20,6 @@ import numpy as np
 import psutil
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.clips.repair import repaired
 from curation.dataset.segment import FinishedClip, Segment, write_segment
 from curation.video.probe import probe
 from model.data.shards import find_shards, open_shard
@@ -33,6 +32,7 @@ from pipelines.job.status.live import Progress
 from pipelines.job.store import commit, small_sources
 from pipelines.job.store.commit import Committer, compact
 from pipelines.job.store.duplicates import near_duplicates_of
+from tests.curation.clips.deliveries import cropped
 from tests.media import film
 
 CLIPS, CLIP_BYTES = 10, 200_000
@@ -129,7 +129,7 @@ def main() -> None:
             print(reads_to_open(dataset))
     path = Path(film("bikes.mp4"))
     info, began = probe(path), time.process_time()
-    repaired(path.read_bytes(), (0, 2, info.width, info.height - 2), info.frames, float(info.nominal_rate))
+    cropped(path.read_bytes(), (0, 2, info.width, info.height - 2))
     pixels = info.width * info.height * info.frames
     print(f"re-encoding for a crop: {(time.process_time() - began) / pixels * 1e9:.1f} ns a pixel")
 

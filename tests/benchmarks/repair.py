@@ -17,9 +17,10 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.clips.repair import _without_repeats, repaired
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
+from curation.video.repeats import frame_changes, frames_to_keep
+from tests.curation.clips.deliveries import cropped
 
 
 def ffmpeg(*arguments: object, data: bytes | None = None) -> None:
@@ -38,7 +39,7 @@ def measure(video: str, folder: Path, sums: dict[str, float], phase: int) -> Non
     info = probe(clip)
     width, height = info.display_size[0] // 2 * 2, int(info.display_size[1] * 0.4) * 2
     start = cpu_s()
-    result = repaired(clip.read_bytes(), (0, 2, width, height), info.frames, float(info.nominal_rate))
+    result = cropped(clip.read_bytes(), (0, 2, width, height))
     middle = cpu_s()
     ffmpeg("-i", clip, "-vf", f"crop={width}:{height}:0:2", other)
     found = {"video s": info.duration_s, "CPU s": middle - start, "ffmpeg CPU s": cpu_s() - middle}
@@ -53,7 +54,8 @@ def measure(video: str, folder: Path, sums: dict[str, float], phase: int) -> Non
         count = len(shown) * rate // 30
         by_time = ((np.arange(count) + 0.5) * 30 / rate).astype(int)
         found[f"{rate} in 30: steps"] = count - 1
-        for name, kept in (("right", _without_repeats(probe(other), count)), ("right by time", by_time)):
+        changes = frame_changes(image[..., 1] for _, image in FilmFrames(probe(other)).stream())
+        for name, kept in (("right", frames_to_keep(changes, count)), ("right by time", by_time)):
             found[f"{rate} in 30: {name}"] = int((np.diff(shown[kept]) == 1).sum())
     print(Path(video).name, info.display_size, *(f"{value:.4g}" for value in found.values()), flush=True)
     for key, value in found.items():

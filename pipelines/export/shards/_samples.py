@@ -4,31 +4,38 @@ from __future__ import annotations
 
 import json
 import math
-import tarfile
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Any
 
 import duckdb
+import pyarrow as pa
 
+from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
 from curation.dataset import schema
 from curation.decisions.crop import limit_of
 from curation.decisions.score_table import quote, text
-from pipelines.export.shards.video_format import VideoFormat
+from pipelines.catalog.media import BLOCK
+from pipelines.export.shards.video_format import as_json
 
 POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
-BLOCK = tarfile.BLOCKSIZE
+NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint")
+ADDED = (
+    pa.field("decision", pa.string()),
+    pa.field("crop_box", pa.list_(pa.int64())),
+    pa.field("shard_format", pa.string()),
+)
+"""Keys of a sample's JSON that are no columns of the dataset."""
 
 
 @dataclass
 class Sample:
-    """A kept clip: its row, and the two text members made of it."""
+    """A kept clip: its row as it is delivered, and the two text members made of it."""
 
     row: dict[str, Any]
     meta: bytes
     caption: bytes
-    repair: Callable[[bytes], bytes] | None = None
-    """Re-encodes the stored clip."""
+    delivery: Delivery
     shard: int | None = None
     """The shard that has it already, where it is to stay."""
 
@@ -42,12 +49,12 @@ def samples(
     con: duckdb.DuckDBPyConnection,
     kept: str,
     decision: dict[str, Any],
-    video: VideoFormat,
+    video: OutputFormat,
     blank: Collection[str] = (),
     split: str = "",
 ) -> Iterator[Sample]:
     """The kept clips in the order of the shards: those in the relation `placed` first. `blank` columns are null."""
-    lacking, limit = _lacking(con, kept), limit_of(decision)
+    texts, limit = _text_columns(con, kept), limit_of(decision)
     side = f"AND d.split = {text(split)}" if split else ""
     reader = con.sql(
         f"SELECT c.* EXCLUDE (place, embedding, fingerprint), p.shard AS _shard "
@@ -57,31 +64,34 @@ def samples(
     for batch in reader:
         for row in batch.to_pylist():
             shard = row.pop("_shard")
-            repair = video.apply(row, limit)
+            delivery = plan_delivery(row, limit, video)
+            row |= delivery.columns()
+            if limit is not None or video.size:
+                row["crop_box"] = list(delivery.shown)
+            if video != AS_STORED:
+                row["shard_format"] = as_json(video)  # shards are rewritten when their JSON changes
             meta = {
-                key: None if key in blank else _plain(value, lacking.get(key))
+                key: None if key in blank else _plain(value, "" if key in texts else None)
                 for key, value in row.items()
-                if key not in POINTERS and not isinstance(value, bytes)
+                if key not in NOT_IN_JSON and not isinstance(value, bytes)
             } | {"decision": decision["name"]}
-            data = json.dumps(meta, ensure_ascii=False, sort_keys=True, separators=(",", ":"))
-            yield Sample(row, data.encode(), (schema.clip_caption(row) or "").encode(), repair, shard)
+            data = json.dumps(meta, ensure_ascii=False, sort_keys=True, allow_nan=False, separators=(",", ":"))
+            yield Sample(row, data.encode(), (schema.clip_caption(row) or "").encode(), delivery, shard)
 
 
-def _lacking(con: duckdb.DuckDBPyConnection, kept: str) -> dict[str, Any]:
-    """What stands for a value that is not there, by column; without those that no kept clip has anything in."""
-    clips = con.table("clips").project("* EXCLUDE (embedding)")
-    by_type = {"VARCHAR": "", "FLOAT": math.nan, "DOUBLE": math.nan, "FLOAT[]": [math.nan] * 3}  # of three frames
-    types = dict(zip(clips.columns, map(str, clips.types), strict=True))
-    kinds = {name: by_type[kind] for name, kind in types.items() if kind in by_type}
-    counts = ", ".join(f"count(c.{quote(name)})" for name in kinds)
+def _text_columns(con: duckdb.DuckDBPyConnection, kept: str) -> set[str]:
+    """The text columns in which some kept clip has a value."""
+    clips = con.table("clips")
+    names = [name for name, kind in zip(clips.columns, clips.types, strict=True) if str(kind) == "VARCHAR"]
+    counts = ", ".join(f"count(c.{quote(name)})" for name in names)
     (found,) = con.execute(f"SELECT {counts} FROM clips c JOIN {kept} d USING (clip_id) WHERE d.keep").fetchall()
-    return {name: value for (name, value), number in zip(kinds.items(), found, strict=True) if number}
+    return {name for name, number in zip(names, found, strict=True) if number}
 
 
-def _plain(value: Any, lacking: Any = None) -> Any:
-    """What JSON can say: a number that is not finite was never a score."""
+def _plain(value: Any, missing: str | None = None) -> Any:
+    """What strict JSON can say: a number that is not finite was never a score."""
     if value is None or (isinstance(value, float) and not math.isfinite(value)):
-        return lacking
+        return missing
     if isinstance(value, list):
-        return [_plain(item, lacking[0] if lacking else None) for item in value]
+        return [_plain(item) for item in value]
     return value

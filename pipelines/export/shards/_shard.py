@@ -15,8 +15,9 @@ import pyarrow.parquet as pq
 from curation.dataset import schema
 from curation.dataset.arrow_memory import arrow_file
 from pipelines.catalog.dataset import Dataset
-from pipelines.export.shards._media import fetch, why
-from pipelines.export.shards._samples import BLOCK, POINTERS, Sample
+from pipelines.catalog.media import BLOCK, why
+from pipelines.export.shards._media import fetch
+from pipelines.export.shards._samples import POINTERS, Sample
 
 _SELECTED_BY = {
     "rate_fps": pa.float64(), "width": pa.int32(), "height": pa.int32(), "motion_coarse": pa.float64(),
@@ -136,7 +137,7 @@ def _write(
                 row[f"{kind}_crc32"] = zlib.crc32(content)
                 tar.addfile(member, io.BytesIO(content))
             rows.append(row)
-            if sample.repair:
+            if not sample.delivery.is_stored:
                 written(len(rows))
             us += round(sample.row["duration_s"] * 1e6)
     leaf = stem.rpartition("/")[2]

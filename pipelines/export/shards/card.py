@@ -22,6 +22,7 @@ from curation.dataset.storage import Storage
 from curation.decisions.score_table import quote
 from curation.decisions.split import SPLITS, TRAIN
 from pipelines.catalog import formatting
+from pipelines.export.shards._loader_config import OVERRIDE, loader_config, override_of
 from pipelines.export.shards.layout import placed
 
 CARD, BESIDE = NAMES = ("README.md", "README.clipmill.md")
@@ -41,14 +42,23 @@ def write_card(storage: Storage, con: duckdb.DuckDBPyConnection, name: str, deci
         if storage.exists(f"{folder}/{each}")
     }
     target = CARD if CARD not in texts or texts[CARD] == _signed(texts[CARD].rpartition("<!--")[0]) else BESIDE
-    if decision is None and target not in texts:
+    if decision is None and not texts:
         return
-    filters = _filters(decision) if decision else texts[target].rpartition(_FILTERS)[2].rpartition("<!--")[0].strip()
     parts = {each: f"{each}/" for each in SPLITS if storage.list(f"{folder}/{each}")} or {TRAIN: ""}
     held = {each: placed(storage, f"{folder}/{path}".rstrip("/"), True)["clip_id"] for each, path in parts.items()}
     if not any(map(len, held.values())):
         storage.remove(f"{folder}/{target}")
+        storage.remove(f"{folder}/{OVERRIDE}")
         return
+    filled = {each: path for each, path in parts.items() if len(held[each])}
+    loading = loader_config(storage, folder, filled, con.table("clips").limit(0).to_arrow_table().schema)
+    if target == CARD:
+        storage.remove(f"{folder}/{OVERRIDE}")
+    else:
+        storage.write(f"{folder}/{OVERRIDE}", override_of(texts[CARD], loading))
+    if decision is None and target not in texts:
+        return
+    filters = _filters(decision) if decision else texts[target].rpartition(_FILTERS)[2].rpartition("<!--")[0].strip()
     con.register(
         "exported",
         pa.concat_tables(pa.table({"clip_id": ids, "_split": pa.repeat(each, len(ids))}) for each, ids in held.items()),
@@ -65,15 +75,15 @@ def write_card(storage: Storage, con: duckdb.DuckDBPyConnection, name: str, deci
         about["license"] = sorted({_hub_license(each) for each, *_ in licenses})
     about["task_categories"] = ["text-to-video", "image-to-video"]
     about["size_categories"] = [_SIZES[max(0, len(str(sum(map(len, held.values())))) - 3)]]
-    files = [{"split": each, "path": f"{parts[each]}*.tar"} for each, *_ in splits]
-    about["configs"] = [{"config_name": "default", "data_files": files}]
+    header = yaml.safe_dump(about | loading, sort_keys=False, default_flow_style=None, allow_unicode=True)
     sections = [
-        f"---\n{yaml.safe_dump(about, sort_keys=False, allow_unicode=True)}---",
+        f"---\n{header}---",
         f"# {name}",
         "Single-shot video clips, curated with Clipmill. In these WebDataset shards each clip is an `.mp4` file, a "
         "`.json` file with its origin, scores and captions, and a `.txt` file with one caption, which can be empty.",
         _table(("Split", *_TOTALS), map(_totals, splits)),
         '```python\nfrom datasets import load_dataset\n\nclips = load_dataset("THIS_FOLDER", streaming=True)\n```',
+        "Reading a row decodes its video, which needs `torchcodec`. With `.decode(False)`, a split gives bytes.",
         "## Licenses",
         *_licenses(licenses),
         "## Models",

@@ -17,9 +17,8 @@ the media tars, plus `decision`: all of its captions among them, from which the 
 that goes with the clip (`curation.dataset.schema.clip_caption`) and is always there, empty when the clip has none, so
 that every sample has the same three members and `to_tuple("mp4", "txt")` works on all of them.
 
-`datasets.load_dataset("webdataset", data_dir="shards/NAME", data_files="*.tar")` takes the type of every key from the
-first samples. So where a clip lacks a value that others of the export have, its `.json` has one of that type: ""
-for a text, NaN for a number (as Python's json writes it). A column that no clip has is null everywhere.
+The JSON is strict. A missing number is null. A missing text is "" where other clips of the export have one, for readers
+that take the type of a key from the first samples; the card declares all types.
 
 No frame is decoded, except of HDR clips, of those that `crop: auto` repairs, and where one codec, size or rate is asked
 for. Those are re-encoded; their `.json` has the delivered size and rate, and `crop_box` (left, top, width, height)
@@ -44,23 +43,25 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from curation.clips.delivery import AS_STORED, TONE_MAPPED
 from curation.dataset import schema
 from curation.dataset.storage import Storage
-from curation.decisions.crop import CONVERTED, limit_of
+from curation.decisions.crop import limit_of
 from curation.decisions.score_table import text
 from curation.decisions.split import SPLITS
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, check_name, open_clips, read_decision
+from pipelines.catalog.media import MediaChanged as MediaChanged
+from pipelines.catalog.media import clip_media as clip_media
 from pipelines.catalog.splits import splits_of
-from pipelines.export.shards._media import MediaChanged as MediaChanged
-from pipelines.export.shards._media import clip_media as clip_media
+from pipelines.export.shards._loader_config import OVERRIDE
 from pipelines.export.shards._samples import Sample, samples
 from pipelines.export.shards._shard import INDEX as INDEX
 from pipelines.export.shards._shard import write_shard
 from pipelines.export.shards.card import NAMES as CARDS
 from pipelines.export.shards.card import write_card
 from pipelines.export.shards.layout import MARKER, RELATIVE, appends, placed, plan
-from pipelines.export.shards.video_format import FORMAT, VideoFormat, chosen_format, codec_warnings
+from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
 from workers.tasks import each
 
 ERRORS: pa.Schema = pa.schema(
@@ -97,6 +98,7 @@ def export(
     size: tuple[int, int] | None = None,
     fps: int | None = None,
     even_motion: bool = False,
+    header_crop: bool | None = None,
     verify: bool = False,
     show: Callable[[Exported], None] = lambda done: None,
 ) -> dict[str, Any]:
@@ -106,6 +108,7 @@ def export(
     `layout`: `sorted` by clip_id, or `append`, which leaves clips in their shards; `auto` keeps the existing one.
     `codec` (`h264` or `stored`), `size` (width, height), `fps`, `even_motion`: one format for all clips. Without any of
     these, that of the existing export stays. If some readers cannot decode the clips, the result has `warnings`.
+    `header_crop`: crop the right and the bottom of H.264 clips without re-encoding; None keeps the existing choice.
     `verify`: read shards that are there against their checksums, and write those again that are damaged.
     `show` is told after every shard and re-encoded clip. What it raises ends the export; the same call resumes it.
 
@@ -119,7 +122,9 @@ def export(
     top, splits = f"shards/{name}", splits_of(decision)
     storage = where.storage
     append = appends(storage, name, layout)
-    video = chosen_format(storage, top, codec, size, fps, even_motion)
+    video = chosen_format(
+        storage, top, codec=codec, size=size, fps=fps, even_motion=even_motion, header_crop=header_crop
+    )
     rows = storage.stamps("clips")
     con, kept = kept_clips(where, name)
     total = count_kept(where, name, con, kept)
@@ -147,8 +152,8 @@ def export(
         codecs[sample.row["codec"]] += 1
         return sample
 
-    hdr = con.sql(f"SELECT 1 FROM clips WHERE tone_mapping IN {CONVERTED} LIMIT 1").fetchall()
-    copies = limit_of(decision) is None and video == VideoFormat() and not hdr
+    hdr = con.sql(f"SELECT 1 FROM clips WHERE tone_mapping IN {TONE_MAPPED} LIMIT 1").fetchall()
+    copies = limit_of(decision) is None and video == AS_STORED and not hdr
     for split, folder in folders.items():
         con.register("placed", there := placed(storage, folder, append))
         first = pc.max(there["shard"]).as_py() + 1 if len(there) else 0
@@ -209,7 +214,7 @@ def export(
 
 
 def _remove_others(storage: Storage, folder: str, wanted: set[str]) -> None:
-    for stale in set(storage.list(folder)) - {*wanted, MARKER, FORMAT, *CARDS}:
+    for stale in set(storage.list(folder)) - {*wanted, MARKER, FORMAT, OVERRIDE, *CARDS}:
         storage.remove(f"{folder}/{stale}")
 
 

@@ -2,16 +2,16 @@
 
 import math
 import shlex
-import zlib
 from collections import Counter
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from typing import Any, NamedTuple
 
 from curation.clips.clip import Stretch
+from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
 from curation.dataset.schema import CAPTIONS
-from curation.decisions.crop import CONVERTED, INPUTS, limit_of, repair_of, uncropped
+from curation.decisions.crop import limit_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, check_name, read_decision
 from pipelines.catalog.splits import splits_of
@@ -23,8 +23,8 @@ from pipelines.export.trainers.sizes import Size
 from pipelines.export.trainers.target import AS_CUT, Bucket, Model
 
 _COLUMNS = (
-    *("clip_id", "source_uri", "start_s", "duration_s", "frames", "width", "height", "has_audio"),
-    *("media_file", "media_offset", "media_size", "tone_mapping"),
+    *("clip_id", "source_uri", "start_s", "has_audio", "media_file", "media_offset", "media_size"),
+    *COLUMNS,
     *(f"caption_{kind}" for kind in (*CAPTIONS, "edited")),
 )
 _ENOUGH = 0.01  # of a frame: durations are sums of rounded numbers
@@ -41,17 +41,31 @@ class Planned:
     even_motion: bool = False
     silent: bool = False
     """It has no audio, and gets a silent track."""
+    label: str = ""
+    """Ends the names of its files: `Model.label`."""
+
+    def delivery(self, model: Model | None, audio: Audio) -> Delivery:
+        """What makes its files."""
+        if model is None:
+            return self._repaired
+        wanted = OutputFormat("h264", self.size, model.rate_fps, self.even_motion, audio=audio)
+        return replace(self._repaired, format=wanted, pieces=self.stretches)
+
+    @property
+    def _repaired(self) -> Delivery:
+        return self.row.get("_delivery") or plan_delivery(self.row, None)
 
     @property
     def files(self) -> list[tuple[str, Bucket]]:
         """The name of each stretch's file, without its suffix, and where it belongs. It says all that the file holds,
         so a file of this name need not be written again."""
-        clip_id = self.row["clip_id"]
-        if repair := self.row.get("_repair"):
-            clip_id += f"-crop{zlib.crc32(repr(tuple(repair)).encode()):08x}"
+        clip_id, repaired = self.row["clip_id"], self._repaired
+        is_changed = repaired.is_repaired if self.stretches else not repaired.is_stored  # pieces are always tone-mapped
+        if is_changed:
+            clip_id += f"-crop{repaired.key}"
         if not self.stretches:
             return [(clip_id, AS_CUT)]
-        kind = "-even" * self.even_motion + "-silent" * self.silent
+        kind = "-even" * self.even_motion + "-silent" * self.silent + self.label
         return [(f"{clip_id}-{each.start:04d}{kind}", Bucket(*self.size, each.frames)) for each in self.stretches]
 
 
@@ -146,9 +160,6 @@ def plan(
             "(--caption FILE.csv), or train on a trigger word alone (--caption none --trigger WORD)"
         )
     if model is None:
-        for row, _ in captioned:
-            if row.get("tone_mapping") in CONVERTED:  # for a model, frames are tone-mapped at their smaller size
-                row.setdefault("_repair", uncropped(row))
         found.clips = [Planned(row, text, (row["width"], row["height"])) for row, text in captioned]
     else:
         _cut(found, captioned, model, lengths, size or model.size, known)
@@ -156,7 +167,7 @@ def plan(
 
 
 def _rows(dataset: Dataset, decision: str, split: str) -> list[dict[str, Any]]:
-    """The kept clips as they are delivered: with `crop: auto`, in the size and rate that their `_repair` gives."""
+    """The kept clips as they are delivered: in the size and rate that their `_delivery` gives."""
     record = read_decision(dataset, check_name(decision))
     limit, side = limit_of(record), "d.split" if splits_of(record) else "'train'"
     con, kept = kept_clips(dataset, decision)
@@ -165,7 +176,7 @@ def _rows(dataset: Dataset, decision: str, split: str) -> list[dict[str, Any]]:
             raise DatasetError(
                 f"decision {decision!r} keeps no clip: decide with wider rules (clipmill decide), or export another"
             )
-        names = ", ".join(f"c.{name}" for name in con.table("clips").columns if name in (*_COLUMNS, *INPUTS))
+        names = ", ".join(f"c.{name}" for name in con.table("clips").columns if name in _COLUMNS)
         query = (
             f"SELECT {names}, {side} AS _split FROM clips c JOIN {kept} d USING (clip_id) WHERE d.keep ORDER BY clip_id"
         )
@@ -173,8 +184,8 @@ def _rows(dataset: Dataset, decision: str, split: str) -> list[dict[str, Any]]:
     if not any(row["_split"] == split for row in rows):
         raise DatasetError(f"decision {decision!r} has no clip in the split {split!r}; see its rule validation_split")
     for row in rows:
-        if repair := repair_of(row, limit):
-            row.update(repair.columns(row), _repair=repair)
+        delivery = plan_delivery(row, limit)
+        row.update(delivery.columns(), _delivery=delivery)
     return rows
 
 
@@ -212,7 +223,7 @@ def _cut(
         else:
             starts = accumulate(pieces, initial=spare // 2)
             stretches = tuple(Stretch(start, length) for start, length in zip(starts, pieces, strict=False))
-            found.clips.append(Planned(row, text, its_size, stretches))
+            found.clips.append(Planned(row, text, its_size, stretches, label=model.label))
             if spare:
                 found.left_out.append(_left_out(row, spare / model.rate_fps, "trimmed at both ends to fit the lengths"))
     sets = {choose(counts, model, most) for most in range(1, MOST + 1)} | {(model.longest,)}

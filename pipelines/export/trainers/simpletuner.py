@@ -3,6 +3,8 @@
 https://github.com/bghira/SimpleTuner/blob/main/documentation/DATALOADER.md. Its sizes follow from the shorter edge and
 the aspect ratio, rounded to 32 or 64 pixels as its model files say: so the export's sizes are multiples of these.
 It stops at a bucket whose clips, with their repeats, do not fill a batch (helpers/metadata/backends/base.py).
+It takes clips for LTX-2 to have 25 fps (helpers/models/ltxvideo2/model.py), and trains on their audio only where a
+data set has an `audio` block (helpers/data_backend/factory.py).
 """
 
 import json
@@ -25,6 +27,11 @@ from pipelines.export.trainers.target import (
 )
 
 _BATCH_SIZE = 4  # its default train_batch_size
+_AUDIO = {
+    "auto_split": True,
+    "allow_zero_audio": True,
+}  # the second: silence for a clip without audio
+_LTX_2 = replace(LTX_2, rate_fps=25, keeps_audio=True, label="-25fps")
 
 
 def configure(
@@ -48,6 +55,8 @@ def configure(
         }
         for bucket in buckets
     ]
+    if model is not None and model.keeps_audio:
+        entries = [entry | {"audio": _AUDIO} for entry in entries]
     text = {"id": "text-embeds", "type": "local", "dataset_type": "text_embeds", "default": True}
     entries.append(text | {"cache_dir": str(folder / "cache/text")})
     return {"multidatabackend.json": json.dumps(entries, indent=2, ensure_ascii=False) + "\n"}
@@ -57,7 +66,7 @@ TRAINER = Trainer(
     "simpletuner",
     (
         replace(WAN, size_step_px=32),
-        *(replace(model, size_step_px=64) for model in (WAN_5B, HUNYUAN_VIDEO, LTX_2, LTX_VIDEO)),
+        *(replace(model, size_step_px=64) for model in (WAN_5B, HUNYUAN_VIDEO, _LTX_2, LTX_VIDEO)),
     ),
     configure,
     'set data_backend_config to "{folder}/multidatabackend.json" in SimpleTuner\'s configuration, and train',

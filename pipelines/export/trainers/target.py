@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from curation.clips.delivery import Audio
 from pipelines.export.trainers._destination import Destination
 
 
@@ -42,6 +43,10 @@ class Model:
     """Frames of the clips that the published model makes; the export cuts none longer, unless asked to."""
     size: tuple[int, int]
     """(width, height) whose area no clip exceeds, unless asked to: a published size that is often trained."""
+    keeps_audio: bool = False
+    """Even with a trainer that drops the audio for its other models."""
+    label: str = ""
+    """Ends the names of its files, where an earlier release wrote other content under the plain names."""
 
     def fitting(self, frames: int) -> int:
         """The longest length that a clip of so many frames has; 1 is a picture."""
@@ -100,6 +105,12 @@ class Trainer:
     """Skips clips without audio, so these get a silent track."""
     batch_size: int | None = None
     """Its default, if it stops on a bucket smaller than a batch; `configure` then takes this keyword."""
+
+    def audio(self, model: Model | None) -> Audio:
+        """What becomes of the clips' audio."""
+        if self.needs_audio:
+            return "always"
+        return "keep" if self.keeps_sound or model is None or model.keeps_audio else "drop"
 
     def next_step(self, folder: Path | str) -> str:
         """`start` for this folder or URL, with every path quoted."""

@@ -21,13 +21,12 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from curation.clips.retime import retimed
-from curation.decisions.crop import delivered
+from curation.clips.render import render_pieces
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.media import clip_media
 from pipelines.catalog.spreadsheet import cells
-from pipelines.export.shards.write import clip_media
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._input_columns import write_input_columns
 from pipelines.export.trainers.plan import LeftOut, Plan, Planned
@@ -166,22 +165,12 @@ def _write_clip(
     row = clip.row
     names = [f"{bucket.name}/{name}" for name, bucket in clip.files]
     try:
-        data = delivered(clip_media(dataset, row), row.get("_repair"), intermediate=plan.model is not None)
-        if plan.model is None:
-            out.put(f"{names[0]}.mp4", data)
-            return None
-        missing = {name: each for name, each in zip(names, clip.stretches, strict=True) if name not in here}
-        pieces = retimed(
-            data,
-            list(missing.values()),
-            rate_fps=plan.model.rate_fps,
-            size=clip.size,
-            sound=trainer.keeps_sound,
-            silence=trainer.needs_audio,
-            even_motion=clip.even_motion,
-        )
-        for name, piece in zip(missing, pieces, strict=True):
-            out.put(f"{name}.mp4", piece)
+        delivery = clip.delivery(plan.model, trainer.audio(plan.model))
+        missing = [number for number, name in enumerate(names) if name not in here]
+        if delivery.pieces:
+            delivery = replace(delivery, pieces=tuple(delivery.pieces[number] for number in missing))
+        for number, made in zip(missing, render_pieces(clip_media(dataset, row), delivery), strict=True):
+            out.put(f"{names[number]}.mp4", made)
     except CannotDecode as error:
         return LeftOut(row["clip_id"], row["source_uri"], row["start_s"], row["duration_s"], str(error))
     return None

@@ -6,9 +6,9 @@ from fractions import Fraction
 import av
 import numpy as np
 import pytest
+from curation.clips.retime import retimed
 
 from curation.clips.clip import Stretch
-from curation.clips.retime import retimed
 from curation.errors import CannotDecode
 
 

@@ -7,10 +7,11 @@ import av
 import cv2
 import numpy as np
 import pytest
-
-from curation.clips._even_motion import distinct_frames, positions
-from curation.clips.clip import Stretch
 from curation.clips.retime import retimed
+
+from curation.clips._even_motion import positions
+from curation.clips.clip import Stretch
+from curation.video.repeats import find_repeats, frame_changes
 
 SIZE, SPEED_PX = (192, 96), 120
 
@@ -54,4 +55,4 @@ def test_frames_that_are_even_already_are_not_interpolated(source_fps: float, st
 
 def test_a_real_pause_is_kept() -> None:
     frames = [np.full((8, 8), 10 * k, np.uint8) for k in [*range(10), *[10] * 12, *range(11, 20)]]
-    assert len(distinct_frames(frames, np.arange(len(frames)) / 24)[0]) == len(frames)
+    assert not find_repeats(frame_changes(frames)).any()

@@ -7,9 +7,9 @@ from typing import Any
 import av
 import numpy as np
 import pytest
+from curation.clips.retime import retimed
 
 from curation.clips.clip import Stretch
-from curation.clips.retime import retimed
 from tests.curation.footage.footage_videos import X264, curated, ffmpeg, joined
 
 VIDEO = "-f lavfi -i testsrc2=s=64x48:r=25:d=3"

@@ -6,14 +6,14 @@ from typing import Any
 import cv2
 import numpy as np
 import pytest
+from curation.clips.retime import retimed
 from PIL import Image
 
 from curation.clips.clip import Stretch
-from curation.clips.repair import repaired
-from curation.clips.retime import retimed
 from curation.dataset.segment import FinishedClip
 from curation.video.color import Color
 from model.data.decode import read_clip
+from tests.curation.clips.deliveries import cropped
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg
 from tests.media import film
 
@@ -35,7 +35,7 @@ def views(clip: FinishedClip) -> dict[str, np.ndarray]:
     data, row = bytes(clip.data), clip.row
     size = row["width"], row["height"]
     (exported,) = retimed(data, [Stretch(0, 1)], rate_fps=12, size=size, sound=False)
-    cropped = repaired(data, (0, 0, size[0] - 2, size[1]), row["frames"], row["rate_fps"])
+    narrower = cropped(data, (0, 0, size[0] - 2, size[1]))
     random = np.random.default_rng(0)
     assert clip.small is not None
     return {
@@ -43,7 +43,7 @@ def views(clip: FinishedClip) -> dict[str, np.ndarray]:
         "small frame": clip.small[0][0],
         "loader": read_clip(data, 2, size[::-1], rates_fps=(1, 60), choose=random, crop=None, whole=True).pixels[0],
         "export": decoded(exported)[0].to_ndarray(format="rgb24"),
-        "re-encoded shard": decoded(cropped)[0].to_ndarray(format="rgb24"),
+        "re-encoded shard": decoded(narrower)[0].to_ndarray(format="rgb24"),
         "stored": decoded(data)[0].to_ndarray(format="rgb24"),
     }
 

@@ -3,6 +3,7 @@
 import io
 import json
 import tarfile
+from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
@@ -14,13 +15,14 @@ import pyarrow.parquet as pq
 import pytest
 
 from curation.clips import cut_clips
-from curation.clips.repair import _most_changed, repaired
+from curation.clips.render import render
 from curation.decisions.rules import RulesError, parse_rules
 from curation.errors import CannotDecode
 from curation.video.decode import decode
 from curation.video.frames import FilmFrames
 from curation.video.planes import stored_planes
 from curation.video.probe import probe
+from curation.video.repeats import frames_to_keep
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import decide, read_decision
@@ -32,6 +34,7 @@ from pipelines.job.spec.presets import with_preset
 from pipelines.job.status.progress import Progress
 from pipelines.report.page import write_report
 from tests.curation.clips.clip_proof import span
+from tests.curation.clips.deliveries import cropped, delivery_of
 from tests.media.encode import make_film
 from tests.media.shots import Shot
 from tests.pipelines.export.cropping import flawed_dataset, footage
@@ -136,7 +139,7 @@ def test_a_trainer_export_replaces_whole_clips_by_repaired_ones(root: Path, trai
 )
 def test_the_rectangle_is_of_the_upright_frame_and_times_and_depth_stay(tmp_path: Path, how: Any) -> None:
     source = probe(make_film(tmp_path / "a.mp4", [Shot("carphone", 8)], size=(128, 96), **how).path)
-    (tmp_path / "b.mp4").write_bytes(repaired((tmp_path / "a.mp4").read_bytes(), (10, 4, 64, 48), 8, 25.0))
+    (tmp_path / "b.mp4").write_bytes(cropped((tmp_path / "a.mp4").read_bytes(), (10, 4, 64, 48)))
     result = probe(tmp_path / "b.mp4")
     before, after = (np.stack([f for _, f in FilmFrames(each).full(each.pts.tolist())]) for each in (source, result))
     assert np.abs(before[:, 4:52, 10:74].astype(int) - after).mean() < 4
@@ -151,7 +154,7 @@ def test_a_crop_at_the_right_and_the_bottom_is_lossless(tmp_path: Path, how: Any
     (clip,) = cut_clips(source, [span(source, 7, 34)])
     assert 0 < clip.copied_s < clip.frames / clip.rate_fps  # so it has the source's header and ours
     (tmp_path / "clip.mp4").write_bytes(clip.data)
-    (tmp_path / "b.mp4").write_bytes(repaired(clip.data, (0, 0, 100, 40), 27, 25.0))
+    (tmp_path / "b.mp4").write_bytes(cropped(clip.data, (0, 0, 100, 40), header_crop=True))
     before, after = (list(decode(probe(tmp_path / name))) for name in ("clip.mp4", "b.mp4"))
     for (_, whole), (_, part) in zip(before, after, strict=True):
         assert np.array_equal(stored_planes(whole)[0][0][:40, :100], stored_planes(part)[0][0])
@@ -161,19 +164,21 @@ def test_a_crop_at_the_right_and_the_bottom_is_lossless(tmp_path: Path, how: Any
 
 def test_a_clip_that_hides_more_rows_than_usual_is_re_encoded() -> None:
     data = footage("pad=256:144", "-bsf:v h264_metadata=crop_bottom=36")
-    assert np.abs(frames(repaired(data, (0, 0, 128, 64), 50, 25.0)) - frames(data)[:, :64, :128]).mean() < 3
+    result = cropped(data, (0, 0, 128, 64), header_crop=True)
+    assert np.abs(frames(result) - frames(data)[:, :64, :128]).mean() < 3
 
 
 def test_colours_stay_and_a_clip_that_lacks_frames_is_an_error() -> None:
     data = footage("scale=out_range=pc:out_color_matrix=bt709", "-colorspace bt709 -color_range pc")
     for left in (0, 2):  # in the header, and re-encoded
-        result = repaired(data, (left, 0, 128, 108), 50, 25.0)
+        result = cropped(data, (left, 0, 128, 108), header_crop=True)
         assert np.abs(frames(result) - frames(data)[:, :, left : left + 128]).mean() < 3
         with av.open(io.BytesIO(result), "r") as video:
             assert next(video.decode(video=0)).colorspace == 1
             assert len(video.streams.audio) == 1
+    delivery = delivery_of(data, (0, 0, 128, 108))
     with pytest.raises(CannotDecode, match="only 50 of"):
-        repaired(data, (0, 0, 128, 108), 51, 25.0)
+        render(data, replace(delivery, stored=delivery.stored._replace(frames=51)))
 
 
 @pytest.mark.parametrize(("true", "stored"), [(25, 30), (24, 30), (15, 30), (24, 60), (24, 25), (10, 30)])
@@ -182,9 +187,9 @@ def test_repeats_go_at_any_phase_and_a_still_moment_keeps_its_length(true: int, 
         shown = (np.arange(121 + phase) + phase) * true // stored
         change = np.where(np.diff(shown, prepend=0), 30, 0.3) * np.random.default_rng(phase).uniform(1, 3, len(shown))
         count = len(shown) * true // stored
-        assert set(np.diff(shown[_most_changed(change, count)])) == {1}
+        assert set(np.diff(shown[frames_to_keep(change, count)])) == {1}
         change[40:70] = 0
-        kept = _most_changed(change, count)
+        kept = frames_to_keep(change, count)
         assert abs(((kept >= 40) & (kept < 70)).sum() - 30 * true / stored) <= 5
         moving = kept[kept < 38], kept[kept >= 72]  # a repeat next to the still moment is a part of it
         assert [set(np.diff(shown[each])) for each in moving] == [{1}, {1}]

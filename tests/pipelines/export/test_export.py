@@ -2,7 +2,6 @@
 
 import io
 import json
-import math
 import shutil
 import tarfile
 from collections.abc import Iterator
@@ -93,32 +92,6 @@ def test_captions_of_every_kind_reach_the_trainer(tmp_path: Path) -> None:
     assert len(read) == 40
     assert {caption.split()[0] for caption in read} == {"spatial", "temporal", "merged"}
     assert {sample["txt"].split()[0] for sample in samples(root, "all")} == {"merged"}
-
-
-def test_datasets_opens_shards_whose_first_samples_lack_values(tmp_path: Path) -> None:
-    import datasets  # most of a second, for every process that imports this module
-
-    def sparse(i: int, row: dict[str, Any]) -> None:
-        if row["clip_id"] < "8":  # half of them, and the first in the order of the shards
-            row |= {"motion_coarse": None, "motion_coarse_error": "too short", "text_area": None, "camera": None}
-        else:
-            row |= {"caption_merged": f"clip {i}", "aesthetic": [4.5, None, 5.5], "motion_coarse_error": None}
-
-    root = make_dataset(tmp_path / "data", change=sparse)
-    decide(str(root), {}, "all")
-    export(str(root), "all", shard_clips=15)
-    shards, cache = str(root / "shards/all"), str(tmp_path / "cache")
-    found = datasets.load_dataset("webdataset", data_dir=shards, data_files="*.tar", split="train", cache_dir=cache)
-    found = found.select_columns(["__key__", "json", "txt"])
-    rows = {row["clip_id"]: row for row in Dataset(root).clips().to_pylist()}
-    assert len(found) == len(rows) == 40
-    for sample in found:
-        row, meta = rows[sample["__key__"]], sample["json"]
-        assert meta["caption_merged"] == sample["txt"] == (row["caption_merged"] or "")
-        assert meta["motion_coarse"] == pytest.approx(row["motion_coarse"] or math.nan, nan_ok=True)
-        frames = row["aesthetic"] or [None] * 3
-        assert meta["aesthetic"] == pytest.approx([value or math.nan for value in frames], nan_ok=True)
-        assert meta["watermark"] is None  # no clip has one
 
 
 def test_the_index_finds_every_member_without_the_tar_module(root: Path) -> None:

@@ -2,26 +2,25 @@
 
 import base64
 import html
-import tempfile
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.clips.delivery import Delivery, plan_delivery
+from curation.clips.render import render, render_frames
 from curation.dataset.schema import clip_caption
-from curation.decisions.crop import delivered, repair_of
-from curation.errors import CannotDecode
 from curation.fetch.member import file_name
 from pipelines.catalog.dataset import Dataset
-from pipelines.export.shards.write import clip_media
+from pipelines.catalog.media import clip_media
 
 
 class Clip(Mapping[str, Any]):
     """A clip: its columns (`clip["height"]` or `clip.height`), its MP4 file and its frames. It plays in a notebook.
 
-    In a selection with `crop: auto`, file and frames are the repaired ones; the columns describe the stored clip.
+    File and frames are the delivered ones: tone-mapped, and repaired in a selection with `crop: auto`. The columns
+    describe the stored clip.
     """
 
     def __init__(self, dataset: Dataset, row: dict[str, Any], crop_limit: float | None = None) -> None:
@@ -46,9 +45,15 @@ class Clip(Mapping[str, Any]):
         """The caption that shards hold for this clip, if it has one."""
         return clip_caption(self._row)
 
-    def read_bytes(self) -> bytes:
-        """The MP4 file. Raises CannotDecode if the dataset's media is missing or has changed."""
-        return delivered(clip_media(self._dataset, self._row), repair_of(self._row, self._crop_limit))
+    @property
+    def delivery(self) -> Delivery:
+        """What becomes of the stored clip in an export: its rectangle, frames, size and rate."""
+        return plan_delivery(self._row, self._crop_limit)
+
+    def read_bytes(self, *, stored: bool = False) -> bytes:
+        """The MP4 file as shards hold it, or as it is `stored`. Raises CannotDecode if it is missing or has changed."""
+        data = clip_media(self._dataset, self._row)
+        return data if stored else render(data, self.delivery)
 
     def __bytes__(self) -> bytes:
         return self.read_bytes()
@@ -60,20 +65,9 @@ class Clip(Mapping[str, Any]):
             fps: sample at this rate; by default every frame.
             short_side: scale down to this many pixels; by default the full size.
         """
-        from curation.video.frames import FilmFrames  # the decoders, which a table alone does not need
-        from curation.video.probe import probe
-
         if any(each is not None and not each > 0 for each in (fps, short_side)):
             raise ValueError(f"fps and short_side must be positive, got {fps} and {short_side}")
-        with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
-            path = Path(folder) / "clip.mp4"
-            path.write_bytes(self.read_bytes())
-            video = FilmFrames(probe(path))
-            wanted = video.info.pts if fps is None else video.grid(fps)
-            frames = [frame for _, frame in video.full(wanted.tolist(), short_side_px=short_side)]
-        if len(frames) != len(wanted):
-            raise CannotDecode("undecodable", f"clip {self.clip_id}: {len(frames)} of {len(wanted)} frames decode")
-        return np.stack(frames)
+        return render_frames(clip_media(self._dataset, self._row), self.delivery, fps, short_side)
 
     def __repr__(self) -> str:
         where = f"{file_name(self.source_uri)} at {self.start_s:.1f} s"

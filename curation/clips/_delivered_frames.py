@@ -1,0 +1,177 @@
+"""The frames of a delivery, from one pass of the decoder: upright, cropped, without repeats, at the wanted size."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from fractions import Fraction
+
+import numpy as np
+from av.video.frame import VideoFrame
+from av.video.reformatter import ColorRange, VideoReformatter
+
+from curation.clips.delivery import Box, Delivery
+from curation.errors import CannotDecode
+from curation.video.color import BT601, BT709, Color, is_yuv, to_sdr
+from curation.video.decode import SKIPS, decode
+from curation.video.filter import Filter
+from curation.video.probe import VideoInfo
+from curation.video.repeats import find_repeats, frame_changes, frames_to_keep
+
+_TURNS = {0: [], 90: [("transpose", "clock")], 180: [("hflip", ""), ("vflip", "")], 270: [("transpose", "cclock")]}
+_HELD_BYTES = 384 << 20  # of frames that wait while the repeats are found: 21 s of 832x480 at 30 fps
+_LUMA_PX = 160  # longer side of the images in which repeats are found
+_LIKE_BT601 = (2, 5, BT601)  # no tag, BT.470 BG, SMPTE 170M
+_OTHER_MATRICES = {BT709: "bt709", 4: "fcc", 7: "smpte240m", 9: "bt2020nc"}  # that FFmpeg's colorspace filter takes
+
+Conversion = Callable[[VideoFrame], VideoFrame]
+
+
+class DeliveredFrames:
+    """The frames of a clip that a delivery uses, counted from 0, each passed through `convert`.
+
+    Repeats are only known once all frames were seen. The frames wait in memory for that; only a clip that is too
+    large for this is decoded a second time.
+
+    Attributes:
+        timing: the clip's `VideoInfo` with the times of these frames.
+        has_repeats: whether repeats were dropped for even motion, which leaves gaps in `timing`.
+    """
+
+    def __init__(self, info: VideoInfo, delivery: Delivery, convert: Conversion) -> None:
+        self._info, self._convert = info, convert
+        self._box = delivery.box if delivery.is_cropped else None
+        self._held: dict[int, VideoFrame] = {}
+        span = delivery.span
+        first, end = (span.start, span.start + span.frames) if span else (0, info.frames)
+        needed = max(end, delivery.stored.frames if delivery.is_cropped or delivery.distinct else 0)
+        if needed > info.frames:
+            raise CannotDecode("undecodable", f"only {info.frames} of the clip's {needed} frames can be decoded")
+        self._numbers = np.arange(first, end)
+        edges = np.append(info.pts, info.end_pts)
+        self.timing = replace(info, pts=edges[first:end], end_pts=int(edges[end]))
+        self.has_repeats = False
+        if delivery.distinct:
+            count, rate = delivery.distinct.frames, Fraction(delivery.distinct.rate_fps).limit_denominator(1001)
+            self._numbers = self._numbers[frames_to_keep(self._changes(), count)]
+            self.timing = at_rate(info, rate, count)
+        elif delivery.format.even_motion:
+            self._numbers = self._numbers[~find_repeats(self._changes())]
+            self.has_repeats = len(self._numbers) < end - first
+            self.timing = replace(self.timing, pts=info.pts[self._numbers])
+
+    def at(self, places: np.ndarray) -> Iterator[VideoFrame]:
+        """The frames at these places, which never fall; one that is wanted twice comes twice."""
+        wanted, times = np.unique(self._numbers[places], return_counts=True)
+        if self._held:
+            frames: Iterator[VideoFrame] = (self._held[number] for number in wanted.tolist())
+        else:
+            frames = map(self._convert, self._upright(wanted))
+        for frame, count in zip(frames, times.tolist(), strict=True):
+            yield from [frame] * count
+
+    def _changes(self) -> np.ndarray:
+        """How much each frame differs from the one before it."""
+        return frame_changes(self._lumas())
+
+    def _lumas(self) -> Iterator[np.ndarray]:
+        scaler, fits = VideoReformatter(), True
+        for number, frame in zip(self._numbers.tolist(), self._upright(self._numbers), strict=True):
+            scale = min(1.0, _LUMA_PX / max(frame.width, frame.height))
+            width, height = max(1, round(frame.width * scale)), max(1, round(frame.height * scale))
+            yield scaler.reformat(frame, width, height, "gray", interpolation="AREA", threads=1).to_ndarray()
+            if fits:
+                converted = self._convert(frame)
+                fits = sum(abs(plane.buffer_size) for plane in converted.planes) * len(self._numbers) <= _HELD_BYTES
+                self._held[number] = converted
+        if not fits:
+            self._held.clear()
+
+    def _upright(self, numbers: np.ndarray) -> Iterator[VideoFrame]:
+        """Exactly these frames of the stored clip, with square pixels, inside the box."""
+        info = self._info
+        steps = [("vflip", "")] if info.flipped else []
+        steps += _TURNS[info.rotation]
+        turned = _Filters(steps if self._box is None else [*steps, _crop(self._box)])
+        width = round(info.width * info.sample_aspect_ratio)
+        wanted, found = set(numbers.tolist()), 0
+        # Frame 0 is always decoded: 4:4:4 video of old x264 versions comes out corrupt if the decoder starts later.
+        for number, frame in decode(info, np.union1d([0], numbers), skip=_skips(info, numbers)):
+            if number in wanted:
+                if number != numbers[found]:
+                    break
+                found += 1
+                yield turned(frame.reformat(width, info.height, interpolation="BICUBIC", threads=1))
+        if found < len(numbers):
+            raise CannotDecode("undecodable", f"frame {numbers[found]} of the clip cannot be decoded")
+
+
+class ToFormat:
+    """Brings a cropped frame to the delivery's size and colors. It stays in YUV unless it is tone-mapped.
+
+    Clips at a model's rate are BT.601 at every size: what readers take that do not look at the tags.
+    """
+
+    def __init__(self, delivery: Delivery) -> None:
+        self._delivery = delivery
+        self._scaler = VideoReformatter()
+        self._middle: _Filters | None = None
+        self._to_bt601: _Filters | None = None
+
+    def __call__(self, frame: VideoFrame) -> VideoFrame:
+        delivery = self._delivery
+        whole = Box(0, 0, frame.width, frame.height).even()
+        size = delivery.format.size or whole.size
+        self._middle = self._middle or _Filters([_crop(whole.middle(size) if delivery.format.size else whole)])
+        frame = self._middle(frame)
+        color = Color.of(frame)
+        odd_matrix = delivery.format.fps and color.colorspace not in (*_LIKE_BT601, *_OTHER_MATRICES)
+        if color.tone_mapping != "none" or not is_yuv(frame.format.name) or odd_matrix:
+            frame = to_sdr(frame, *size)
+        elif delivery.is_converted:
+            levels = ColorRange.MPEG if delivery.format.fps else None
+            frame = self._scaler.reformat(
+                frame, *size, "yuv420p", dst_color_range=levels, interpolation="BICUBIC", threads=1
+            )
+        if delivery.format.fps:
+            return self._as_bt601(frame)
+        Color.of(frame).over(Color(BT601)).tag(frame)  # untagged SD may be as high as HD once it is upright
+        return frame
+
+    def _as_bt601(self, frame: VideoFrame) -> VideoFrame:
+        """Not with the scaler, which goes by way of 8-bit RGB and comes out two levels darker."""
+        if matrix := _OTHER_MATRICES.get(int(frame.colorspace)):
+            options = f"iall=bt709:all=bt709:ispace={matrix}:space=smpte170m:irange=tv:range=tv:fast=1"
+            self._to_bt601 = self._to_bt601 or _Filters([("colorspace", options)])
+            frame = self._to_bt601(frame)
+        Color(BT601, ColorRange.MPEG).tag(frame)
+        return frame
+
+
+def at_rate(info: VideoInfo, rate: Fraction, frames: int) -> VideoInfo:
+    """`info` with the times of so many evenly spaced frames."""
+    return replace(info, pts=np.arange(frames), end_pts=frames, time_base=1 / rate, nominal_rate=rate)
+
+
+class _Filters:
+    """FFmpeg filters (name, options) one after the other, for frames that are like the first."""
+
+    def __init__(self, steps: list[tuple[str, str]]) -> None:
+        self._steps = steps
+        self._opened: list[Filter] = []
+
+    def __call__(self, frame: VideoFrame) -> VideoFrame:
+        for number, step in enumerate(self._steps):
+            if number == len(self._opened):
+                self._opened.append(Filter(frame, *step))
+            (frame,) = self._opened[number].push(frame)
+        return frame
+
+
+def _crop(box: Box) -> tuple[str, str]:
+    return "crop", f"{box.width}:{box.height}:{box.left}:{box.top}"
+
+
+def _skips(info: VideoInfo, numbers: np.ndarray) -> np.ndarray:
+    """What the decoder may leave out. In H.264, frames that nothing refers to have no effect on any other."""
+    skips = np.full(info.frames, SKIPS.index("nonref" if info.codec == "h264" else "nothing"))
+    skips[numbers] = SKIPS.index("nothing")
+    return skips

@@ -1,0 +1,275 @@
+"""What becomes of a stored clip when it is exported, read or shown: planned here, from its row alone.
+
+    delivery = plan_delivery(row, crop_limit, OutputFormat(size=(832, 480), fps=16))
+    mp4 = render(stored_mp4, delivery)               # curation.clips.render
+
+The steps, in order: the time range (`span`), the rectangle (`box`), repeated frames, then the format's size and rate.
+Whatever is re-encoded is upright, has square pixels and is tone-mapped.
+"""
+
+import zlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Literal, NamedTuple
+
+import numpy as np
+
+from curation.clips.clip import Stretch
+
+MAX_LOSS = 0.4
+"""Fraction of the image inside the bars that a crop may remove, unless a rule on `crop_loss` says otherwise."""
+TONE_MAPPED = ("hlg", "pq", "bt2020")
+"""Values of `tone_mapping` that are never delivered as stored. Display P3 is common and near BT.709, so it is."""
+_SIDES = ("left", "top", "right", "bottom")
+BOX_COLUMNS = (
+    *("width", "height", "crop_area", "picture_area"),
+    *(f"{prefix}_{side}" for prefix in ("crop", "clean") for side in _SIDES),
+)
+"""The columns that `boxes` reads."""
+COLUMNS = (*BOX_COLUMNS, "frames", "rate_fps", "duration_s", "true_fps", "codec", "tone_mapping")
+"""The columns that `plan_delivery` reads."""
+_REPEATS = 0.97  # of the stored rate: 24 fps in 25 is below it, 29.97 in 30 is not
+_SMALLEST_PX = 16
+
+Size = tuple[int, int]
+"""(width, height) in pixels."""
+Audio = Literal["keep", "drop", "always", "silence"]
+"""`always`: a clip without audio gets a silent track. `silence`: every clip does."""
+
+
+class Box(NamedTuple):
+    """A rectangle in pixels of the upright frame."""
+
+    left: int
+    top: int
+    width: int
+    height: int
+
+    @property
+    def size(self) -> Size:
+        return self.width, self.height
+
+    def even(self) -> "Box":
+        """Without a last odd column and row, which 4:2:0 cannot hold."""
+        return Box(self.left, self.top, self.width // 2 * 2, self.height // 2 * 2)
+
+    def middle(self, shape: Size) -> "Box":
+        """The largest even box in the middle of this one that has the aspect ratio of `shape`."""
+        scale = min(self.width / shape[0], self.height / shape[1])
+        width = 2 * max(2, min(self.width // 2, round(scale * shape[0] / 2)))
+        height = 2 * max(2, min(self.height // 2, round(scale * shape[1] / 2)))
+        left = self.left + (self.width - width) // 4 * 2
+        top = self.top + (self.height - height) // 4 * 2
+        return Box(left, top, width, height)
+
+    def cut(self, image: np.ndarray, frame_size: Size) -> np.ndarray:
+        """This part of an image (height, width, ...) that shows a whole frame of `frame_size` at any scale.
+
+        Rounded inward, so that no pixel mixes with a bar.
+        """
+        rows = _scaled_inward(self.top, self.height, frame_size[1], image.shape[0])
+        columns = _scaled_inward(self.left, self.width, frame_size[0], image.shape[1])
+        return image[rows, columns]
+
+
+class Stored(NamedTuple):
+    """What a stored clip's row says of its video."""
+
+    width: int
+    height: int
+    frames: int
+    rate_fps: float
+    duration_s: float
+    codec: str | None = None
+    tone_mapping: str | None = None
+
+
+class Distinct(NamedTuple):
+    """The frames that remain of a clip without its repeated ones, and the even rate at which they play."""
+
+    frames: int
+    rate_fps: float
+
+
+@dataclass(frozen=True)
+class OutputFormat:
+    """What a reader asks of all clips. A size or a rate implies H.264."""
+
+    codec: str = "stored"
+    size: Size | None = None
+    """The rectangle is scaled to cover it, and what stands out is cut off evenly."""
+    fps: int | None = None
+    even_motion: bool = False
+    """Interpolate frames where taking the nearest ones would judder."""
+    header_crop: bool = False
+    """Crop the right and the bottom in the H.264 header where that is all to do. The pixels stay in the file."""
+    audio: Audio = "keep"
+
+
+AS_STORED = OutputFormat()
+
+
+@dataclass(frozen=True)
+class Delivery:
+    """What becomes of one stored clip."""
+
+    stored: Stored
+    box: Box
+    """The whole frame if nothing is cropped."""
+    distinct: Distinct | None = None
+    """None if no frame is dropped as a repeat."""
+    span: Stretch | None = None
+    """The stored frames that are used; None for all. `distinct` counts within them."""
+    format: OutputFormat = AS_STORED
+    pieces: tuple[Stretch, ...] = ()
+    """Delivered frames that make one file each, in order and without overlap; none for one file of all frames."""
+
+    @property
+    def is_cropped(self) -> bool:
+        return self.box.size != (self.stored.width, self.stored.height)
+
+    @property
+    def is_repaired(self) -> bool:
+        """Whether it loses pixels or frames, whatever the format."""
+        return bool(self.is_cropped or self.distinct or self.span)
+
+    @property
+    def is_converted(self) -> bool:
+        """Whether it is brought to H.264 in 8-bit 4:2:0, which every reader takes. Else its bit depth stays."""
+        if self.format.size or self.format.fps:
+            return True
+        return self.format.codec == "h264" and (self.stored.codec != "h264" or self.stored.tone_mapping == "p3")
+
+    @property
+    def is_only_cropped(self) -> bool:
+        """Whether nothing but the rectangle differs from the stored clip."""
+        return self.is_cropped and not self._changes_more
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether the stored bytes are delivered as they are."""
+        return not (self.is_cropped or self._changes_more)
+
+    @property
+    def _changes_more(self) -> bool:
+        other_frames = self.distinct or self.span or self.pieces
+        other_pixels = self.is_converted or self.stored.tone_mapping in TONE_MAPPED
+        return bool(other_frames or other_pixels or self.format.audio != "keep")
+
+    @property
+    def shown(self) -> Box:
+        """The part of the stored frame that the delivered file shows."""
+        if self.is_stored:
+            return self.box
+        return self.box.even().middle(self.format.size) if self.format.size else self.box.even()
+
+    @property
+    def size(self) -> Size:
+        return self.format.size or self.shown.size
+
+    @property
+    def rate_fps(self) -> float:
+        return float(self.format.fps or (self.distinct or self.stored).rate_fps)
+
+    @property
+    def frames(self) -> int:
+        if self.format.fps:
+            return max(1, int(self._footage_s * self.format.fps + 0.49))  # those whose middle lies in the clip
+        return (self.distinct or self.span or self.stored).frames
+
+    @property
+    def duration_s(self) -> float:
+        return self.frames / self.format.fps if self.format.fps else self._footage_s
+
+    @property
+    def _footage_s(self) -> float:
+        if self.distinct:
+            return self.distinct.frames / self.distinct.rate_fps
+        return self.span.frames / self.stored.rate_fps if self.span else self.stored.duration_s
+
+    @property
+    def key(self) -> str:
+        """Eight hex digits that change with the rectangle and the frames. Exported files have them in their names."""
+        frames = self.distinct or self.stored
+        told = (*self.box.even(), frames.frames, frames.rate_fps)
+        if self.span:
+            told += (self.span.start, self.span.frames)
+        return f"{zlib.crc32(repr(told).encode()):08x}"
+
+    def columns(self) -> dict[str, Any]:
+        """The columns in which the delivered clip differs from the stored one."""
+        if self.is_stored:
+            return {}
+        width, height = self.size
+        timing = {"frames": self.frames, "rate_fps": self.rate_fps, "duration_s": self.duration_s}
+        return {"width": width, "height": height, **timing, "codec": "h264", "copied_s": 0.0}
+
+    def words(self) -> str:
+        """The repairs, for a person; empty if there are none."""
+        said = []
+        if self.is_cropped:
+            said.append(f"cropped to {self.box.width}×{self.box.height}")
+        if self.distinct:
+            said.append(f"{self.stored.rate_fps:.4g} → {self.distinct.rate_fps:.4g} fps")
+        return ", ".join(said)
+
+
+def plan_delivery(row: Mapping[str, Any], crop_limit: float | None, format: OutputFormat = AS_STORED) -> Delivery:
+    """The delivery of the clip with this row. Of `COLUMNS`, those that were not measured may be missing.
+
+    Args:
+        crop_limit: the largest `crop_loss` of a decision with `crop: auto`; None if nothing is repaired.
+    """
+    stored = Stored._make(row.get(name) for name in Stored._fields)
+    if crop_limit is None:
+        return Delivery(stored, Box(0, 0, stored.width, stored.height), format=format)
+    numbers = {name: np.array([row.get(name)], np.float64) for name in (*BOX_COLUMNS, "true_fps")}  # None is NaN
+    box = Box(*boxes(numbers, crop_limit)[0].tolist())
+    rate_fps = float(delivered_rate(stored.rate_fps, numbers["true_fps"])[0])
+    frames = max(1, int(stored.frames * rate_fps / stored.rate_fps + 0.01))
+    distinct = Distinct(frames, rate_fps) if frames < stored.frames else None
+    return Delivery(stored, box, distinct, format=format)
+
+
+def boxes(columns: Mapping[str, np.ndarray], crop_limit: float | None) -> np.ndarray:
+    """`Delivery.box` of many clips, int64 (clips, 4), from their `BOX_COLUMNS` with NaN for no value.
+
+    A clip whose clean rectangle would exceed the limit, but is kept by a manual choice, loses only its bars.
+    """
+    width, height = (np.asarray(columns[name], np.float64) for name in ("width", "height"))
+    whole = np.stack([np.zeros_like(width), np.zeros_like(height), width, height], axis=1)
+    if crop_limit is None:
+        return whole.astype(np.int64)
+    given = {name: np.asarray(columns[name], np.float64) for name in BOX_COLUMNS}
+    lost = crop_loss(given["crop_area"], given["picture_area"]).astype(np.float32)  # as a rule compares it
+    found = whole
+    for prefix, allowed in (("crop", np.isfinite(lost)), ("clean", lost <= np.float32(crop_limit))):
+        left, its_width = even_span(width, given[f"{prefix}_left"], given[f"{prefix}_right"])
+        top, its_height = even_span(height, given[f"{prefix}_top"], given[f"{prefix}_bottom"])
+        usable = allowed & (its_width >= _SMALLEST_PX) & (its_height >= _SMALLEST_PX)
+        found = np.where(usable[:, None], np.stack([left, top, its_width, its_height], axis=1), found)
+    is_cropped = (found != whole).any(axis=1)
+    return np.where(is_cropped[:, None], found // 2 * 2, whole).astype(np.int64)
+
+
+def even_span(size: Any, start: Any, end: Any) -> tuple[Any, Any]:
+    """First pixel and length between two fractions of a side, rounded inward to the even numbers that 4:2:0 needs."""
+    first = 2 * np.ceil(np.maximum(start, 0) * size / 2 - 0.01)
+    length = np.maximum(2 * np.floor(np.minimum(end, 1) * size / 2 + 0.01) - first, 0)
+    return first, np.where(size - length < 2, size, length)  # an odd side alone is no reason to re-encode
+
+
+def crop_loss(crop_area: Any, picture_area: Any) -> Any:
+    """Fraction of the image inside the bars that the clean rectangle leaves out."""
+    inside = np.where(picture_area > 0, picture_area, 1)
+    return np.round(np.clip(1 - crop_area / inside, 0, 1), 6)
+
+
+def delivered_rate(rate_fps: Any, true_fps: Any) -> Any:
+    """The true frame rate where frames repeat, else the stored one."""
+    return np.where((true_fps > 0) & (true_fps < _REPEATS * rate_fps), true_fps, rate_fps)
+
+
+def _scaled_inward(start: int, length: int, side: int, scaled_side: int) -> slice:
+    first = min(-(-start * scaled_side // side), scaled_side - 1)
+    return slice(first, max(first + 1, (start + length) * scaled_side // side))

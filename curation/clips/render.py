@@ -1,0 +1,159 @@
+"""Carries out a `Delivery`: the stored clip is decoded once, and what is delivered is encoded at most once.
+
+The files are H.264 without B-frames, so that every reader counts the same frames from the same first one.
+"""
+
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from fractions import Fraction
+from itertools import islice
+from pathlib import Path
+
+import av
+import numpy as np
+from av.container import InputContainer
+from av.video.frame import VideoFrame
+from numpy.typing import NDArray
+
+from curation.clips._delivered_frames import DeliveredFrames, ToFormat, at_rate
+from curation.clips._even_motion import even_frames
+from curation.clips._header_crop import cropped_in_header
+from curation.clips.clip import Stretch
+from curation.clips.delivery import Delivery
+from curation.clips.encode import Encoded, PieceEncoder
+from curation.clips.mux import encoded_track, write_mp4
+from curation.clips.sound import Sound, SoundReader
+from curation.errors import CannotDecode
+from curation.video.color import to_rgb
+from curation.video.frames import FilmFrames
+from curation.video.probe import VideoInfo, open_video, probe
+
+# g: loaders seek into clips. With subq=1, ultrafast gives about the bytes and the PSNR of veryfast in less time.
+_X264 = {"bf": "0", "g": "60", "subq": "1"}
+_CRF_AT_MODEL_RATE = "12"  # almost without loss, because a trainer learns what an encoder leaves behind
+_SILENCE_HZ = 48000
+
+
+def render(data: bytes, delivery: Delivery) -> bytes:
+    """The mp4 of a delivery of at most one piece, from that of the stored clip. Raises CannotDecode."""
+    (made,) = render_pieces(data, delivery)
+    return made
+
+
+def render_pieces(data: bytes, delivery: Delivery) -> Iterator[bytes]:
+    """An mp4 for each piece of the delivery, or one for all of it. Raises CannotDecode."""
+    if delivery.is_stored:
+        yield data
+        return
+    with _opened(data) as info:
+        may_be_lossless = delivery.format.header_crop and delivery.is_only_cropped
+        if may_be_lossless and (lossless := cropped_in_header(data, info, delivery.box)):
+            yield lossless
+        else:
+            yield from _encoded_pieces(info, delivery)
+
+
+def render_frames(
+    data: bytes, delivery: Delivery, fps: float | None = None, short_side_px: int | None = None
+) -> NDArray[np.uint8]:
+    """The frames of a delivery without a format, as RGB (frames, height, width, 3). Nothing is encoded.
+
+    Args:
+        fps: only the frames nearest to this rate.
+        short_side_px: scale down to this.
+
+    Raises:
+        CannotDecode: the clip, or a frame of it that is wanted, cannot be decoded.
+    """
+
+    def as_rgb(frame: VideoFrame) -> VideoFrame:
+        scale = min(1.0, (short_side_px or np.inf) / min(frame.width, frame.height))
+        width, height = max(1, round(frame.width * scale)), max(1, round(frame.height * scale))
+        return VideoFrame.from_ndarray(to_rgb(frame, width, height), "rgb24")
+
+    with _opened(data) as info:
+        frames = DeliveredFrames(info, delivery, as_rgb)
+        pts = frames.timing.pts
+        wanted = pts if fps is None else FilmFrames(frames.timing).grid(fps)
+        images = [frame.to_ndarray() for frame in frames.at(np.searchsorted(pts, wanted))]
+    return np.stack(images, dtype=np.uint8)
+
+
+@contextmanager
+def _opened(data: bytes) -> Iterator[VideoInfo]:
+    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
+        path = Path(folder) / "clip.mp4"
+        path.write_bytes(data)
+        try:
+            yield probe(path)
+        except av.FFmpegError as error:
+            raise CannotDecode("undecodable", f"the clip cannot be converted: {error}") from None
+
+
+def _encoded_pieces(info: VideoInfo, delivery: Delivery) -> Iterator[bytes]:
+    source = DeliveredFrames(info, delivery, ToFormat(delivery))
+    fps = delivery.format.fps
+    pieces = delivery.pieces or (Stretch(0, delivery.frames if fps else source.timing.frames),)
+    places = [np.arange(each.start, each.start + each.frames) for each in pieces]
+    if fps is None:
+        timing, frames = source.timing, source.at(np.concatenate(places))
+    else:
+        timing, frames = at_rate(info, Fraction(fps), places[-1][-1] + 1), _resampled(source, places, delivery)
+    edges = np.append(timing.pts, timing.end_pts) - timing.pts[0]
+    options = _X264 | ({"crf": _CRF_AT_MODEL_RATE} if fps else {})
+    # The frames are upright already, and carry their own color tags.
+    timing = replace(timing, sample_aspect_ratio=Fraction(1), interlaced=False, color=None)
+    with open_video(info.path)[0] as container:
+        audio = _Audio(container, info, delivery)
+        for piece in pieces:
+            times = edges[piece.start : piece.start + piece.frames + 1].tolist()
+            encoder, packets = PieceEncoder(timing, "h264", splice=False, x264_options=options), list[Encoded]()
+            for frame, pts in zip(islice(frames, piece.frames), times, strict=False):
+                frame.pts = pts
+                packets += encoder.encode(frame)
+            track = encoded_track("h264", packets + encoder.flush(), timing.time_base, times[0], times[-1])
+            yield write_mp4(track, audio.between(times[0] * timing.time_base, times[-1] * timing.time_base))
+
+
+def _resampled(source: DeliveredFrames, places: list[np.ndarray], delivery: Delivery) -> Iterator[VideoFrame]:
+    """Frames at the format's rate. Each shows what was on the screen in the middle of its time, so that neither a
+    variable rate nor rounded timestamps shift anything, and a clip that has the wanted rate keeps every frame."""
+    fps = delivery.rate_fps
+    if delivery.format.even_motion:
+        return even_frames(source, [each / fps for each in places])
+    middles_s = (np.concatenate(places) + 0.5) / fps
+    return source.at(np.searchsorted(source.timing.times_s, middles_s, side="right") - 1)
+
+
+class _Audio:
+    """The audio of a delivery. That of a whole clip is copied; a part of it is cut to the sample, and encoded."""
+
+    def __init__(self, container: InputContainer, info: VideoInfo, delivery: Delivery) -> None:
+        self._wanted = delivery.format.audio
+        self._is_whole = not (delivery.span or delivery.pieces or delivery.format.fps)
+        self._start_s = int(info.pts[delivery.span.start if delivery.span else 0]) * info.time_base
+        self._reader: SoundReader | None = None
+        self._packets: list[av.Packet] = []
+        if info.audio and self._wanted in ("keep", "always"):
+            self._reader = SoundReader(container.streams.audio[0])
+            self._packets = [packet for packet in container.demux(self._reader.stream) if packet.size]
+            for packet in self._packets:
+                self._reader.take(packet)
+
+    def between(self, start_s: Fraction, end_s: Fraction) -> Sound | None:
+        """For this time of the delivered clip."""
+        found = None
+        if self._reader is not None and self._is_whole:
+            start = round(self._start_s / self._reader.base)
+            found = Sound(self._reader.stream, [(each, (each.pts or 0) - start) for each in self._packets])
+        elif self._reader is not None:
+            found = self._reader.samples(self._start_s + start_s, self._start_s + end_s)
+        return found or (_silence(end_s - start_s) if self._wanted in ("always", "silence") else None)
+
+
+def _silence(seconds: Fraction) -> Sound:
+    frame = av.AudioFrame.from_ndarray(np.zeros((2, round(seconds * _SILENCE_HZ)), np.float32), "fltp", "stereo")
+    frame.sample_rate, frame.pts, frame.time_base = _SILENCE_HZ, 0, Fraction(1, _SILENCE_HZ)
+    return Sound(frames=[frame], sample_rate=_SILENCE_HZ, layout="stereo")
