@@ -3,7 +3,7 @@
 #   make demo          curate a few real videos into training clips, with a report (demo-out/report.html)
 #   make test          lint, types and tests: what CI runs
 #   make test FAST=1   the same, with only the tests of what changed since main, for about a minute
-#   make test-install  the wheel, unpinned, with the newest and the lowest versions (CI: VERSIONS=short)
+#   make test-install  the wheel, unpinned, with the newest and the lowest versions, and on Python 3.13 (CI: VERSIONS=short)
 #   make properties    property tests with twenty times as many, new examples (or TIMES=…)
 #   make test-long     those, a two-node cluster whose processes are killed, and
 #                      large models from the Hugging Face hub
@@ -14,7 +14,7 @@
 PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d" % sys.version_info[:2])'); \
 	$$system -c 'import ensurepip' 2>/dev/null && echo $$system || echo python3)
 TORCH ?= cpu
-VERSIONS ?= newest lowest
+VERSIONS ?= newest lowest python3.13
 export ORT_DISABLE_TELEMETRY := 1
 # Clipmill refuses a GPU that torch cannot use, so the CPU build is not shown one.
 ifeq ($(TORCH),cpu)

@@ -68,6 +68,7 @@ def __getattr__(name: str) -> object:
     for module, names in _MODULES.items():
         if name in names.split():
             _check_not_hidden()
+            _check_system()
             return getattr(_importlib.import_module(module), "open_clips" if name == "open" else name)
     raise AttributeError(f"module 'clipmill' has no attribute {name!r}")
 
@@ -80,6 +81,13 @@ def _check_not_hidden() -> None:
         found = find_spec(package)
         if found and not PathFinder.find_spec(ours, found.submodule_search_locations or []):
             raise ImportError(f"{found.origin or package} hides Clipmill's own package {package}; rename it")
+
+
+def _check_system() -> None:
+    from curation import machine
+
+    if not machine.is_supported():
+        raise ImportError(machine.USE_WSL)
 
 
 def __dir__() -> list[str]:

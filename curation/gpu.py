@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import subprocess
 import sys
 import warnings
+from contextlib import suppress
+from functools import cache
 from typing import Any
 
 import pynvml
@@ -27,7 +30,8 @@ def memory_bytes() -> list[int]:
         return []
     try:
         return [_total_bytes(handle) for handle in _visible()]
-    except pynvml.NVMLError:
+    except pynvml.NVMLError as error:
+        _warn_once(f"the NVIDIA driver does not describe its GPUs ({error}), so none is used. Check it with nvidia-smi")
         return []
     finally:
         pynvml.nvmlShutdown()
@@ -103,10 +107,29 @@ def _visible() -> list[Any]:
 
 
 def _total_bytes(handle: Any) -> int:
+    """The memory of a GPU; or of its MIG instance, in a container that may ask only about that."""
     try:
         return int(pynvml.nvmlDeviceGetMemoryInfo(handle).total)
     except pynvml.NVMLError_NotSupported:  # an integrated GPU has the machine's memory
         return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    except pynvml.NVMLError_NoPermission:
+        instances = _mig_instances(handle)
+        if not instances:
+            raise
+        return int(pynvml.nvmlDeviceGetMemoryInfo(instances[0]).total)  # CUDA shows a process one of them
+
+
+def _mig_instances(handle: Any) -> list[Any]:
+    found = []
+    for index in range(pynvml.nvmlDeviceGetMaxMigDeviceCount(handle)):
+        with suppress(pynvml.NVMLError_NotFound, pynvml.NVMLError_NoPermission):  # unused, or another container's
+            found.append(pynvml.nvmlDeviceGetMigDeviceHandleByIndex(handle, index))
+    return found
+
+
+@cache
+def _warn_once(message: str) -> None:
+    logging.getLogger("clipmill.gpu").warning(message)
 
 
 if __name__ == "__main__":

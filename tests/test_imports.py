@@ -3,6 +3,10 @@
 import ast
 import functools
 import graphlib
+import importlib.metadata
+import re
+import sys
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,9 +15,8 @@ import pytest
 ROOT = Path(__file__).parents[1]
 FOLDERS = {
     "curation": (
-        "moved own_packages ray_usage gpu errors data_files weights fetch video cuts scoring scorers dataset clips "
-        "decisions "
-        "_source_rows source stored_clip"
+        "moved machine own_packages ray_usage gpu errors data_files weights fetch video cuts scoring scorers dataset "
+        "clips decisions _source_rows source stored_clip"
     ),
     "workers": "threads wire _blocks child _isolated scoring",  # the other actors come after these
     "pipelines": "catalog export report ablation job api dashboard service commands",
@@ -33,6 +36,7 @@ TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.comma
 """Tables of old names, models, commands and checks. An entry is loaded when a user asks for it, and may be anywhere."""
 PROGRAMS = {"pipelines.commands.main", "model.commands.trial"}
 """Modules that are named to be run with `python -m`, in a process of their own."""
+OPTIONAL: set[str] = set()
 OF_LIBRARIES = {"_asdict", "_fields", "_make", "_replace", "_do_request"}
 """Of named tuples, and the method of Ray's job client that a subclass of ours overrides."""
 
@@ -207,3 +211,21 @@ def test_imports_made_by_name_are_seen(code: str, found: set[str]) -> None:
 def test_an_attribute_is_private_to_its_class() -> None:
     code = "class A:\n def _own(self, other): return other._own, other._foreign, self._inherited\nA()._own"
     assert [ast.unparse(node) for node in foreign_attributes(ast.parse(code))] == ["other._foreign", "A()._own"]
+
+
+def test_every_library_that_the_source_imports_is_declared() -> None:
+    """One that comes only with another library can go with its next release."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extras = [each for name, extra in project["optional-dependencies"].items() if name != "dev" for each in extra]
+    declared = {normalized(re.split(r"[^\w.-]", each)[0]) for each in [*project["dependencies"], *extras]}
+    nodes = [node for tree in modules().values() for node in ast.walk(tree)]
+    names = {node.module for node in nodes if isinstance(node, ast.ImportFrom) and not node.level}
+    names |= {each.name for node in nodes if isinstance(node, ast.Import) for each in node.names}
+    libraries = {name.partition(".")[0] for name in names} - sys.stdlib_module_names - FOLDERS.keys()
+    providers = importlib.metadata.packages_distributions()
+    undeclared = {name for name in libraries if not declared & set(map(normalized, providers.get(name, ())))}
+    assert not undeclared - OPTIONAL, " ".join(sorted(undeclared - OPTIONAL))
+
+
+def normalized(distribution: str) -> str:
+    return re.sub(r"[-_.]+", "-", distribution).lower()

@@ -5,7 +5,6 @@ storage themselves and return little, so no media passes through the driver. A t
 function must be safe to repeat.
 """
 
-import os
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -13,6 +12,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from itertools import chain, islice
 from typing import Any, TypeVar
+
+from curation.machine import cpu_count
 
 _T = TypeVar("_T")
 _connect: ContextVar[Callable[[], float | None]] = ContextVar("connect", default=lambda: None)
@@ -33,7 +34,7 @@ def using(connect: Callable[[], float | None]) -> Iterator[None]:
 
 def threads() -> int:
     """How many threads the caller may keep busy: its task's CPUs, or those of this machine."""
-    return _threads.get() or len(os.sched_getaffinity(0))
+    return _threads.get() or cpu_count()
 
 
 def each(

@@ -65,7 +65,9 @@ class Report:
 _KEYS = ("implementation", "weights", "revision", "batch")
 
 
-def choose(profile: str, overrides: Mapping[str, Mapping[str, Any]] | None = None) -> dict[str, Choice]:
+def choose(
+    profile: str, overrides: Mapping[str, Mapping[str, Any]] | None = None, *, needs_flow: bool = True
+) -> dict[str, Choice]:
     """The choice for every role that the profile, or an override, has a model for.
 
     Args:
@@ -73,6 +75,8 @@ def choose(profile: str, overrides: Mapping[str, Mapping[str, Any]] | None = Non
         overrides: per role: `implementation` (a name from IMPLEMENTATIONS, or `off`), `weights` (a path that replaces
             the published ones; the first where there are several), `revision` (of a hub repository), `batch` (items per
             call of the network).
+        needs_flow: a rule reads the learned flow. If none does, a profile whose flow model is not installed has
+            none, since the one that would replace it has not been run on its published weights.
 
     Raises:
         ValueError: an unknown profile, role, implementation or key; the message lists the known ones.
@@ -85,7 +89,8 @@ def choose(profile: str, overrides: Mapping[str, Mapping[str, Any]] | None = Non
     for role, (packaged, published) in SUCCESSORS.items():
         default = asked.get(role) == {"implementation": packaged} and "weights" not in (overrides or {}).get(role, {})
         if default and not is_present(IMPLEMENTATIONS[role][packaged].weights[0]):
-            asked[role] = {"implementation": published}
+            is_wanted = role != "flow" or needs_flow
+            asked[role] = {"implementation": published if is_wanted else "off"}
     for role, wanted in (overrides or {}).items():
         if role not in ROLES:
             raise ValueError(f"no role is called {role!r}; known: {', '.join(ROLES)}")

@@ -79,6 +79,8 @@ spec:
             - { name: tokens, secret: { secretName: clipmill-tokens, defaultMode: 0440 } }
             - { name: session, emptyDir: {} }
             - { name: shm, emptyDir: { medium: Memory, sizeLimit: 8Gi } }
+    # KubeRay makes every ready worker an endpoint of the Service, so workers are ready only if they have a Serve proxy. With
+    # HeadOnly none has: they stay at READY 0/1, and run Ray's tasks all the same.
     workerGroupSpecs:
       - groupName: cpu # decoding, cuts, clips, motion
         replicas: 2
@@ -105,7 +107,7 @@ spec:
                   limits: { cpu: "16", memory: 64Gi }
                 startupProbe: { exec: { command: [ray, health-check] }, periodSeconds: 5, timeoutSeconds: 10, failureThreshold: 60 }
                 livenessProbe: { exec: { command: [ray, health-check] }, periodSeconds: 20, timeoutSeconds: 15, failureThreshold: 6 }
-                readinessProbe: { exec: { command: [ray, health-check] }, periodSeconds: 10, timeoutSeconds: 15, failureThreshold: 6 }
+                readinessProbe: { httpGet: { path: /-/healthz, port: 8000 }, periodSeconds: 60, failureThreshold: 1 }
                 securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
                 volumeMounts:
                   - { name: data, mountPath: /data }
@@ -140,7 +142,7 @@ spec:
                   limits: { cpu: "12", memory: 96Gi, nvidia.com/gpu: "1" }
                 startupProbe: { exec: { command: [ray, health-check] }, periodSeconds: 5, timeoutSeconds: 10, failureThreshold: 60 }
                 livenessProbe: { exec: { command: [ray, health-check] }, periodSeconds: 20, timeoutSeconds: 15, failureThreshold: 6 }
-                readinessProbe: { exec: { command: [ray, health-check] }, periodSeconds: 10, timeoutSeconds: 15, failureThreshold: 6 }
+                readinessProbe: { httpGet: { path: /-/healthz, port: 8000 }, periodSeconds: 60, failureThreshold: 1 }
                 securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
                 volumeMounts:
                   - { name: data, mountPath: /data }

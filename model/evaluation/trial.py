@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
 import shutil
 import time
 from collections.abc import Iterator, Sequence
@@ -25,6 +24,7 @@ from typing import Any
 import numpy as np
 import torch
 
+from curation.machine import cpu_count
 from model.data.loader import load_batches
 from model.data.sample import TrainingSample
 from model.data.selection import SampleTable, select
@@ -233,7 +233,7 @@ def survey(folder: Path) -> Survey:
     free = available_memory(default_device(), 1)
     last, (_, step_s, _) = config.stages[-1], timed[-1]
     passes = config.saving.validation_steps * (2 if last.drop_context or last.drop_concat else 1)
-    at_once = torch.cuda.device_count() or len(os.sched_getaffinity(0)) // max(1, config.compute.threads)
+    at_once = torch.cuda.device_count() or cpu_count() // max(1, config.compute.threads)
     if not torch.cuda.is_available():
         at_once = min(at_once, int(free / max(1, 1.2 * max(bytes_ for *_, bytes_ in timed))))
     found = Survey(

@@ -124,7 +124,8 @@ def available_memory(device: torch.device, ranks_here: int) -> int:
         with open("/proc/meminfo") as file:
             free = next(int(line.split()[1]) * 1024 for line in file if line.startswith("MemAvailable"))
     except (OSError, StopIteration):
-        free = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_AVPHYS_PAGES")
+        pages = "SC_AVPHYS_PAGES" if "SC_AVPHYS_PAGES" in os.sysconf_names else "SC_PHYS_PAGES"  # macOS has no count
+        free = os.sysconf("SC_PAGE_SIZE") * os.sysconf(pages)
     return free // max(1, ranks_here)
 
 

@@ -124,7 +124,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
 
     log_if_asked()
     signal.signal(signal.SIGTERM, _interrupt)
-    for note in spec.models.notes():
+    for note in spec.notes():
         click.echo(f"clipmill: {note}", err=True)
     try:
         with Display() as show:

@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 
+from curation import machine
 from pipelines.job.execution.cluster import KEPT
 
 COMMANDS: dict[str, tuple[str, str]] = {
@@ -64,6 +65,9 @@ class _LazyGroup(click.Group):
     """A click group whose subcommands are imported on first use. Ctrl-C ends each of them in the same way."""
 
     def invoke(self, ctx: click.Context) -> Any:
+        if not machine.is_supported():
+            click.echo(f"clipmill: {machine.USE_WSL}", err=True)
+            sys.exit(2)
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:

@@ -115,7 +115,7 @@ def _choices(
     if override and role is None:
         raise click.UsageError(f"--{next(iter(override))} needs --role")
     try:
-        return choose(profile, {role: override} if role and override else None)
+        return choose(profile, {role: override} if role and override else None, needs_flow=role == "flow")
     except ValueError as error:
         raise click.UsageError(str(error)) from None
 

@@ -16,6 +16,8 @@ from ray import serve
 if TYPE_CHECKING:
     from fastapi import FastAPI
 
+_ON_THE_HEAD = {"node:__internal_head__": 0.001}  # only the head has the tokens, and the autoscaler never removes it
+
 
 class Arguments(BaseModel):
     """What `clipmill serve` takes as options."""
@@ -46,7 +48,7 @@ def build(arguments: Arguments) -> serve.Application:
         name="clipmill",
         num_replicas=1,  # two would start every job twice
         max_ongoing_requests=1000,  # pages and followed logs stay open
-        ray_actor_options={"num_cpus": 0},
+        ray_actor_options={"num_cpus": 0, "resources": _ON_THE_HEAD},
     )
     return service.bind()
 

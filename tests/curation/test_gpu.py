@@ -1,5 +1,9 @@
 """Finding GPUs, and saying why torch cannot use one."""
 
+import logging
+from types import SimpleNamespace
+
+import pynvml
 import pytest
 import torch
 
@@ -46,3 +50,36 @@ def test_each_failure_has_its_way_out(monkeypatch, error, advice):
     (line,) = _gpu.device_problem(1).splitlines()
     assert error[:20] in line
     assert advice in line
+
+
+def refuse_whole_gpus(monkeypatch, instances):
+    """A container that was given MIG instances (GiB by index), and may not ask about the GPU that holds them."""
+
+    def memory(handle):
+        if not isinstance(handle, SimpleNamespace):
+            raise pynvml.NVMLError(pynvml.NVML_ERROR_NO_PERMISSION)
+        return handle
+
+    def instance(_, index):
+        if index not in instances:
+            raise pynvml.NVMLError(pynvml.NVML_ERROR_NOT_FOUND)
+        return SimpleNamespace(total=instances[index] * 2**30)
+
+    install_gpus(monkeypatch, 80)
+    monkeypatch.setattr(pynvml, "nvmlDeviceGetMemoryInfo", memory)
+    monkeypatch.setattr(pynvml, "nvmlDeviceGetMaxMigDeviceCount", lambda _: 7)
+    monkeypatch.setattr(pynvml, "nvmlDeviceGetMigDeviceHandleByIndex", instance)
+
+
+def test_a_mig_instance_in_a_container_is_a_gpu_of_its_own_size(monkeypatch):
+    refuse_whole_gpus(monkeypatch, {2: 10})
+    assert _gpu.memory_bytes() == [10 * 2**30]
+
+
+def test_a_gpu_that_cannot_be_asked_about_is_named_once(monkeypatch, caplog):
+    refuse_whole_gpus(monkeypatch, {})
+    monkeypatch.setattr(logging.getLogger("clipmill"), "propagate", True)
+    _gpu._warn_once.cache_clear()
+    assert _gpu.memory_bytes() == _gpu.memory_bytes() == []
+    (line,) = caplog.messages
+    assert "Insufficient Permissions" in line

@@ -2,6 +2,7 @@
 
 python -m tests.deploy.fresh_install newest lowest    # both ends of the ranges in pyproject.toml; downloads CUDA torch
 python -m tests.deploy.fresh_install short            # the newest versions, but this environment's torch; few tests
+python -m tests.deploy.fresh_install python3.13       # the newest versions for that Python; the demo and few tests
 """
 
 import importlib.metadata
@@ -10,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -65,22 +67,34 @@ assert clips and not errors, errors
 
 
 @click.command(help=__doc__)
-@click.argument("forms", nargs=-1, required=True, type=click.Choice(["short", "newest", "lowest"]))
+@click.argument("forms", nargs=-1, required=True, type=click.Choice(["short", "newest", "lowest", "python3.13"]))
 @click.option("--python", default=sys.executable, help="Another interpreter: newer ones get newer libraries.")
 def main(forms: tuple[str, ...], python: str) -> None:
     for form in forms:
         folder = Path(tempfile.mkdtemp(prefix=f"clipmill-{form}-"))
         try:
             click.echo(f"== {form}: installing into {folder}")
-            install(folder, form, python)
+            install(folder, form, find_python(folder, "3.13") if form == "python3.13" else python)
             check_demo(folder)
             prepare_tests(folder)
-            if form != "short":  # first and alone: it intercepts what a new Ray would send, and the others do not
+            is_full = form in ("newest", "lowest")
+            if is_full:  # first and alone: it intercepts what a new Ray would send, and the others do not
                 run_tests(folder, "pipelines/job/test_ray_usage.py")
-            run_tests(folder, *(SHORT if form == "short" else FULL))
+            run_tests(folder, *(FULL if is_full else SHORT))
         except subprocess.CalledProcessError as error:
             raise click.ClickException(f"{form}: {error.cmd[0]} failed; the environment is kept in {folder}") from None
         shutil.rmtree(folder)
+
+
+def find_python(folder: Path, version: str) -> str:
+    """An installed interpreter of that version, or else conda-forge's."""
+    with suppress(subprocess.CalledProcessError):
+        return _uv(folder, "python", "find", "--no-python-downloads", version).strip()
+    if not shutil.which("micromamba"):
+        raise click.ClickException(f"no Python {version} is installed; get one with: uv python install {version}")
+    channel = ("--override-channels", "-c", "conda-forge")
+    _run(folder, "micromamba", "create", "-q", "-y", "-p", str(folder / "python"), *channel, f"python={version}")
+    return str(folder / "python/bin/python")
 
 
 def install(folder: Path, form: str, python: str) -> None:

@@ -267,3 +267,12 @@ def test_grafana_dashboard_is_whole() -> None:
         }
         assert not cells & taken, panel["title"]
         taken |= cells
+
+
+def test_a_worker_without_a_serve_proxy_is_no_endpoint_of_the_service() -> None:
+    """KubeRay takes every ready worker, and adds its check of the proxy only where a manifest has no probe."""
+    [service] = [each for each in documents(DEPLOY / "kubernetes" / "rayservice.yaml") if each["kind"] == "RayService"]
+    port = yaml.safe_load(service["spec"]["serveConfigV2"])["http_options"]["port"]
+    groups = service["spec"]["rayClusterConfig"]["workerGroupSpecs"]
+    probes = [group["template"]["spec"]["containers"][0]["readinessProbe"].get("httpGet") for group in groups]
+    assert probes == [{"path": "/-/healthz", "port": port}] * 2

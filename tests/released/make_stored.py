@@ -4,6 +4,7 @@ python -m tests.released.make_stored          # in a checkout of the release, wi
 
 films/                three films of drawn squares: three shots, two, and one without a cut
 dataset/              they, curated with the offline models; two decisions, exported and reported
+edited/, edited-set/  five videos with bars, cropped: edits, manual choices, a split, a removal; shards and a folder
 stopped/              the same job without models, interrupted in the middle of the second film
 model/, sampled/      a tiny image-to-video model, and what it makes of picture.png
 run.yaml, run/        a training run from that model on those shards, stopped in the middle of its stage
@@ -36,6 +37,7 @@ from tests.released.stored import SAMPLE, alone
 FILMS = {"one-shot.mp4": (1,), "three-shots.mp4": (2, 3, 4), "two-shots.mp4": (5, 6)}
 CLIPS = {"min": "1 s", "max": "4 s"}
 RULES = {"rules": {"motion.coarse": {"drop_lowest": "34%"}, "text_area": {"max": 0.07, "frames": "any"}}}
+CROPPED = {"crop": "auto", "rules": {"picture_area": {"max": 0.9}, "validation_split": {"fraction": "40%"}}}
 TRAINED = r"(conv_in|conv_out|add_embedding)\..*"
 """Few of the weights: a checkpoint holds each four times over, and they do not pack."""
 
@@ -46,6 +48,7 @@ def main() -> None:
     with alone() as place:
         draw_films(place / "films")
         make_dataset(place)
+        edit_a_dataset(place)
         stop_a_job(place)
         make_model(place)
         stop_a_training(place)
@@ -76,6 +79,32 @@ def make_dataset(place: Path) -> None:
     clipmill("decide", place / "dataset", "--rules", place / "rules.yaml", "--name", "moving")
     clipmill("export", place / "dataset", "--decision", "moving")
     clipmill("report", place / "dataset", "--decision", "moving")
+
+
+def edit_a_dataset(place: Path) -> None:
+    """All that a person can do to a dataset, and its exports. The first video stays whole, the others are cropped."""
+    videos, out = place / "barred", place / "edited"
+    videos.mkdir()
+    for number, bars in enumerate([(0, 0), (16, 16), (16, 16), (16, 16), (0, 32)]):
+        frames = np.concatenate([moving_square(20 + 2 * number + k, 40, 96, 160, dx=1 + k) for k in range(2)])
+        (videos / f"{number}.mp4").write_bytes(encode(np.pad(frames, ((0, 0), bars, (0, 0), (0, 0))), rate=24))
+        (videos / f"{number}.txt").write_text(f"square {number}")
+    spec = {"input": {"uris": [str(videos)]}, "output": str(out), "clips": CLIPS}
+    (place / "edited.yaml").write_text(yaml.safe_dump(spec))
+    clipmill("curate", place / "edited.yaml")
+    (place / "edited-rules.yaml").write_text(yaml.safe_dump(CROPPED))
+    clipmill("decide", out, "--rules", place / "edited-rules.yaml", "--name", "cropped")
+    clipmill("edit", "replace", out, "square", "box", "--source", "3.mp4")
+    clipmill("edit", "tag", out, "good", "--source", "4.mp4")
+    clipmill("edit", "tag", out, "undone", "--source", "3.mp4")
+    clipmill("edit", "undo", out)
+    clipmill("edit", "drop", out, "--source", "2.mp4", "--decision", "cropped")
+    clipmill("edit", "keep", out, "--source", "0.mp4", "--decision", "cropped")
+    clipmill("export", out, "--decision", "cropped")
+    clipmill("remove", out, "1.mp4", "--yes")
+    clipmill(
+        "export", out, "--decision", "cropped", "--for", "musubi-tuner", "--frames", 25, "-o", place / "edited-set"
+    )
 
 
 def stop_a_job(place: Path) -> None:

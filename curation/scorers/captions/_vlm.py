@@ -12,6 +12,7 @@ import torch
 from numpy.typing import NDArray
 from PIL import Image
 
+from curation.scorers.captions._reasoning import CLOSE, OPEN
 from curation.scorers.captions.videoblip import refuse_missing
 from curation.scoring import int8 as _int8
 from curation.weights.compat import ensure_torchvision
@@ -20,6 +21,7 @@ from curation.weights.packaged import WeightsUnavailable
 Frames = Sequence[NDArray[np.uint8]]
 
 _SMOLVLM = ("smolvlm", "idefics3")
+_OVERFLOW_IN_FLOAT16 = ("gemma", "glm4")
 _loaded: WeakValueDictionary[tuple[Path, str, bool], "VisionLanguageModel"] = WeakValueDictionary()
 
 
@@ -35,15 +37,16 @@ class VisionLanguageModel:
 
     def __init__(self, folder: Path, device: str, int8: bool) -> None:
         ensure_torchvision()
-        from transformers import AutoModelForImageTextToText, AutoProcessor
+        from transformers import AutoConfig, AutoModelForImageTextToText, AutoProcessor
         from transformers.utils import logging
 
         logging.disable_progress_bar()
         local = {"local_files_only": True, "trust_remote_code": False}
         try:
             self._processor = AutoProcessor.from_pretrained(folder, **local)
+            dtype = _dtype(device, AutoConfig.from_pretrained(folder, **local).model_type)
             model, report = AutoModelForImageTextToText.from_pretrained(
-                folder, dtype=_dtype(device), output_loading_info=True, **local
+                folder, dtype=dtype, output_loading_info=True, **local
             )
         except (OSError, ValueError, RuntimeError, ImportError) as error:
             reason = str(error).strip().partition("\n")[0]
@@ -69,25 +72,42 @@ class VisionLanguageModel:
 
     @torch.inference_mode()
     def describe(self, clips: Sequence[Frames], prompt: str, size_px: int, tokens: int) -> list[tuple[str, bool]]:
-        """Greedy decoding of one batch. For each clip its text, and whether `tokens` cut it off."""
+        """Greedy decoding of one batch. For each clip its text with any reasoning, and whether `tokens` cut it off.
+
+        Raises:
+            FloatingPointError: the model overflows in float16.
+        """
         inputs = self._inputs(clips, prompt, size_px).to(self._model.device, dtype=self._model.dtype)
-        written = self._model.generate(**inputs, max_new_tokens=tokens, do_sample=False, use_cache=True)
+        checks = [_refuse_overflow] if self._model.dtype == torch.float16 else []
+        written = self._model.generate(
+            **inputs, max_new_tokens=tokens, do_sample=False, use_cache=True, logits_processor=checks
+        )
+        opening = ""
         if self.follows_prompts and not self._model.config.is_encoder_decoder:
             written = written[:, inputs["input_ids"].shape[1] :]
-        texts = self._processor.batch_decode(written, skip_special_tokens=True)
-        return [(text, last not in self._ends) for text, last in zip(texts, written[:, -1].tolist(), strict=True)]
+            if self._chat(clips[0], prompt).rstrip().endswith(OPEN):  # the template has begun the reasoning
+                opening = OPEN
+        return [(opening + self._text(ids), ids[-1] not in self._ends) for ids in written.tolist()]
+
+    def _text(self, ids: list[int]) -> str:
+        """Without special tokens, except for the marks around reasoning."""
+        tokenizer = self._processor.tokenizer
+        added = tokenizer.added_tokens_decoder
+        hidden = {number for number, token in added.items() if token.special and token.content not in (OPEN, CLOSE)}
+        return str(tokenizer.decode([number for number in ids if number not in hidden]))
+
+    def _chat(self, frames: Frames, prompt: str) -> str:
+        content = [*({"type": "image"} for _ in frames), {"type": "text", "text": prompt}]
+        template = self._processor.chat_template
+        switch = {"enable_thinking": False} if "enable_thinking" in str(template) else {}
+        messages = [{"role": "user", "content": content}]
+        return str(self._processor.apply_chat_template(messages, add_generation_prompt=True, **switch))
 
     def _inputs(self, clips: Sequence[Frames], prompt: str, size_px: int) -> Any:
         images = [[_image(frame, size_px) for frame in frames] for frames in clips]
         if not self.follows_prompts:  # BLIP, GIT: they caption one image unasked
             return self._processor(images=[image for (image,) in images], return_tensors="pt")
-        texts = [
-            self._processor.apply_chat_template(
-                [{"role": "user", "content": [*({"type": "image"} for _ in frames), {"type": "text", "text": prompt}]}],
-                add_generation_prompt=True,
-            )
-            for frames in clips
-        ]
+        texts = [self._chat(frames, prompt) for frames in clips]
         options = self._one_tile(size_px) if self._is_smolvlm else {}
         if (start := self._processor.tokenizer.bos_token) and texts[0].startswith(start):
             options["add_special_tokens"] = False  # the template has added it
@@ -120,11 +140,20 @@ class _CachedEncoder(torch.nn.Module):
         return BaseModelOutputWithPooling(last_hidden_state=torch.cat([self._cache[key] for key in keys]))
 
 
-def _dtype(device: str) -> torch.dtype:
+def _dtype(device: str, model_type: str) -> torch.dtype:
     if device == "cpu":
         return torch.float32
     before_ampere = device.startswith("cuda") and not torch.cuda.is_bf16_supported(including_emulation=False)
-    return torch.float16 if before_ampere else torch.bfloat16
+    if not before_ampere:
+        return torch.bfloat16
+    return torch.float32 if any(family in model_type for family in _OVERFLOW_IN_FLOAT16) else torch.float16
+
+
+def _refuse_overflow(_: torch.Tensor, logits: torch.Tensor) -> torch.Tensor:
+    """Greedy decoding takes any token for the largest of NaNs, and would write on."""
+    if logits.isnan().any():
+        raise FloatingPointError("the captioner overflowed in float16; use a GPU with bfloat16 (Ampere or newer)")
+    return logits
 
 
 def _image(frame: NDArray[np.uint8], short_side_px: int) -> Image.Image:

@@ -28,6 +28,7 @@ import httpx
 
 from curation.errors import CannotScore
 from curation.fetch.download import retry_after
+from curation.scorers.captions._reasoning import CLOSE, OPEN, without_reasoning
 
 PATIENCE_S = 600.0
 """Pauses of one question, added up: a server that loads a large model again is back by then."""
@@ -35,7 +36,6 @@ _LONGEST_PAUSE_S = 60.0
 _BUSY = (408, 409, 425, 429)
 _FAILURES = 3  # of one question, after which the server is taken at its word
 _MORE = 0.1  # of a request more under way, for as many answers as there are requests under way
-_OPEN, _CLOSE = "<think>", "</think>"
 _PROBE = [{"role": "user", "content": [{"type": "text", "text": "Reply with the word OK."}]}]
 _PROBE_TOKENS = 1024
 _ONLY_REASONING = (
@@ -144,9 +144,8 @@ class ChatClient:
 
     def _without_reasoning(self, answer: Answer, body: Mapping[str, Any]) -> Answer:
         """Raises CannotScore when the model never got past its reasoning."""
-        _, closed, text = answer.text.rpartition(_CLOSE)
-        text = text.strip()
-        if text.startswith(_OPEN) or (answer.cut_off and (not text or (not closed and self._starts_reasoning(body)))):
+        text, closed = without_reasoning(answer.text), CLOSE in answer.text
+        if text is None or (answer.cut_off and (not text or (not closed and self._starts_reasoning(body)))):
             raise CannotScore("server_reasoning: no answer within the token limit", _ONLY_REASONING)
         return replace(answer, text=text)
 
@@ -160,7 +159,7 @@ class ChatClient:
                     text = self._post({**body, **limits, "messages": _PROBE}).text
                 except (_Busy, CannotScore):
                     text = ""  # the answer is still flagged as cut off
-                self._template_reasons = _CLOSE in text and _OPEN not in text
+                self._template_reasons = CLOSE in text and OPEN not in text
             return self._template_reasons
 
     def _post(self, body: Mapping[str, Any]) -> Answer:

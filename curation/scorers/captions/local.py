@@ -8,11 +8,19 @@ from typing import Any
 
 from curation.errors import CannotScore
 from curation.scorers.captions import prompts
+from curation.scorers.captions._reasoning import without_reasoning
 from curation.scorers.captions.caption_flaws import Written
 from curation.scorers.captions.chat import _MIN_SIDE_PX, Question
 from curation.scoring.batching import Batches
 from curation.weights.packaged import WeightsUnavailable
+from curation.weights.registry import Choice
 
+_BATCH = 16
+_WIDESCREEN = 16 / 9
+_PROMPT_TOKENS = 150
+_TOKEN_PX = 32  # the side of the square that Qwen3-VL makes one token of
+_TOKEN_BYTES = 36 * 2 * 1024 * 2  # Qwen3-VL-8B, and assumed of unknown models: layers, keys and values, width, bfloat16
+_SMALL_TOKEN_BYTES = 32 * 2 * 320 * 2  # the same of SmolVLM2-500M
 _PREAMBLE = re.compile(
     r"^(?:In the (?:video|image), |The (?:video|image|picture) (?:shows|depicts|features|captures|showcases) )(\w)"
 )
@@ -28,6 +36,16 @@ def question(
         size_px=size,
         tokens=tokens or (256 if role == "caption_long" else 64),
     )
+
+
+def working_memory_gb(choice: Choice) -> float:
+    """The keys and values that a batch of this role leaves on a GPU while it is captioned; counted, not measured."""
+    options = {**choice.implementation.options, **choice.options}
+    asked = question(**{key: value for key, value in options.items() if key != "int8"})
+    frame_tokens = asked.size_px**2 * _WIDESCREEN / _TOKEN_PX**2
+    tokens = asked.frames * frame_tokens + _PROMPT_TOKENS + asked.tokens
+    is_small = choice.implementation.name == "smolvlm2_500m"
+    return (choice.batch or _BATCH) * tokens * (_SMALL_TOKEN_BYTES if is_small else _TOKEN_BYTES) / 1e9
 
 
 class LocalCaptioner:
@@ -46,7 +64,7 @@ class LocalCaptioner:
         weights: Sequence[Path],
         name: str,
         device: str = "cpu",
-        batch: int = 16,
+        batch: int = _BATCH,
         int8: bool = True,
         **asked: Any,
     ) -> None:
@@ -87,7 +105,10 @@ class LocalCaptioner:
 
 def finished(text: str, cut_off: bool) -> Written | CannotScore:
     """Small models ignore parts of a prompt: remove their usual preamble, and a sentence that ran out of tokens."""
-    text = _PREAMBLE.sub(lambda found: found[1].upper(), " ".join(text.split()))
+    answer = without_reasoning(text)
+    if answer is None or (cut_off and text.strip() and not answer):
+        return CannotScore("only_reasoning", "the model's reasoning left no answer; raise models.captioner.tokens")
+    text = _PREAMBLE.sub(lambda found: found[1].upper(), " ".join(answer.split()))
     if cut_off and (complete := re.match(r'.*\w{3}"?[.!?]"?(?= [A-Z]|$)', text)):
         text, cut_off = complete[0], False
     if not text:

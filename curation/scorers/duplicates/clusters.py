@@ -7,6 +7,10 @@ The same vectors in the same order give the same clusters on one kind of CPU. Or
 the first `sample_size(count)` rows are also a random sample that changes little when clips are added.
 """
 
+import pickle
+import subprocess
+import sys
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -31,8 +35,6 @@ def train(vectors: Vectors, count: int, seed: int = 0) -> NDArray[np.float32]:
     Raises:
         ValueError: no vectors, no clusters, or values that are not finite.
     """
-    import faiss
-
     sample = np.ascontiguousarray(vectors[: sample_size(count)], np.float32)
     if sample.ndim != 2 or not sample.size or count < 1:
         raise ValueError(f"cannot make {count} clusters of vectors of shape {sample.shape}")
@@ -40,6 +42,12 @@ def train(vectors: Vectors, count: int, seed: int = 0) -> NDArray[np.float32]:
         raise ValueError("cannot cluster vectors that are not finite")
     if len(sample) <= count:
         return sample.copy()
+    return _with_faiss(_centroids, sample, count, seed)
+
+
+def _centroids(sample: NDArray[np.float32], count: int, seed: int) -> NDArray[np.float32]:
+    import faiss
+
     means = faiss.Kmeans(
         sample.shape[1],
         count,
@@ -63,6 +71,10 @@ def nearest(vectors: Vectors, centroids: Vectors, count: int) -> NDArray[np.int3
 
     Works in blocks, so `vectors` may be float16 or a memory map of any length.
     """
+    return _with_faiss(_nearest, vectors, centroids, count)
+
+
+def _nearest(vectors: Vectors, centroids: Vectors, count: int) -> NDArray[np.int32]:
     import faiss
 
     index = faiss.IndexFlatIP(centroids.shape[1])
@@ -72,3 +84,22 @@ def nearest(vectors: Vectors, centroids: Vectors, count: int) -> NDArray[np.int3
         block = np.ascontiguousarray(vectors[start : start + _BLOCK], np.float32)
         found[start : start + _BLOCK] = index.search(block, found.shape[1])[1]
     return found
+
+
+def _with_faiss(function: Callable[..., NDArray[Any]], *arguments: Any) -> NDArray[Any]:
+    """Call a function of this file that imports FAISS; on macOS in a process of its own.
+
+    There the wheels of FAISS and torch each bring an OpenMP runtime, and a process that loads both crashes.
+    """
+    if sys.platform != "darwin":
+        return function(*arguments)
+    command = [sys.executable, "-P", __file__, function.__name__]
+    done = subprocess.run(command, input=pickle.dumps(arguments), capture_output=True, check=False)
+    if done.returncode:
+        raise RuntimeError(f"FAISS failed with exit code {done.returncode}: {done.stderr.decode(errors='replace')}")
+    return np.asarray(pickle.loads(done.stdout))
+
+
+if __name__ == "__main__":
+    asked: Callable[..., Any] = globals()[sys.argv[1]]
+    pickle.dump(asked(*pickle.load(sys.stdin.buffer)), sys.stdout.buffer)

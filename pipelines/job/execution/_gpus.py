@@ -4,20 +4,30 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
+from curation.scorers.captions.local import working_memory_gb
 from curation.scoring.plan import Task, by_stage
+from curation.weights.implementations import LOCAL_CAPTIONER
 from pipelines.job.execution.pools import Pools, countable, gpus_for, scoring_pools, with_pools, workers_of
 from pipelines.job.spec import Spec
 
 _CONTEXT_GB = 0.5  # of CUDA, in each process
 
 
-def memory_gb(tasks: Sequence[Task]) -> float:
-    """An estimate for one actor: its weights as published, and the largest working memory. 0 if it uses no GPU."""
+def memory_gb(tasks: Sequence[Task], card_gb: float = math.inf) -> float:
+    """An estimate for one actor: its weights as published, and the largest working memory. 0 if it uses no GPU.
+
+    A captioner whose batch does not fit the card halves it, and so needs the whole card and no more.
+    """
     models = [choice for task in tasks for choice in task.choices.values() if choice.implementation.gpu]
     able = [task for task in tasks if any(choice in models for choice in task.choices.values()) or _has_own_model(task)]
     working = max((task.scorer.gpu_memory_gb for task in able), default=0.0)
+    if not working:
+        return 0.0
     files = {repr(each): each.about_bytes or 0 for choice in models for each in choice.weights}
-    return working and _CONTEXT_GB + working + sum(files.values()) / 1e9
+    least = _CONTEXT_GB + working + sum(files.values()) / 1e9
+    captioners = [choice for choice in models if choice.implementation.loads == LOCAL_CAPTIONER]
+    whole_batch = least + max(map(working_memory_gb, captioners), default=0.0)
+    return max(least, min(whole_batch, card_gb))
 
 
 def _has_own_model(task: Task) -> bool:
@@ -37,7 +47,7 @@ def share_gpus(
         card_gb: the memory of one, where that is known.
     """
     sized, notes = scoring_pools(pools), list[str]()
-    able = {stage: needed for stage, some in by_stage(tasks).items() if (needed := memory_gb(some))}
+    able = {stage: needed for stage, some in by_stage(tasks).items() if (needed := memory_gb(some, card_gb))}
     keys = {stage: workers_of(spec, some)[0] for stage, some in by_stage(tasks).items() if stage in able}
     auto = [stage for stage in able if workers_of(spec, by_stage(tasks)[stage])[1].gpus == "auto"]
     auto.sort(key=lambda stage: -able[stage])

@@ -13,6 +13,7 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
+from curation.machine import cpu_count
 from curation.own_packages import OwnPackagesLast
 from curation.ray_usage import no_usage_requests
 
@@ -214,7 +215,7 @@ def _quiet() -> Iterator[None]:
 
 def local_cpus() -> int:
     """CPUs of this machine that this process may use."""
-    return len(os.sched_getaffinity(0))
+    return cpu_count()
 
 
 def set_authentication(address: str | None) -> None:

@@ -171,11 +171,22 @@ class Spec(_Section):
 
     def choices(self) -> dict[str, Choice]:
         """The model of every role that the job has on, the text detector included."""
-        found = self.models.choices()
+        rules = repr((self.gates, self.decision.rules))  # `balance` names a score in a value
+        found = self.models.choices(needs_flow="motion.flow" in rules or "motion_flow" in rules)
         name: str = self.scores.text.implementation
         if name == "auto":
             name = PROFILES.get(self.models.profile, {}).get("text", "fast")
         return found if name == "off" else choose("off", {"text": {"implementation": name}}) | found
+
+    def notes(self) -> list[str]:
+        """What a person who asked for this job may expect and does not get, one line each."""
+        lines = self.models.notes()
+        if "flow" in self.models.choices() and "flow" not in self.choices():
+            lines.append(
+                "models: RIFE is not installed and no rule reads motion.flow, so a new dataset gets none; "
+                "to install it: clipmill models pull --role flow --implementation rife"
+            )
+        return lines
 
     def source_settings(
         self, choices: Mapping[str, Choice] | None = None, motion: bool | None = None

@@ -1,3 +1,5 @@
+import sys
+
 import numpy as np
 import pytest
 
@@ -31,3 +33,13 @@ def test_few_vectors_are_their_own_clusters() -> None:
 def test_unusable_vectors_are_refused(vectors: np.ndarray) -> None:
     with pytest.raises(ValueError, match="cannot"):
         train(vectors, 2)
+
+
+def test_on_macos_faiss_is_never_loaded_beside_torch(monkeypatch: pytest.MonkeyPatch) -> None:
+    vectors = blobs(4, 100)
+    centroids = train(vectors, 8)
+    expected = nearest(vectors, centroids, 2)
+    monkeypatch.setattr("sys.platform", "darwin")
+    monkeypatch.setitem(sys.modules, "faiss", None)
+    assert np.array_equal(train(vectors, 8), centroids)
+    assert np.array_equal(nearest(vectors, centroids, 2), expected)

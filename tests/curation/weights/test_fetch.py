@@ -112,7 +112,8 @@ def test_transnetv2_loads_from_the_authors_layout(cache: Path, monkeypatch: pyte
     ("installed", "stored", "expected"),
     [
         (True, None, "rife"),
-        (False, None, "raft_small_400"),
+        (False, None, None),
+        (False, "raft_small_400@01064c6d", "raft_small_400"),
         (False, "rife_4_0", "rife"),
         (True, "raft_small_400@01064c6d", "raft_small_400"),
     ],
@@ -126,4 +127,13 @@ def test_a_dataset_keeps_its_model_whatever_is_installed(
         pa.table({"motion_flow_model": pa.array([stored], pa.string())}), tmp_path / "clips/part-00000.parquet"
     )
     spec = parse_spec({"input": {"uris": ["videos"]}, "output": str(tmp_path), "models": {"profile": "small"}}, "test")
-    assert with_former_models(spec).choices()["flow"].implementation.name == expected
+    flow = with_former_models(spec).choices().get("flow")
+    assert (flow and flow.implementation.name) == expected
+
+
+def test_without_rife_a_profile_has_a_flow_model_only_where_a_rule_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("curation.weights.registry.is_present", lambda _: False)
+    job = {"input": {"uris": ["videos"]}, "models": {"profile": "small"}}
+    assert "RIFE is not installed" in " ".join(parse_spec(job, "test").notes())
+    reading = parse_spec(job | {"decision": {"rules": {"motion.flow": {"min": 0.1}}}}, "test")
+    assert reading.choices()["flow"].implementation.name == "raft_small_400"

@@ -12,7 +12,7 @@ from curation.dataset.segment import FinishedClip
 from curation.scoring.plan import Task
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.execution._gpus import share_gpus
+from pipelines.job.execution._gpus import memory_gb, share_gpus
 from pipelines.job.execution.pools import plan_pools, scoring_pools
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import Workplace
@@ -128,3 +128,16 @@ def test_a_scorer_goes_to_the_node_with_the_logical_gpu(tmp_path, monkeypatch):
     assert "warning: the GPU stays idle: torch" in done.stderr
     assert "stage card asks for a GPU, but torch" in done.stdout
     assert not (tmp_path / "asked").exists()
+
+
+def test_a_captioner_needs_memory_for_its_batch_and_takes_a_card_that_holds_a_smaller_one():
+    def needed(**captioner):
+        models = {"profile": "large", "captioner": captioner}
+        tasks = parse_spec({"input": {"uris": ["a"]}, "models": models}, "test").scoring_tasks()
+        return memory_gb([task for task in tasks if task.stage == "captions"])
+
+    weights_and_fixed = 17.5 + 2.5
+    assert needed() - weights_and_fixed == pytest.approx(7.5, abs=0.5)
+    assert needed(frames=16) > needed() + 6
+    given, _ = shared(1, card_gb=25.7, models={"profile": "large"})
+    assert given["captions"] == 1

@@ -8,6 +8,7 @@ import pytest
 import torch
 
 from curation._released.model_stages import CaptionStage
+from curation.scorers.captions import _vlm
 from curation.scorers.captions.local import finished
 from curation.scoring import int8 as _int8
 from curation.weights.packaged import WeightsUnavailable
@@ -93,3 +94,36 @@ def test_int8_is_close_to_float32_for_every_token_despite_outliers() -> None:
     layer, x = torch.nn.Linear(256, 64).requires_grad_(False), torch.randn(8, 256)
     x[0, 5], x[1] = 10_000, 0
     assert ((_int8.Int8Linear(layer)(x) - layer(x)).norm(dim=1) / layer(x).norm(dim=1)).max() < 0.03
+
+
+@pytest.mark.parametrize(
+    ("text", "cut_off", "kept"),
+    [
+        ("<think>\nI see fur. So a dog.\n</think>\n\nA dog runs.", False, "A dog runs."),
+        ("I see fur.</think>A dog runs.", False, "A dog runs."),
+        ("<think>I see fur. It may be a dog. Or", True, None),
+        ("<think>I see fur.</think>", True, None),
+    ],
+)
+def test_reasoning_is_no_part_of_a_caption(text: str, cut_off: bool, kept: str | None) -> None:
+    answer = finished(text, cut_off)
+    assert (answer.text if kept else answer.reason) == (kept or "only_reasoning")
+
+
+@pytest.mark.parametrize("can_be_off", [False, True])
+def test_reasoning_that_the_chat_template_begins_is_turned_off_or_refused(can_be_off: bool, tmp_path: Path) -> None:
+    template = tiny_vlm.qwen3_vl(tmp_path) / "chat_template.jinja"
+    opening = "{% if enable_thinking is not false %}<think>{% endif %}" if can_be_off else "<think>\n"
+    template.write_text(template.read_text() + opening)
+    (answer,) = load(choices(tmp_path)["spatial"]).caption([film_frames("bikes.mp4", 1)[0]])
+    assert answer.text.startswith("w") if can_be_off else answer.reason == "only_reasoning"
+
+
+def test_a_model_that_overflows_in_float16_does_not_run_in_it_or_writes_no_caption(smolvlm, monkeypatch) -> None:
+    monkeypatch.setattr(torch.cuda, "is_bf16_supported", lambda **_: False)
+    assert [_vlm._dtype("cuda", kind) for kind in ("gemma3", "qwen3_vl")] == [torch.float32, torch.float16]
+    monkeypatch.setattr(_vlm, "_dtype", lambda *_: torch.float16)
+    model = _vlm.VisionLanguageModel(smolvlm, "cpu", int8=False)
+    model._model.model.text_model.layers[0].mlp.down_proj.weight.fill_(60_000)
+    with pytest.raises(FloatingPointError, match="float16"):
+        model.describe([film_frames("bikes.mp4", 1)], "w1", 64, 4)
