@@ -19,7 +19,7 @@ _SOURCE_FRAMES = 48
 _DETAIL_FRAMES = 120  # bounds the memory of clips longer than a minute
 _KEPT_BYTES = 352 << 20  # ten minutes at 30 fps; the rest of a longer video is decoded again
 KEPT_UP_TO_S = 900  # a longer video would be decoded again for the most part, so nothing of it is kept
-_RUN_S, _RUN_FRAMES = 6.0, 360
+MAX_RUN_FRAMES = 2400  # 22 MB
 _FULL_RANGE = np.clip((np.arange(256) - 16) * 255 / 219, 0, 255).round().astype(np.uint8)
 
 
@@ -57,7 +57,9 @@ class SourceLuma:
 
 
 class ClipLuma:
-    """A clip's 2 fps frames in detail, and a run of consecutive frames from its middle at a quarter of the size.
+    """A clip's 2 fps frames in detail, and a run of all its frames at a quarter of the size.
+
+    The run of a very long clip is `MAX_RUN_FRAMES` from its middle.
 
     Attributes:
         wanted: numbers of the frames that must still be decoded.
@@ -68,10 +70,9 @@ class ClipLuma:
     ) -> None:
         """`shown`: numbers of the source's frames that the clip shows. `source` gives up what it has of them."""
         grid = np.searchsorted(info.pts, grid_pts) if len(grid_pts) > 1 else shown[[0, -1]]
-        count = max(2, min(_RUN_FRAMES, round(_RUN_S * info.nominal_rate)))
         self._info, self._size = info, _detail_size(info)
         self._on_grid = set(grid[:: math.ceil(len(grid) / _DETAIL_FRAMES)].tolist())
-        self._in_run = set(shown[max(0, (len(shown) - count) // 2) :][:count].tolist())
+        self._in_run = set(shown[max(0, (len(shown) - MAX_RUN_FRAMES) // 2) :][:MAX_RUN_FRAMES].tolist())
         self._detail = _taken(source.detail, self._on_grid) if source else {}
         self._run = _taken(source.run, self._in_run) if source else {}
         self.wanted = (self._on_grid - self._detail.keys()) | (self._in_run - self._run.keys())

@@ -1,69 +1,185 @@
-"""Repeated frames: how much each frame changes, and from that which ones only repeat the one before."""
+"""Frames that a conversion of the frame rate repeated, as when 25 fps are stored as 30.
+
+Frames count as repeats only if they come in a regular pattern over the whole clip, so that removing them leaves every
+real frame at its time. The constants were chosen on the tuning part of tests/benchmarks/clean.py.
+"""
 
 import math
 from collections.abc import Iterable
 from itertools import pairwise
 
+import cv2
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
+from numpy.typing import NDArray
 
-_REPEAT = 0.15  # a repeated frame changes by less than this fraction of the motion before and after it
-_HOLD = 4  # most repeats in a row (12 in 60 fps); a longer hold is a real pause
-# Chosen on 14 web videos, by the method of tests/benchmarks/repair.py.
-_TRIMMED = 0.75  # cost of a frame dropped at an end, against one inside
+Changes = NDArray[np.float64]
+"""Per frame, the root mean square difference from the frame before, in grey levels; 0 for the first."""
+
+_AREA_PX = 128 * 72  # frames are compared at this size, at which most coding noise has averaged out
+_LONGEST_HOLD = 6  # frames; an image that stays longer is a pause, not a lower frame rate
+_NOISE = 1.0  # grey levels by which coding may change a repeat; less is no motion
+_REPEAT = 0.4  # the most that a repeat changes, as a fraction of the motion around it
+_KEYFRAME_NOISE = 4.0  # grey levels by which a repeat may change that is coded afresh
+_MAX_KEYFRAMES = 0.2  # fraction of the repeats that may be such
+_MIN_MOVING, _MIN_MOVING_FRAMES = 0.25, 12  # of a clip, for its pattern to be known
+_MIN_REPEATS, _MIN_REPEAT_FRAMES = 0.035, 3  # of the moving frames; 24 in 25 fps has 0.04
+_MAX_LEFT = 0.2  # fraction of the repeats that may lie outside the pattern
+_MAX_SHIFT = 3.0  # frames by which removing the repeats may move one frame in time against another
+_MAX_UNUSUAL_SHIFT = 1.5  # the same at a rate that no usual conversion gives, which chance fits more easily
+_MAX_TRIMMED = 2  # real frames at the ends, which a whole number of frames at the new rate may have no time for
+
+_CONVERSIONS = np.array(
+    [1 / 6, 1 / 5, 1 / 4, 4 / 15, 1 / 3, 2 / 5, 5 / 12, 12 / 25, 1 / 2, 3 / 5, 2 / 3, 4 / 5, 5 / 6, 24 / 25]
+)
+"""Fractions of the frames that are real after the usual conversions."""
+_NEAR = 0.1  # relative distance of a conversion that is tried from the measured fraction
+_ROUNDED = 0.002  # relative distance from a whole or an NTSC rate that is taken for it
+_ANIMATION_FPS = (8, 25 / 3, 12)  # drawings on threes and on twos
+
+_TRIMMED = 0.45  # the most that it costs to drop a frame at an end; a real frame inside costs about 1
 _CADENCE = 0.7  # weight of the other cycles in a frame's novelty
 _DRIFT = 0.1  # cost of each output frame, beyond the first, that a frame is from its even place
 
 
-def frame_changes(lumas: Iterable[np.ndarray]) -> np.ndarray:
-    """Per frame, the mean squared difference from the one before; 0 for the first."""
-    return np.array([0.0, *(np.square(after.astype(np.float32) - before).mean() for before, after in pairwise(lumas))])
+def frame_changes(frames: Iterable[np.ndarray]) -> Changes:
+    """Of a clip's consecutive uint8 frames, grey or in colour and of any size."""
+    steps = [cv2.norm(before, after) / math.sqrt(after.size) for before, after in pairwise(map(_small, frames))]
+    return np.array([0.0, *steps])
 
 
-def find_repeats(changes: np.ndarray) -> np.ndarray:
-    """Per frame, whether it repeats the one before."""
-    change = np.sqrt(changes[1:])
-    if len(change) <= 2 * _HOLD:
-        return np.zeros(len(changes), bool)
-    nearby = sliding_window_view(np.pad(change, _HOLD, mode="reflect"), _HOLD).max(axis=1)
-    return np.append(False, change < _REPEAT * np.minimum(nearby[: len(change)], nearby[_HOLD + 1 :]))
+def find_repeats(changes: Changes) -> NDArray[np.bool_]:
+    """Which frames repeat the one before; none unless they are regular over the whole clip."""
+    repeated = np.zeros(len(changes), bool)
+    if (fraction := _real_fraction(changes)) < 1:
+        kept = _kept_at(changes, fraction)
+        repeated[1:] = _moving_and_unchanged(changes)[1][1:]
+        repeated[kept[0] : kept[-1]] = True
+        repeated[kept] = False
+    return repeated
 
 
-def _novelty(level: np.ndarray, reach: int) -> np.ndarray:
-    """Per frame, from 0 for a repeat to 1: its change against the largest on either side.
+def true_fps(changes: Changes, rate_fps: float) -> float:
+    """The rate at which a clip plays once its regular repeats are removed.
 
-    Where little moves, coding noise hides the repeats. They come in a cadence, so each frame is averaged with those at
-    the same place of the cycles around it.
+    Animation on twos or threes keeps `rate_fps`, because its drawings are meant to be held.
     """
-    windows = np.lib.stride_tricks.sliding_window_view
-    largest = windows(np.pad(level, reach, "reflect"), reach + 1).max(1)
-    own = ((level + 0.04) / (np.minimum(largest[: len(level)], largest[reach:]) + 0.1))[1:]  # still: 0.4
-    cycles = range(2, min(26, len(own) // 2))
-    cycle = min(cycles, key=lambda lag: np.square(own[lag:] - own[:-lag]).mean() * (1 + lag / 25), default=len(own))
-    around = windows(np.pad(own, 4 * cycle, constant_values=np.nan), 8 * cycle + 1)[:, ::cycle]
-    mixed = (1 - _CADENCE) * own + _CADENCE * np.nanmean(around, axis=1)
-    return np.append(0, np.minimum(mixed, 2 * own))  # a clear repeat needs no cadence
+    fraction = _real_fraction(changes)
+    fps = fraction * rate_fps
+    if fraction == 1 or np.isclose(fps, _ANIMATION_FPS, rtol=0.02).any():
+        return rate_fps
+    usual = [round(fps), round(fps) / 1.001] if round(fps) % 3 == 0 else [round(fps)]
+    nearest = min(usual, key=lambda each: abs(each - fps))
+    return float(nearest) if abs(nearest / fps - 1) < _ROUNDED else fps
 
 
-def frames_to_keep(change: np.ndarray, count: int) -> np.ndarray:
+def frames_to_keep(changes: Changes, count: int) -> NDArray[np.int64]:
     """The `count` frames that differ most from their predecessors, each within two output frames of its even place.
 
     Without that constraint a still moment would lose all its frames, and the motion around it would keep its repeats.
     A dynamic program over the novelty of the dropped frames. Those at the ends cost less, so that a surplus frame is
     trimmed there and causes no jump.
     """
-    total = len(change)
+    total = len(changes)
+    if count >= total:
+        return np.arange(total)
     reach = math.ceil(2 * total / count)
-    passed = np.cumsum(_novelty(np.sqrt(change), reach))
+    novelty = _novelty(changes, reach)
+    passed, trimmed = np.cumsum(novelty), np.cumsum(np.minimum(novelty, _TRIMMED))
     centres = np.arange(count) * total // count
     options = [np.arange(max(0, at - reach), min(total, at + reach + 1)) for at in centres.tolist()]
-    best, came_from = _TRIMMED * passed[options[0]], []
+    best, came_from = trimmed[options[0]], []
     for before, now in pairwise(options):
         skipped = passed[now - 1, None] - passed[before]
         sums = np.where(before < now[:, None], best + skipped, np.inf)
         came_from.append(sums.argmin(1))
         best = sums.min(1) + _DRIFT * np.maximum(0, np.abs(now * count / total - len(came_from)) - 1)
-    path = [int((best - _TRIMMED * passed[options[-1]]).argmin())]
+    path = [int((best - trimmed[options[-1]]).argmin())]
     for step in reversed(came_from):
         path.append(int(step[path[-1]]))
     return np.array([frames[k] for frames, k in zip(options, reversed(path), strict=True)])
+
+
+def _small(frame: np.ndarray) -> np.ndarray:
+    height, width = frame.shape[:2]
+    factor = round(math.sqrt(height * width / _AREA_PX))
+    if factor < 2:
+        return frame
+    return cv2.resize(frame, (max(1, width // factor), max(1, height // factor)), interpolation=cv2.INTER_AREA)
+
+
+def _moving_and_unchanged(changes: Changes) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
+    """Per frame: whether something moves both before and after it, and whether it shows nothing new."""
+    largest = sliding_window_view(np.pad(changes, _LONGEST_HOLD, "reflect"), _LONGEST_HOLD).max(axis=1)
+    around = np.minimum(largest[: len(changes)], largest[_LONGEST_HOLD + 1 :])
+    moving = around > _NOISE
+    moving[0] = False
+    return moving, changes < np.where(moving, np.minimum(_REPEAT * around, _NOISE), _NOISE)
+
+
+def _real_fraction(changes: Changes) -> float:
+    """The fraction of the frames that remain without the regular repeats; 1 if there are none."""
+    if len(changes) <= _MIN_MOVING_FRAMES:
+        return 1.0
+    moving, unchanged = _moving_and_unchanged(changes)
+    if moving.sum() < max(_MIN_MOVING_FRAMES, _MIN_MOVING * len(changes)):
+        return 1.0
+    repeats = np.count_nonzero(moving & unchanged)
+    if repeats < max(_MIN_REPEAT_FRAMES, _MIN_REPEATS * moving.sum()):
+        return 1.0
+    measured = float(1 - repeats / moving.sum())
+    if measured < 1 / (_LONGEST_HOLD + 1):
+        return 1.0
+    off = np.abs(_CONVERSIONS / measured - 1)
+    for fraction in _CONVERSIONS[np.argsort(off)][np.sort(off) < _NEAR].tolist():
+        if _is_regular(changes, fraction, _MAX_SHIFT):
+            return float(fraction)
+    return measured if _is_regular(changes, measured, _MAX_UNUSUAL_SHIFT) else 1.0
+
+
+def _kept_at(changes: Changes, fraction: float) -> NDArray[np.int64]:
+    return frames_to_keep(changes, max(1, int(fraction * len(changes) + 0.01)))
+
+
+def _is_regular(changes: Changes, fraction: float, max_shift: float) -> bool:
+    """Whether at this fraction of the rate the repeats are gone, no real frame is lost, and the timing is kept."""
+    moving, unchanged = _moving_and_unchanged(changes)
+    kept = _kept_at(changes, fraction)
+    dropped = np.setdiff1d(np.arange(len(changes)), kept)
+    inside = (dropped > kept[0]) & (dropped < kept[-1])
+    if np.count_nonzero(~unchanged[dropped[~inside]]) > _MAX_TRIMMED:
+        return False
+    if not _are_repeats(changes, dropped[inside], unchanged):
+        return False
+    clear = moving & unchanged
+    if clear[kept].sum() > _MAX_LEFT * clear.sum():
+        return False
+    shifts = (kept - np.arange(len(kept)) / fraction)[moving[kept]]
+    return bool(len(shifts) and np.ptp(shifts) <= max_shift)
+
+
+def _are_repeats(changes: Changes, dropped: NDArray[np.int64], unchanged: NDArray[np.bool_]) -> bool:
+    """Whether all these frames are unchanged, but for a few that changed a little and lie exactly in the cadence."""
+    doubtful = np.flatnonzero(~unchanged[dropped])
+    if not len(doubtful):
+        return True
+    if len(doubtful) > _MAX_KEYFRAMES * len(dropped) or changes[dropped[doubtful]].max() > _KEYFRAME_NOISE:
+        return False
+    gaps = np.diff(dropped)
+    beside = np.pad(gaps, 1, "edge")[np.append(doubtful, doubtful + 1)]
+    return bool(np.abs(beside - np.median(gaps)).max() <= 1)
+
+
+def _novelty(changes: Changes, reach: int) -> np.ndarray:
+    """Per frame, from 0 for a repeat to 1: its change against the largest on either side.
+
+    Where little moves, coding noise hides the repeats. They come in a cadence, so each frame is averaged with those at
+    the same place of the cycles around it.
+    """
+    largest = sliding_window_view(np.pad(changes, reach, "reflect"), reach + 1).max(1)
+    own = ((changes + 0.04) / (np.minimum(largest[: len(changes)], largest[reach:]) + 0.1))[1:]  # still: 0.4
+    cycles = range(2, min(26, len(own) // 2))
+    cycle = min(cycles, key=lambda lag: np.square(own[lag:] - own[:-lag]).mean() * (1 + lag / 25), default=len(own))
+    around = sliding_window_view(np.pad(own, 4 * cycle, constant_values=np.nan), 8 * cycle + 1)[:, ::cycle]
+    mixed = (1 - _CADENCE) * own + _CADENCE * np.nanmean(around, axis=1)
+    return np.append(0, np.minimum(mixed, 2 * own))  # a clear repeat needs no cadence

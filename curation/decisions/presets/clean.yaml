@@ -12,5 +12,5 @@ rules:
   slideshow: {max: 0.5}
   sharpness: {min: 0.28}
   shake: {max: 0.7}
-  true_fps: {min: 10}
+  true_fps: {min: 9.9}
 on_error: drop

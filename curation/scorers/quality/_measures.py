@@ -1,21 +1,19 @@
 """Quality measures that need no model. Frames are (N, H, W) full-range luma.
 
-`sharpness`, `exposure`, `graphics` and `slideshow` take the 2 fps frames of about 512x288 pixels; `repeats` and `shake`
-take every frame, tiny. The constants were chosen on the tuning part of tests/benchmarks/clean.py.
+`sharpness`, `exposure`, `graphics` and `slideshow` take the 2 fps frames of about 512x288 pixels; `shake`
+takes every frame, tiny. The constants were chosen on the tuning part of tests/benchmarks/clean.py.
 """
 
 import itertools
 
 import cv2
 import numpy as np
-from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
 from curation.scorers.overlays.bars import Luma, evenly
 
 _FRAMES = 5
-_LONGEST_HOLD = 6  # frames; an image that stays longer is a pause, not a lower frame rate
-_STANDARD_FPS = np.array([5, 6, 8, 10, 12, 12.5, 15, 18, 20, 24, 25, 30, 48, 50, 60])
+_SHAKE_S = 6.0  # from the middle of a clip
 
 
 def sharpness(frames: Luma) -> float:
@@ -57,37 +55,12 @@ def slideshow(frames: Luma) -> float:
     return float(np.mean([_unexplained(cv2.pyrDown(frames[k]), cv2.pyrDown(frames[k + gap])) < 3 for k in starts]))
 
 
-def repeats(frames: Luma) -> tuple[NDArray[np.bool_], float]:
-    """Which frames repeat the one before, and their fraction of the frames around which something moves."""
-    # Differences of two levels are compression noise, which has a rhythm of its own.
-    change = np.array([cv2.mean(cv2.subtract(cv2.absdiff(a, b), 2))[0] for a, b in itertools.pairwise(frames)])
-    most = sliding_window_view(np.pad(change, _LONGEST_HOLD), _LONGEST_HOLD).max(axis=1)
-    around = np.minimum(most[: len(change)], most[_LONGEST_HOLD + 1 :])
-    moving = around > 0.03
-    repeated = moving & (change < 0.12 * around)
-    # A converted frame rate repeats regularly (25 in 30: every sixth frame); motion that pauses does not.
-    near_one = np.convolve(repeated, np.ones(9))[4:-4] > 0
-    if moving.sum() < max(12, 0.25 * len(change)) or near_one[moving].mean() < 0.7:
-        return np.zeros(len(frames), bool), 0.0
-    return np.insert(repeated, 0, False), float(repeated.sum() / moving.sum())
-
-
-def true_fps(rate_fps: float, repeated: float) -> float:
-    """The frame rate without the repeated frames; a standard rate where one is near."""
-    if repeated < 0.1:
-        return rate_fps
-    measured = rate_fps * (1 - repeated)
-    nearest = float(_STANDARD_FPS[np.abs(_STANDARD_FPS - measured).argmin()])
-    if abs(nearest / measured - 1) > 0.06:
-        return round(measured, 1)
-    ntsc = nearest % 3 == 0 and abs(rate_fps * 1.001 - round(rate_fps)) < 0.005
-    return nearest / 1.001 if ntsc else nearest
-
-
 def shake(frames: Luma, rate_fps: float) -> float:
     """Median distance of the camera from its smoothed path, in percent of the frame. Frames must not repeat."""
     step = max(1, round(rate_fps / 15))
-    frames, fps = frames[::step], rate_fps / step
+    count = round(_SHAKE_S * rate_fps)
+    first = max(0, (len(frames) - count) // 2)
+    frames, fps = frames[first : first + count : step], rate_fps / step
     whole = _jitter(frames, fps)
     if whole < 0.3:
         return whole

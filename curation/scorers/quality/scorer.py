@@ -21,12 +21,15 @@ class Quality(BuiltIn):
         Column("slideshow", "number", "fraction of the time", "a still image, also if panned or zoomed", "low"),
         Column("shake", "number", "% of the frame", "median distance of the camera from its smoothed path", "low"),
         Column("repeated_frames", "number", "fraction of the frames", "regular repeats, as of 25 fps in 30", "low"),
-        Column("true_fps", "number", "1/s", "frame rate without the repeated frames", "high"),
+        Column("true_fps", "number", "1/s", "frame rate without regular repeats; animation keeps its rate", "high"),
     )
 
     @property
     def name(self) -> str:
         return "image_quality"
+
+    def model(self, column: Column) -> str:
+        return "regular_repeats" if column.name in ("repeated_frames", "true_fps") else self.name
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
@@ -35,6 +38,8 @@ class Quality(BuiltIn):
         from curation.scorers.evidence import clean_box, evidence_of
         from curation.scorers.overlays.bars import Box, split_screen
         from curation.scorers.quality import _measures as quality
+        from curation.video import repeats
+        from curation.video.luma import MAX_RUN_FRAMES
 
         seen = evidence_of(clip)
         box = clean_box(clip.row, *seen.frames.shape[1:])
@@ -47,7 +52,12 @@ class Quality(BuiltIn):
             missing = CannotScore("too_short", "motion shows between two frames")
             return {column.name: values.get(column.name, missing) for column in self.columns}
         run = Box(*(edge * seen.run.shape[1] // seen.frames.shape[1] for edge in box)).of(seen.run)
-        repeated, fraction = quality.repeats(run)
-        fps = quality.true_fps(clip.row["rate_fps"], fraction)
-        values |= {"slideshow": quality.slideshow(frames), "shake": round(quality.shake(run[~repeated], fps), 3)}
+        rate_fps = clip.row["rate_fps"]
+        changes = repeats.frame_changes(run)
+        repeated = repeats.find_repeats(changes)
+        fraction = float(repeated.mean())
+        is_whole_clip = len(run) < MAX_RUN_FRAMES
+        fps = repeats.true_fps(changes, rate_fps) if fraction and is_whole_clip else rate_fps
+        shake = quality.shake(run[~repeated], rate_fps * (1 - fraction))
+        values |= {"slideshow": quality.slideshow(frames), "shake": round(shake, 3)}
         return values | {"repeated_frames": fraction, "true_fps": fps}

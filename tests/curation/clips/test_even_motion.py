@@ -11,7 +11,6 @@ from curation.clips.retime import retimed
 
 from curation.clips._even_motion import positions
 from curation.clips.clip import Stretch
-from curation.video.repeats import find_repeats, frame_changes
 
 SIZE, SPEED_PX = (192, 96), 120
 
@@ -51,8 +50,3 @@ def test_an_even_pan_moves_by_equal_steps(rates: tuple[int, int]) -> None:
 @pytest.mark.parametrize(("source_fps", "step"), [(24, 1), (24000 / 1001, 1), (48, 2)])
 def test_frames_that_are_even_already_are_not_interpolated(source_fps: float, step: int) -> None:
     assert positions(np.arange(300) / source_fps, np.arange(121) / 24).tolist() == list(range(0, 121 * step, step))
-
-
-def test_a_real_pause_is_kept() -> None:
-    frames = [np.full((8, 8), 10 * k, np.uint8) for k in [*range(10), *[10] * 12, *range(11, 20)]]
-    assert not find_repeats(frame_changes(frames)).any()

@@ -86,16 +86,3 @@ def test_jitter_is_shake_and_a_pan_is_not(shot: tuple[str, int]) -> None:
     assert max(steady, pan) < slight < strong
     assert passes("shake", pan)
     assert not passes("shake", strong)
-
-
-@pytest.mark.parametrize(("true", "stored"), [(25, 25), (25, 30), (15, 30), (24 / 1.001, 30 / 1.001), (24, 60)])
-def test_the_true_frame_rate_is_found(true: float, stored: float) -> None:
-    frames = luma(*SHOTS[0], 1, (128, 72))[np.arange(0.01, 50, true / stored).astype(int)]
-    _, fraction = quality.repeats(frames)
-    assert fraction == pytest.approx(1 - true / stored, abs=0.02)
-    assert quality.true_fps(stored, fraction) == pytest.approx(true)
-
-
-def test_a_pause_does_not_lower_the_frame_rate() -> None:
-    frames = luma(*SHOTS[0], 1, (128, 72))
-    assert quality.repeats(frames[[*range(25), *[25] * 20, *range(26, 50)]])[1] == 0

@@ -22,7 +22,6 @@ from curation.video.decode import decode
 from curation.video.frames import FilmFrames
 from curation.video.planes import stored_planes
 from curation.video.probe import probe
-from curation.video.repeats import frames_to_keep
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import decide, read_decision
@@ -179,17 +178,3 @@ def test_colours_stay_and_a_clip_that_lacks_frames_is_an_error() -> None:
     delivery = delivery_of(data, (0, 0, 128, 108))
     with pytest.raises(CannotDecode, match="only 50 of"):
         render(data, replace(delivery, stored=delivery.stored._replace(frames=51)))
-
-
-@pytest.mark.parametrize(("true", "stored"), [(25, 30), (24, 30), (15, 30), (24, 60), (24, 25), (10, 30)])
-def test_repeats_go_at_any_phase_and_a_still_moment_keeps_its_length(true: int, stored: int) -> None:
-    for phase in range(6):
-        shown = (np.arange(121 + phase) + phase) * true // stored
-        change = np.where(np.diff(shown, prepend=0), 30, 0.3) * np.random.default_rng(phase).uniform(1, 3, len(shown))
-        count = len(shown) * true // stored
-        assert set(np.diff(shown[frames_to_keep(change, count)])) == {1}
-        change[40:70] = 0
-        kept = frames_to_keep(change, count)
-        assert abs(((kept >= 40) & (kept < 70)).sum() - 30 * true / stored) <= 5
-        moving = kept[kept < 38], kept[kept >= 72]  # a repeat next to the still moment is a part of it
-        assert [set(np.diff(shown[each])) for each in moving] == [{1}, {1}]
