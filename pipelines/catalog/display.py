@@ -1,4 +1,4 @@
-"""A clip as pages show it: the delivered one, or for a dropped clip the stored one with its rectangle drawn on it."""
+"""A clip as pages show it: the delivered one, or where the crop is being judged, the stored one with its outline."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -19,20 +19,16 @@ def shown_as_delivered(row: Mapping[str, Any], crop_limit: float | None) -> dict
     media = "" if delivery.is_stored else f"&delivery={delivery.key}"
     if media and crop_limit is not None:
         media += f"&crop_limit={crop_limit!r}"
-    return {"_box": None, "_repair": delivery.words(), "_media": media}
+    return {"_repair": delivery.words(), "_media": media}
 
 
-def shown_with_outline(row: Mapping[str, Any], crop_limit: float | None) -> dict[str, Any]:
-    """For the templates: `_repair` in words, and `_box`, the rectangle to draw on the stored frame, or None."""
-    delivery = plan_delivery(row, crop_limit)
-    return {"_box": delivery.box if delivery.is_cropped else None, "_repair": delivery.words(), "_media": ""}
+def shown_with_outline(row: Mapping[str, Any], crop_limit: float | None, *, exported: bool = True) -> dict[str, Any]:
+    """For the templates: `_repair` in words, and `_box`, the rectangle to draw on the stored frame, or None.
 
-
-def shown(row: Mapping[str, Any], crop_limit: float | None, *, exported: bool) -> dict[str, Any]:
-    """Either of the two. A dropped clip shows its clean rectangle however small that is, as that may be the reason."""
-    if exported:
-        return shown_as_delivered(row, crop_limit)
-    return shown_with_outline(row, None if crop_limit is None else 1.0)
+    A clip that is not exported shows its clean rectangle however small that is, as that may be the reason.
+    """
+    delivery = plan_delivery(row, crop_limit if exported or crop_limit is None else 1.0)
+    return {"_box": delivery.box if delivery.is_cropped else None, "_repair": delivery.words()}
 
 
 def delivered_thumbnail(stored: bytes, delivery: Delivery) -> bytes:

@@ -9,8 +9,9 @@ from nicegui import ui
 from curation.dataset.segment import PRUNED
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
-from curation.decisions.reasons import KEPT_BY_HAND, Bound, judged_score
+from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit, judged_score
 from pipelines.catalog import formatting
+from pipelines.catalog.display import shown_as_delivered
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, figure, html, look, notice, part
 from pipelines.dashboard.view import View
@@ -61,6 +62,7 @@ def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View)
     end = max(each["start_s"] + each["duration_s"] for each in around)
     reasons = dataset.reasons_of(bounds, [row])[0]
     row = dressed(dataset, bounds, [row], view.query())[0] | dataset._edits.refresh().overlay([row])[0]
+    row["_media"] = shown_as_delivered(row, crop_limit(bounds))["_media"]
     return Found(row, reasons, around, max(length or 0.0, end), _scores(dataset, row, bounds, reasons), _captions(row))
 
 
@@ -72,16 +74,8 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
     row, link = found.row, f"{base}/d/{dataset.name}"
     with ui.element("div").classes("clip-page"):
         with ui.element("section").classes("panel"):
-            film = f"{link}/clip/{row['clip_id']}"
-            which = f"place={row['place']}{row['_media']}"
             if row["media_file"] not in (None, "", PRUNED) and row["media_size"]:
-                with ui.element("div").classes("framed"):
-                    video = ui.element("video").props(
-                        f'controls muted loop autoplay playsinline src="{film}.mp4?{which}" aria-label="The clip"'
-                    )
-                    html(figure("rectangle", row))
-                if row["thumbnail_size"]:
-                    video.props(f'poster="{film}.jpg?{which}"')
+                _players(row, f"{link}/clip/{row['clip_id']}")
             else:
                 html(part("about", "This dataset has the clip's scores, but not its video."))
             kept = KEPT_BY_HAND if row["clip_id"] in view.by_hand.keep else "kept"
@@ -112,6 +106,27 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
         ui.link("Edit in Browse", f"/d/{dataset.name}/browse?source={row['source_id']}&clip={clip_id}&{view.query()}")
         if row["embedding_model"] and not row["embedding_error"]:
             ui.link("Find clips like this", f"/d/{dataset.name}/find?like={row['clip_id']}")
+
+
+def _players(row: dict[str, Any], address: str) -> None:
+    """The stored clip with its rectangle, and beside it the exported one where that is another."""
+
+    def player(label: str, query: str) -> None:
+        video = ui.element("video").props(f'controls muted loop autoplay playsinline aria-label="{label}"')
+        video.props(f'src="{address}.mp4?{query}"')
+        if row["thumbnail_size"]:
+            video.props(f'poster="{address}.jpg?{query}"')
+
+    with ui.element("div").classes("players"):
+        with ui.element("figure"):
+            with ui.element("div").classes("framed"):
+                player("The clip", f"place={row['place']}")
+                html(figure("rectangle", row))
+            ui.label("Stored").classes("hint").set_visibility(bool(row["_media"]))
+        if row["_media"]:
+            with ui.element("figure"):
+                player("As exported", f"place={row['place']}{row['_media']}")
+                ui.label("As exported").classes("hint")
 
 
 def _scores(

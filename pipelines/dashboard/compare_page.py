@@ -7,10 +7,13 @@ from urllib.parse import quote, urlencode
 import pyarrow.parquet as pq
 from nicegui import ui
 
+from curation.decisions.crop import limit_of
 from curation.decisions.decide import TABLE
+from curation.decisions.reasons import crop_limit
 from pipelines.catalog import formatting
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.catalog.diff import UNSAVED, diff
+from pipelines.catalog.display import shown_with_outline
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, notice, part
 from pipelines.dashboard.view import View
@@ -87,6 +90,11 @@ class ComparePage:
             pieces.append('<section class="panel"><p class="hint">They keep the same clips.</p></section>')
         return f'<div class="stack">{"".join(pieces)}</div>'
 
+    def _crop_limit(self, decision: str) -> float | None:
+        if decision == UNSAVED:
+            return crop_limit(self.data.bounds(self.view.rules))
+        return limit_of(read_decision(self.data.dataset, decision))
+
     def _rows(self, clips: list[dict[str, Any]], keeps: str) -> list[dict[str, Any]]:
         why = {clip["clip_id"]: clip["reasons"] for clip in clips}
         if not why:
@@ -95,4 +103,6 @@ class ComparePage:
         places = self.data.ask(f"SELECT place FROM clips WHERE clip_id IN ({listed}) ORDER BY clip_id", list(why))
         rows = self.data.rows(place for (place,) in places)
         query = self.view.query() if keeps == UNSAVED else f"decision={keeps}"
+        limit = self._crop_limit(keeps)
+        rows = [row | shown_with_outline(row, limit) for row in rows]
         return [row | {"reasons": why[row["clip_id"]], "look": "dropped", "query": query, "badge": ""} for row in rows]

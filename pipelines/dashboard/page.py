@@ -139,6 +139,6 @@ def dressed(
         value = row.get(judged_score(dataset.scores, badge, limit is not None).column) if badge else None
         shown = formatting.score(value) if value not in (None, []) else ""
         told = {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
-        told |= display.shown(row, limit, exported=told["choice"] == "keep" or not (why or told["choice"]))
+        told |= display.shown_with_outline(row, limit, exported=not why or told["choice"] == "keep")
         found.append(row | told | {"query": query, "badge": shown})
     return found

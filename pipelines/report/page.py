@@ -91,7 +91,7 @@ def render(
     for row in (row for group in repaired for row in group["shown"]):
         row |= display.shown_with_outline(row, limit)
     for row in (row for group in dropped for row in group["shown"]):
-        row["_box"] = display.shown(row, limit, exported=False)["_box"]
+        row["_box"] = display.shown_with_outline(row, limit, exported=False)["_box"]
     return (
         figures.environment()
         .get_template("report/report.html.j2")

@@ -10,6 +10,7 @@ import av
 import pytest
 from click.testing import CliRunner, Result
 
+import clipmill
 from curation.video.color import Color
 from pipelines.commands.main import main
 from tests.curation.footage.footage_videos import X264, decoded, ffmpeg
@@ -68,6 +69,14 @@ def test_a_folder_of_copied_clips_holds_no_hdr(job: tuple[Path, Result], tmp_pat
     assert found == ["none"] * 3
 
 
+def test_a_clip_reads_as_its_shard_holds_it(job: tuple[Path, Result]) -> None:
+    assert run("export", job[0], "--codec", "stored").exit_code == 0
+    with tarfile.open(job[0] / "shards/default/000000.tar") as tar:
+        for clip in clipmill.open(job[0]):
+            assert clip.read_bytes() == tar.extractfile(f"{clip.clip_id}.mp4").read()
+            assert Color.of(decoded(clip.read_bytes(stored=True))[0]).tone_mapping == clip.tone_mapping
+
+
 @pytest.mark.parametrize(
     ("options", "codec", "size", "frames"),
     [
@@ -97,6 +106,8 @@ def test_a_format_holds_for_all_clips_and_stays(
         ("--fps 0", "from 1 to 240"),
         ("--even-motion", "add --fps"),
         ("--codec stored --fps 8", "leave out --codec stored"),
+        ("--header-crop --fps 8", "leave out --header-crop"),
+        ("--for ltx --dry-run --header-crop", "not together with --for"),
         ("--for ltx --dry-run --fps 8", "not together with --for"),
     ],
 )

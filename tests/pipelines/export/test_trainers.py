@@ -8,6 +8,7 @@ import re
 import shutil
 import tomllib
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,8 @@ from pipelines.export.trainers import lengths, sizes
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order, export_for, preview
 from pipelines.export.trainers.target import MODELS, WAN
+from pipelines.export.trainers.write import write
+from tests.pipelines.export.cropping import flawed_dataset
 from tests.synthetic import Row, make_dataset, mp4
 
 FRAMES = (36, 26, 60, 8)  # of the clips in turn, at 12 fps: 3, 2.2, 5 and 0.7 s
@@ -106,6 +109,27 @@ def test_films_of_nearly_one_shape_share_a_size() -> None:
     chosen = sizes.choose(films, 832 * 480, 16)
     assert chosen[1920, 1080] == chosen[1920, 1036] == chosen[1916, 1076] == (832, 480)
     assert chosen[1920, 800] == (976, 400)
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize(("model", "rate", "has_audio"), [("ltx-2", 25, True), ("wan", 16, False)])
+def test_simpletuner_gets_the_rate_that_it_assumes_and_audio_for_ltx_2(
+    tmp_path: Path, model: str, rate: int, has_audio: bool
+) -> None:
+    dataset, out = Dataset(flawed_dataset(tmp_path / "set")), tmp_path / "out"
+    decide(str(dataset), {}, "all")
+    asked = order("simpletuner", model=model, lengths=(17,))
+    earlier = preview(dataset, asked)  # as a release wrote it: 24 fps and no audio, under the plain names
+    earlier.model = next(each for each in MODELS if each.name == model)
+    earlier.clips = [replace(each, stretches=each.stretches[:1], label="") for each in earlier.clips]
+    write(earlier, dataset, TRAINERS["simpletuner"], out)
+    export_for(dataset, asked, out)
+    assert {found[3] for found in clips(out).values()} == {rate}
+    for path in out.glob("*/*.mp4"):
+        with av.open(path) as video:
+            assert bool(video.streams.audio) == has_audio
+    entry, _ = json.loads((out / "multidatabackend.json").read_text())
+    assert entry.get("audio") == ({"auto_split": True, "allow_zero_audio": True} if has_audio else None)
 
 
 @pytest.mark.parametrize("trainer", [name for name in TRAINERS if name != "folder"])
