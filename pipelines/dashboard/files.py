@@ -74,6 +74,9 @@ def routes(registry: Registry) -> APIRouter:
 
     def planned(name: str, clip_id: str, place: int | None, limit: float | None) -> _Planned:
         where, found = row(name, clip_id, place)
+        check_media(where, found["media_file"] or "")
+        if not where.dataset.storage.exists(f"media/{found['media_file']}"):  # moved, as in `piece`
+            where, found = row(name, clip_id, place, anew=True)
         if not found.keys() >= set(COLUMNS):  # a tile of Browse, with fewer columns
             found = where.clip(clip_id, place) or found
         check_media(where, found["media_file"] or "")
