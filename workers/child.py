@@ -9,6 +9,7 @@ import queue
 import signal
 import subprocess
 import sys
+import tempfile
 import threading
 from contextlib import suppress
 from multiprocessing import Pipe
@@ -17,6 +18,8 @@ from typing import Any
 
 from curation.dataset.arrow_alone import leave_pandas_out
 from curation.dataset.structured_log import VARIABLE as LOG
+
+_LAST_LINES, _LAST_BYTES = 5, 1000
 
 
 class CannotStart(Exception):
@@ -35,6 +38,9 @@ class Child:
         self.connection, theirs = Pipe()
         # With our search path: nothing else than what this process has imported may be found under the same names.
         start = f"import sys; sys.path[:] = {list(map(str, sys.path))!r}; from workers.child import main; main()"
+        self._stderr = tempfile.TemporaryFile()  # noqa: SIM115  # `end` closes it
+        self.last_words = ""
+        """After `end`: the last lines that it wrote to standard error while its object was created."""
         with theirs:
             self._process = subprocess.Popen(
                 [sys.executable, "-c", start, str(theirs.fileno())],
@@ -42,7 +48,7 @@ class Child:
                 env=os.environ | {"OMP_NUM_THREADS": str(threads or os.environ.get("OMP_NUM_THREADS", 1))},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
-                stderr=None if LOG in os.environ else subprocess.DEVNULL,
+                stderr=None if LOG in os.environ else self._stderr,
             )
         self.send((kind, arguments))
 
@@ -54,7 +60,13 @@ class Child:
         """End it, if it has not ended by itself. Returns its exit code."""
         self._process.kill()
         self.connection.close()
-        return self._process.wait()
+        code = self._process.wait()
+        if not self._stderr.closed:
+            with self._stderr as file:
+                file.seek(max(0, file.seek(0, os.SEEK_END) - _LAST_BYTES))
+                lines = [line.strip() for line in file.read().decode(errors="replace").splitlines() if line.strip()]
+            self.last_words = " / ".join(lines[-_LAST_LINES:])
+        return code
 
 
 def main() -> None:
@@ -70,6 +82,8 @@ def main() -> None:
     except Exception as error:  # a model that cannot be loaded
         parent.send(why_not_started(error))
         return
+    if LOG not in os.environ:  # what decoders print during a long job would fill the disk
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
     while True:
         parent.send(None)
         for answer in work(told.get()):

@@ -1,5 +1,6 @@
 """The local executor: each process takes an item through all stages, so no core waits for another's stage."""
 
+import signal
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from multiprocessing.connection import wait
@@ -8,10 +9,12 @@ from typing import Any
 import pyarrow as pa
 
 from pipelines.job.errors import Refused
-from pipelines.job.execution.executor import Event, Stage
+from pipelines.job.execution.executor import Event, Outcome, Stage
 from workers.child import Child
 from workers.process import StageChain
 from workers.source import OVERDUE
+
+_STARTS = 3  # in a row that may fail, as on Ray
 
 
 @dataclass
@@ -28,6 +31,7 @@ class LocalExecutor:
         self._stages = [(stage.actor, stage.arguments) for stage in stages]
         self._number = number
         self._processes: dict[Any, _Process] = {}
+        self._failed_starts = 0
 
     def has_room(self) -> bool:
         return sum(each.item is not None for each in self._processes.values()) < self._number
@@ -46,19 +50,32 @@ class LocalExecutor:
                 answer = process.child.connection.recv()
             except (EOFError, OSError):
                 del self._processes[connection]
-                outcome = "timeout" if process.child.end() == OVERDUE else "crashed"
+                outcome = self._ended(process)
                 if process.item is not None:
                     yield Event(outcome, process.item, {})
                 continue
             if not process.loaded:
                 if answer is not None:
                     raise Refused(answer)
-                process.loaded = True
+                process.loaded, self._failed_starts = True, 0
             elif answer is not None:
                 yield Event(*answer)
             else:
                 item, process.item = str(process.item), None
                 yield Event("done", item, {})
+
+    def _ended(self, process: _Process) -> Outcome:
+        """What becomes of the item of a process that has died. Raises Refused if processes cannot start."""
+        code = process.child.end()
+        if process.loaded:
+            return "timeout" if code == OVERDUE else "crashed"
+        self._failed_starts += 1
+        if self._failed_starts < _STARTS:
+            return "moved"  # it never saw the item
+        how = f"exit code {code}" if code >= 0 else f"signal {-code}, {signal.strsignal(-code)}"
+        hint = "; is memory short? Lower resources.cpus, or choose smaller models" if code == -signal.SIGKILL else ""
+        said = f"; the last one wrote: {process.child.last_words}" if process.child.last_words else ""
+        raise Refused(f"the workers end while they load their models ({how}){hint}{said}")
 
     def close(self) -> None:
         for process in self._processes.values():

@@ -122,3 +122,23 @@ def test_a_stage_that_cannot_start_is_refused_before_any_work(tmp_path, way):
     with pytest.raises(Refused, match="ValueError: invalid literal"):
         list(run(tmp_path, ["a"], way, writer=(int, Pool(1, 0.5))))
     assert not list(tmp_path.iterdir())
+
+
+class Unloadable(Writer):
+    """Dies while it loads, as a native library does, as long as its folder holds a file `fail-*`."""
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        for mark in self.folder.glob("fail-*"):
+            mark.unlink()
+            os.write(2, b"libmodel.so: illegal instruction\n")
+            os.kill(os.getpid(), 9)
+
+
+def test_a_local_worker_that_dies_while_it_loads_costs_no_item_and_says_why(tmp_path):
+    for number in range(5):
+        (tmp_path / f"fail-{number}").touch()
+    with pytest.raises(Refused, match=r"while they load .*signal 9.*memory.*libmodel.so: illegal instruction"):
+        list(run(tmp_path, ["a"], "local", writer=(Unloadable, Pool(1, 0.5))))
+    events = run(tmp_path, ["a"], "local", writer=(Unloadable, Pool(1, 0.5)))
+    assert [kind for kind, _, _ in events] == ["retry", "retry", "receipt", "done"]
