@@ -15,11 +15,14 @@ import pyarrow as pa
 from curation.dataset.entries import Given, schema_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.segment import Segment
+from curation.dataset.storage import Storage
 from curation.dataset.tracing import span
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archives
 from curation.fetch.input_policy import Forbidden, enforce
 from curation.fetch.local_file import fetched
+from curation.fetch.pace import Pace
+from curation.fetch.version import checksum
 from curation.source import SourceSettings, SourceStage, failed_row
 from workers.wire import message, pack
 
@@ -50,6 +53,7 @@ class SourceActor:
         self._policy = enforce()
         self._stage = SourceStage(settings)
         self._archives = Archives()
+        self._paces: dict[str | None, Pace] = {}
         self._timeout_s = timeout_s
         self._ledger = ledger
 
@@ -58,21 +62,26 @@ class SourceActor:
         for item in batch.to_pylist():
             uri = item["uri"]
             with span("source", uri) as said:
-                for part in self._within_time(uri, self._messages(uri, item.get("given"), item.get("input_hash", 0))):
+                for part in self._within_time(uri, self._messages(uri, item)):
                     if part["kind"][0].as_py() == "report":
                         row = json.loads(part["note"][0].as_py())["row"]
                         said |= {key: row.get(key) for key in _TRACED}
                     yield part
 
-    def _messages(self, uri: str, described: str | None, input_hash: int) -> Iterator[pa.Table]:
+    def _messages(self, uri: str, item: dict[str, Any]) -> Iterator[pa.Table]:
+        known = {"input_hash": item.get("input_hash", 0)}
+        pace = self._pace(item.get("dataset"))
+
         def report(row: dict[str, Any], segments: int = 0) -> pa.Table:
-            return message("report", uri, {"row": row | {"input_hash": input_hash}, "segments": segments})
+            warnings = [f"{host} limits requests, so downloads from it are slowed down" for host in pace.slowed]
+            return message("report", uri, {"row": row | known, "segments": segments, "warnings": warnings})
 
         try:
             if self._policy is not None:
                 self._policy.check(uri)
-            given = Given.loads(described)
-            with fetched(uri, given.place, self._archives) as source:
+            given = Given.loads(item.get("given"))
+            with fetched(uri, given.place, self._archives, pace) as source:
+                known["checksum"] = checksum(source.path)
                 given = given.with_defaults(source.columns)
                 for part in self._stage.run_entries(source.path, uri, given.entries):
                     if isinstance(part, Segment):
@@ -90,6 +99,13 @@ class SourceActor:
             yield report(failed_row(uri, error.reason, str(error)))
         except Exception as error:  # else Ray would drop the block and say nothing
             yield report(failed_row(uri, "internal_error", f"{type(error).__name__}: {error}"))
+
+    def _pace(self, dataset: str | None) -> Pace:
+        """For the next source. The workers of a job share their pauses through its dataset."""
+        if dataset not in self._paces:
+            self._paces[dataset] = Pace(Storage(dataset) if dataset else None)
+        self._paces[dataset].patience_s = self._timeout_s / 2  # a pause must not end as `timeout`, which is final
+        return self._paces[dataset]
 
     def _within_time(self, uri: str, steps: Iterator[pa.Table]) -> Iterator[pa.Table]:
         """The steps, while their working time (not the time that they wait for a slower writer) is within the limit."""
@@ -125,7 +141,7 @@ def local_copy(uri: str) -> Iterator[str]:
     The path is Unicode, as what is said about it must be; one that is not has a link to it.
 
     Raises:
-        CannotDecode: `missing`, `unreadable` or `fetch_failed`.
+        CannotDecode: `missing`, `gone`, `private`, `unreadable` or `fetch_failed`.
     """
     with closing(Archives()) as archives, fetched(uri, {}, archives) as source:
         yield source.path

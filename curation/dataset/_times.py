@@ -8,6 +8,8 @@ import re
 from contextlib import suppress
 from typing import Any
 
+from curation.dataset.numbers import number_of
+
 _CLOCK = re.compile(r"(?:(?:(\d+):)?(\d+):)?(\d+(?:[.,]\d*)?|\.\d+)\s*s?")
 _ISO_8601 = re.compile(r"PT(?=\d)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?")
 
@@ -23,10 +25,26 @@ def seconds(cell: Any) -> float:
     if type(cell) in (int, float) and 0 <= cell < math.inf:
         return float(cell)
     text = str(cell).strip()
-    if not (found := _CLOCK.fullmatch(text) or _ISO_8601.fullmatch(text)):
+    if not (found := _CLOCK.fullmatch(text.removeprefix("0 days ")) or _ISO_8601.fullmatch(text)):  # days: pandas
+        if (number := number_of(text)) is not None and 0 <= number < math.inf:
+            return round(float(number), 9)
         raise ValueError(f"{text[:40]!r} is not a time (seconds or H:MM:SS.mmm)")
     hours, minutes, rest = found.groups("0")
     return round(3600 * int(hours) + 60 * int(minutes) + float(rest.replace(",", ".")), 9)
+
+
+def frame_number(cell: Any) -> float:
+    """`1,500` and `1.500` are frame 1500. Raises ValueError."""
+    if isinstance(cell, str) and re.fullmatch(r"[1-9]\d{0,2}(,\d{3}|\.(?!000)\d{3})", cell.strip()):
+        return float(re.sub(r"\D", "", cell))
+    return seconds(cell)
+
+
+def milliseconds(cell: Any) -> float:
+    """Raises ValueError."""
+    if isinstance(cell, str) and re.fullmatch(r"[1-9]\d{0,2},\d{3}", cell.strip()):
+        raise ValueError(f"{cell!r} ms could be two times; leave thousands separators out, or use a decimal point")
+    return seconds(cell)
 
 
 def literal(cell: Any) -> Any:

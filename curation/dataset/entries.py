@@ -5,17 +5,19 @@ The driver reads them from lists and sidecars, and sends them to the worker with
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import pyarrow as pa
 
+from curation.dataset.numbers import Mark, number_of
+
 CAPTION = "caption_source"
 TYPES = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "text": pa.string()}
 MARK = b"from_input"
 """In the metadata of the fields of `clips/` that the inputs gave."""
-MISSING = frozenset(("nan", "n/a", "na", "null", "none"))
+MISSING = frozenset(("nan", "n/a", "na", "null", "none", "#n/a", "#nv", "#div/0!", "#value!", "#num!", "#ref!"))
 """In lower case: what stands for no value in a column of numbers or booleans."""
 
 Span = tuple[float, float | None]
@@ -42,12 +44,16 @@ class Given:
 
     @classmethod
     def loads(cls, text: str | None) -> "Given":
-        """From JSON `{"types": ..., "parts": [...]}`. Each part has some of `entries`, `sidecar` and `place`."""
+        """From JSON with the keys `types`, `parts` and, for the columns with a decimal comma, `commas`.
+
+        Each part has some of `place` and the keys that `values_by_span` reads.
+        """
         data = json.loads(text or '{"types": {}, "parts": []}')
         types, parts = data["types"], data["parts"]
-        sidecar: dict[str, Any] = next((part["sidecar"] for part in parts if "sidecar" in part), {})
-        listed = [each for part in parts for each in part.get("entries", ())] or [[None, {}]] * bool(sidecar)
-        entries = [Entry(span and (span[0], span[1]), _row(sidecar | values, types)) for span, values in listed]
+        listed = values_by_span(parts)
+        if listed == [(None, {})]:
+            listed = []
+        entries = [Entry(span, _row(values, types, data.get("commas", ()))) for span, values in listed]
         return cls(entries, types, {key: value for part in parts for key, value in part.get("place", {}).items()})
 
     def with_defaults(self, cells: Mapping[str, Any]) -> "Given":
@@ -62,6 +68,15 @@ class Given:
         return Given(entries, {**self.types, **dict.fromkeys(texts, "text")}, self.place)
 
 
+def values_by_span(parts: list[dict[str, Any]]) -> list[tuple[Span | None, dict[str, Any]]]:
+    """A list's `entries` override the `sidecar`, and that what is `borrowed` from copies of the video."""
+    defaults: dict[str, Any] = {}
+    for key in ("borrowed", "sidecar"):
+        defaults |= next((part[key] for part in parts if key in part), {})
+    listed = [each for part in parts for each in part.get("entries", ())] or [[None, {}]]
+    return [(span and (span[0], span[1]), defaults | values) for span, values in listed]
+
+
 def schema_of(types: Mapping[str, str]) -> pa.Schema:
     """The fields that these columns add to `clips/`."""
     about = {b"doc": b"from the input list or a sidecar", MARK: b"true"}
@@ -74,18 +89,23 @@ def types_of(clips: pa.Schema) -> dict[str, str]:
     return {each.name: names[each.type] for each in clips if MARK in (each.metadata or {})}
 
 
-def _row(values: Mapping[str, Any], types: Mapping[str, str]) -> dict[str, Any]:
-    row = {name: _converted(value, types[name]) for name, value in values.items() if name in types}
+def _row(values: Mapping[str, Any], types: Mapping[str, str], commas: Collection[str]) -> dict[str, Any]:
+    row = {
+        name: _converted(value, types[name], "," if name in commas else ".")
+        for name, value in values.items()
+        if name in types
+    }
     return row | {f"{CAPTION}_model": "input"} if CAPTION in row else row
 
 
-def _converted(value: str | float | bool, kind: str) -> str | float | bool | None:
+def _converted(value: str | float | bool, kind: str, mark: Mark) -> str | float | bool | None:
     if kind == "text":
         return value if isinstance(value, str) else json.dumps(value)
     if str(value).lower() in MISSING:
         return None
     if kind == "boolean":
         return str(value).lower() == "true"
-    if kind == "integer":
-        return int(value)
-    return float(value) if math.isfinite(float(value)) else None
+    number = number_of(value, mark) if isinstance(value, str) else value
+    if number is None or not math.isfinite(number):
+        return None
+    return int(number) if kind == "integer" else float(number)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from curation.dataset._times import is_empty, literal, seconds
+from curation.dataset._times import frame_number, is_empty, literal, milliseconds, seconds
 from curation.dataset.entries import Span
 from curation.fetch.location import is_unicode
 from curation.fetch.member import escaped
@@ -227,9 +227,14 @@ def _span(names: Sequence[str], start: Any, end: Any, fps: Any = 1) -> Span:
     """With `fps`, start and end are frame numbers."""
     if not (rate := seconds(fps)):
         raise ValueError(f"{names[2]} is 0")
+
+    def time_s(name: str, cell: Any) -> float:
+        if plain_name(name).endswith("_ms"):
+            return milliseconds(cell) / rate / 1000
+        return (frame_number(cell) if len(names) == 3 else seconds(cell)) / rate
+
     first, last = (
-        None if is_empty(cell) else seconds(cell) / rate / (1000 if plain_name(name).endswith("_ms") else 1)
-        for name, cell in zip(names, (start, end), strict=False)
+        None if is_empty(cell) else time_s(name, cell) for name, cell in zip(names, (start, end), strict=False)
     )
     first = first or 0.0
     if last is not None and "duration" in plain_name(names[1]):

@@ -4,12 +4,10 @@ What a file says about itself is followed: byte-order marks, `sep=;`, the header
 with its line.
 """
 
-import codecs
 import csv
 import gzip
 import io
 import json
-import locale
 import logging
 import re
 import unicodedata
@@ -28,6 +26,7 @@ import pyarrow.parquet as pq
 from python_calamine import CalamineError, load_workbook
 
 from curation.dataset._list_limits import EXPANSION, LINE_BYTES, Limited, TooLarge, expanded_limit
+from curation.dataset.encodings import code_page, likely_code_page, unicode_encoding
 
 logger = logging.getLogger(__name__)
 csv.field_size_limit(max(csv.field_size_limit(), LINE_BYTES))  # one cell of Panda-70M holds all captions of a video
@@ -41,19 +40,19 @@ SUFFIXES = frozenset(("csv", "tsv", "tab", "txt", "parquet", *_JSON, *_PLAYLISTS
 _AT_ONCE = 10_000
 _TITLES = 20  # rows, at most, in which the header is looked for: people write a title and notes above it
 _HEAD_CHARACTERS = 1 << 16
-_CODE_PAGES = {
-    "cp1250": "bs cs hr hu pl ro sk sl sq", "cp1251": "be bg kk mk ru sr uk", "cp1253": "el", "cp1254": "az tr",
-    "cp1255": "he", "cp1256": "ar fa ur", "cp1257": "et lt lv", "cp1258": "vi", "cp874": "th", "cp932": "ja",
-    "cp949": "ko", "cp950": "zh_HK zh_TW", "gbk": "zh",
-}  # fmt: skip
-"""Windows' code pages by language; cp1252 for all others."""
+_SAMPLE_LINES = 200  # that are not ASCII, by which a code page is recognised
 
 Row = tuple[int, Sequence[Any]]
 """The number of a line, from 1, and its cells."""
 Part = tuple[Sequence[int] | np.ndarray, Sequence[Sequence[Any]]]
 """Some thousand rows at once, which is three times as fast: the numbers of their lines, and their cells."""
-_Table = tuple[Sequence[str], Iterator[Part]]
-"""A header, and the rows below it."""
+
+
+class _Table(NamedTuple):
+    header: Sequence[str]
+    parts: Iterator[Part]
+    """The rows below the header."""
+    separator: str = ""
 
 
 class ListError(ValueError):
@@ -119,13 +118,13 @@ def read_list(
         elif kind == "json":
             yield from _tables(_json(opened, wanted), wanted)
         else:
-            header, parts = _TABLES[kind](opened, wanted)
+            header, parts, _ = _TABLES[kind](opened, wanted)
             yield from _tables(_pick(parts, wanted.places(header)), wanted)
 
 
 @contextmanager
 def _opened(
-    file: IO[bytes], name: str, say: Callable[[str], None], most_bytes: int | None = None
+    file: IO[bytes], name: str, say: Callable[[str], None], page: str | None = None, most_bytes: int | None = None
 ) -> Iterator[tuple[str, Any]]:
     """The kind of a list, and its decompressed bytes (parquet, workbook) or its text (json, playlist, text)."""
     head, suffix = file.read(4), suffix_of(name)
@@ -134,7 +133,7 @@ def _opened(
         most_bytes = most_bytes or expanded_limit(file.seek(0, io.SEEK_END))
         file.seek(0)
         try:
-            with _opened(gzip.GzipFile(fileobj=file), name, say, most_bytes) as inside:  # type: ignore[arg-type]
+            with _opened(gzip.GzipFile(fileobj=file), name, say, page, most_bytes) as inside:  # type: ignore[arg-type]
                 yield inside
         except (EOFError, OSError, zlib.error) as error:
             raise ListError(f"{name}: not a whole gzip file ({error})") from None
@@ -144,7 +143,8 @@ def _opened(
         yield "workbook", file
     else:
         try:
-            with _decoded(io.BufferedReader(Limited(file, suffix in _JSON, most_bytes), 1 << 16), name, say) as text:
+            limited = io.BufferedReader(Limited(file, suffix in _JSON, most_bytes), 1 << 16)
+            with _decoded(limited, name, say, page) as text:
                 yield "json" if suffix in _JSON else "playlist" if suffix in _PLAYLISTS else "text", text
         except UnicodeDecodeError as error:
             raise ListError(f"{name}: not a readable list ({error})") from None
@@ -227,46 +227,38 @@ def _pick(parts: Iterable[Part], places: Sequence[int | None]) -> Iterator[Part]
 # Text
 
 
-def _decoded(file: IO[bytes], name: str, say: Callable[[str], None]) -> io.TextIOWrapper:
-    """By its byte-order mark or the nulls of UTF-16; else as UTF-8, or in the code page of this machine's language."""
-    head = file.read(2)
+def _decoded(file: IO[bytes], name: str, say: Callable[[str], None], page: str | None) -> io.TextIOWrapper:
+    """`page`: the encoding, if the list is not Unicode."""
+    encoding = unicode_encoding(file.read(_HEAD_CHARACTERS))
     file.seek(0)
-    if head in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
-        encoding = "utf-16"
-    elif b"\0" in head:
-        encoding = "utf-16-be" if head.startswith(b"\0") else "utf-16-le"
-    else:
-        encoding = _utf_8_or_code_page(file, name, say)
-        file.seek(0)
+    encoding = encoding or _utf_8_or_code_page(file, name, say, page)
+    file.seek(0)
     return io.TextIOWrapper(file, encoding, newline="")
 
 
-def _utf_8_or_code_page(file: IO[bytes], name: str, say: Callable[[str], None]) -> str:
-    is_utf_8 = False
-    for number, line in enumerate(file, 1):
-        if line.isascii():
-            continue
+def _utf_8_or_code_page(file: IO[bytes], name: str, say: Callable[[str], None], page: str | None) -> str:
+    lines = ((number, line) for number, line in enumerate(file, 1) if not line.isascii())
+    earlier: list[bytes] = []
+    for number, line in lines:
         try:
             line.decode()
-            is_utf_8 = True
+            earlier = earlier or [line]
+            continue
         except UnicodeDecodeError:
-            where, text = f"{name}, line {number}", line.decode(errors="replace")
-            if is_utf_8 or text.count("\ufffd") < sum(each > "\x7f" for each in text) / 2:
-                raise ListError(f"{where}: damaged: the list is UTF-8, but for some bytes of this line") from None
-            page = local_code_page()
-            shown = line.decode(page, "replace").strip()[:60]
-            say(f"{where}: not UTF-8; read as {page}, it says {shown!r}. If that is wrong, save the list as UTF-8")
-            return page
-    return "utf-8-sig"
-
-
-def local_code_page() -> str:
-    region = locale.getlocale()[0] or ""
-    for language in (region, region.partition("_")[0]):
-        for page, languages in _CODE_PAGES.items():
-            if language in languages.split():
+            if page:
                 return page
-    return "cp1252"
+        where, text = f"{name}, line {number}", line.decode(errors="replace")
+        sample = b"".join([*earlier, line, *(later for _, later in islice(lines, _SAMPLE_LINES))])
+        page = code_page(sample)  # a few bytes of East Asian text are often valid UTF-8 too
+        if page is None and (earlier or text.count("\ufffd") < sum(each > "\x7f" for each in text) / 2):
+            raise ListError(f"{where}: damaged: the list is UTF-8, but for some bytes of this line")
+        page = page or likely_code_page(sample)
+        if page is None:
+            raise ListError(f"{where}: not UTF-8, and its encoding is not certain; save the list as UTF-8")
+        shown = line.decode(page, "replace").strip()[:60]
+        say(f"{where}: not UTF-8; read as {page}, it says {shown!r}. If that is wrong, save the list as UTF-8")
+        return page
+    return "utf-8-sig"
 
 
 def _text(text: io.TextIOWrapper, wanted: _Wanted) -> _Table:
@@ -292,7 +284,7 @@ def _text(text: io.TextIOWrapper, wanted: _Wanted) -> _Table:
         parts = in_parts((number, [line]) for number, line in enumerate(rest, after + 1))
     else:
         parts = _separated(rest, separator, after, len(header), wanted)
-    return header, parts
+    return _Table(header, parts, separator)
 
 
 def _begun(head: list[str], separator: str) -> Iterator[Row]:
@@ -331,7 +323,7 @@ def _separated(lines: Iterable[str], separator: str, after: int, width: int, wan
 
 def _playlist(text: Iterable[str], wanted: _Wanted) -> _Table:
     """A player's list: a film a line, and what begins with # speaks of the next one."""
-    return wanted.columns[:1], in_parts(_films(text, wanted.name))
+    return _Table(wanted.columns[:1], in_parts(_films(text, wanted.name)))
 
 
 def _films(text: Iterable[str], name: str) -> Iterator[Row]:
@@ -408,10 +400,10 @@ def _workbook(file: IO[bytes], wanted: _Wanted) -> _Table:
     numbered = [[(line, list(map(_shown, row))) for line, row in enumerate(sheet, 1)] for sheet in sheets]
     for rows in numbered:
         if header := _header(_filled_rows(rows), wanted):
-            return header[1], in_parts(iter(rows[header[0] :]))
+            return _Table(header[1], in_parts(iter(rows[header[0] :])))
     rows = next(filter(_filled_rows, numbered), [])
     widest = _widest(_filled_rows(rows))
-    return wanted.columns if _is_bare(widest, wanted) else widest, in_parts(iter(rows))
+    return _Table(wanted.columns if _is_bare(widest, wanted) else widest, in_parts(iter(rows)))
 
 
 def _expands_too_far(file: IO[bytes]) -> bool:

@@ -23,6 +23,7 @@ class Records(NamedTuple):
     header: tuple[str, ...]
     lines: Sequence[int] | np.ndarray
     columns: Sequence[Sequence[Any] | pa.Array]
+    separator: str = ""
 
     def rows(self) -> Iterator[tuple[int, dict[str, Any]]]:
         """Each with its line. Of two columns with one name, the second gets the suffix `_2`."""
@@ -32,23 +33,26 @@ class Records(NamedTuple):
             yield int(line), dict(zip(names, cells, strict=True))
 
 
-def read_records(file: IO[bytes], name: str, known: Sequence[str], say: Callable[[str], None]) -> Iterator[Records]:
+def read_records(
+    file: IO[bytes], name: str, known: Sequence[str], say: Callable[[str], None], encoding: str | None = None
+) -> Iterator[Records]:
     """The rows of a list. Raises ListError.
 
     Args:
         known: names of columns, by one of which the header is found. A list without a header has the first.
+        encoding: of a list that is not Unicode; by default it is detected.
     """
     wanted = lists._Wanted(name, known[:1], (), known[1:])
-    with lists._opened(file, name, say) as (kind, opened):
+    with lists._opened(file, name, say, encoding) as (kind, opened):
         if kind == "parquet":
             yield from _parquet(opened, name)
         elif kind == "json":
             yield from _json(lists._items(opened, name), name, known[0])
         else:
-            header, parts = lists._TABLES[kind](opened, wanted)
+            header, parts, separator = lists._TABLES[kind](opened, wanted)
             yield Records(tuple(header), [], [[] for _ in header])  # a list without rows has its header checked too
             for lines, columns in lists._pick(parts, range(len(header))):
-                yield Records(tuple(header), lines, columns)
+                yield Records(tuple(header), lines, columns, separator)
 
 
 def file_columns(stored: pq.ParquetFile) -> list[str]:

@@ -132,6 +132,8 @@ SOURCES: pa.Schema = _table(
         _field("duplicate_of", pa.string(), "uri of the source with the same content that was curated"),
         _field("size_bytes", pa.int64(), "", "B"),
         _field("input_hash", pa.int64(), "hash of its spans, captions and columns in the inputs; 0 without any"),
+        _field("file_version", pa.int64(), "hash of the file's modification times or ETag, where it has any"),
+        _field("checksum", pa.int64(), "CRC-32 of the file, which is compared when file_version changes"),
         _field("container", pa.string(), ""),
         _field("codec", pa.string(), ""),
         _field("width", pa.int32(), "shown width", "px"),

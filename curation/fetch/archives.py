@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.errors import CannotDecode
+from curation.fetch.failures import failure_of
 from curation.fetch.identity import source_id
 from curation.fetch.location import file_system
 from curation.fetch.member import Member
@@ -205,14 +206,10 @@ class Archive:
             yield
         except CannotDecode:
             raise
-        except FileNotFoundError as error:
-            raise CannotDecode("missing", f"{self.uri}: no such file") from error
-        except PermissionError as error:
-            raise CannotDecode("unreadable", f"{self.uri}: permission denied") from error
         except (*_DAMAGE, gzip.BadGzipFile) as error:
             raise CannotDecode("damaged_archive", f"{self.uri}: not a readable {self.kind} file ({error})") from error
         except Exception as error:  # HTTP and object stores have their own kinds
-            raise CannotDecode("fetch_failed", f"{self.uri}: {error or type(error).__name__}") from error
+            raise failure_of(self.uri, error) from error
 
 
 class Archives:

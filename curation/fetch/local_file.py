@@ -13,9 +13,11 @@ from fsspec.implementations.local import LocalFileSystem
 from curation.errors import CannotDecode
 from curation.fetch import web_page as _web_page
 from curation.fetch.archives import Archives
+from curation.fetch.failures import failure_of
 from curation.fetch.frame_folder import write_video
 from curation.fetch.location import file_system, is_unicode
 from curation.fetch.member import member_of
+from curation.fetch.pace import Pace
 
 
 @dataclass(frozen=True)
@@ -29,7 +31,7 @@ class Fetched:
 
 
 @contextmanager
-def fetched(uri: str, place: Mapping[str, Any], archives: Archives) -> Iterator[Fetched]:
+def fetched(uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace | None = None) -> Iterator[Fetched]:
     """The source itself, or a copy on this node's disk while the block runs. Raises CannotDecode, Forbidden."""
     member = member_of(uri)
     if member is None:
@@ -39,7 +41,7 @@ def fetched(uri: str, place: Mapping[str, Any], archives: Archives) -> Iterator[
             return
     with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
         if member is None:
-            yield _copied(uri, folder)
+            yield _copied(uri, folder, pace or Pace())
         elif member.kind == "frames":
             if "fps" not in place:
                 raise CannotDecode("no_timestamps", f"{uri}: numbered frames need a frame rate; set input.fps")
@@ -50,7 +52,7 @@ def fetched(uri: str, place: Mapping[str, Any], archives: Archives) -> Iterator[
             yield Fetched(path)
 
 
-def _copied(uri: str, folder: str) -> Fetched:
+def _copied(uri: str, folder: str, pace: Pace) -> Fetched:
     fs, path = file_system(uri)
     is_local, is_web = isinstance(fs, LocalFileSystem), path.startswith(("http://", "https://"))
     name = os.path.basename((uri if is_local else path).partition("?")[0]) or "source"
@@ -63,17 +65,13 @@ def _copied(uri: str, folder: str) -> Fetched:
             if is_web:
                 from curation.fetch.download import download
 
-                download(fs, path, copy)
+                download(fs, path, copy, pace)
             else:
                 fs.get_file(path, copy)
-        except FileNotFoundError as error:
-            raise CannotDecode("missing", f"{uri}: no such file") from error
-        except PermissionError as error:
-            raise CannotDecode("unreadable", f"{uri}: permission denied") from error
         except Exception as error:  # HTTP and object stores have their own kinds
-            raise CannotDecode("fetch_failed", f"{uri}: {error or type(error).__name__}") from error
+            raise failure_of(uri, error) from error
         if not (is_web and _web_page.is_html(copy)):
             return Fetched(copy)
         os.remove(copy)
-    video, columns = _web_page.fetch_page(uri, folder)
+    video, columns = _web_page.fetch_page(uri, folder, pace)
     return Fetched(video, columns=columns)

@@ -1,17 +1,19 @@
 """Videos of web pages, fetched by yt-dlp where it is installed."""
 
 import logging
-import os
 import re
 import sys
 from contextvars import ContextVar
 from functools import cache
 from typing import Any
 
+import av
+
 from curation.errors import CannotDecode
 from curation.fetch import input_policy
 from curation.fetch.input_policy import Forbidden, InputPolicy
 from curation.fetch.location import SILENT_S
+from curation.fetch.pace import Pace
 
 COLUMNS = (
     *("id", "title", "description", "license", "uploader", "uploader_id", "channel", "channel_id", "upload_date"),
@@ -36,18 +38,21 @@ def is_html(path: str) -> bool:
         return bool(_HTML.match(file.read(4096)))
 
 
-def fetch_page(url: str, folder: str) -> tuple[str, dict[str, Any]]:
+def fetch_page(url: str, folder: str, pace: Pace) -> tuple[str, dict[str, Any]]:
     """Download the page's video into the folder. Returns its path and its `COLUMNS`. Raises CannotDecode."""
     policy, said = input_policy.from_environment(), f"{url}: is a web page, not a video file"
     if policy is not None and not policy.pages:
         raise CannotDecode("web_page", f"{said}; the service fetches pages only with `clipmill serve --allow-yt-dlp`")
     try:
         import yt_dlp
+
+        from curation.fetch._yt_dlp import Fetcher, is_rate_limit, reason_of
     except ImportError:
         raise CannotDecode("web_page", f"{said}; to fetch its video: pip install 'clipmill[web]'") from None
     options = {
         "paths": {"home": folder},
-        "outtmpl": "video.%(ext)s",
+        "outtmpl": "video.%(format_id).40s.%(ext)s",
+        "format": "bestvideo*+bestaudio/best/bestvideo",  # its default depends on whether there is an ffmpeg
         "format_sort": ["res", "vcodec:h264"],  # H.264 is copied into clips, where AV1 would be re-encoded
         "noplaylist": True,
         "playlist_items": "1:2",
@@ -62,19 +67,26 @@ def fetch_page(url: str, folder: str) -> tuple[str, dict[str, Any]]:
     }
     token = _trusted.set(None if policy is None else _guard(policy))
     try:
-        with yt_dlp.YoutubeDL(options | ({} if policy is None else {"proxy": ""})) as fetcher:
+        pace.wait(url)
+        with Fetcher(options | ({} if policy is None else {"proxy": ""}), pace) as fetcher:
             info = fetcher.extract_info(url, download=False)
+            pace.answered(url)
             videos = list(info["entries"]) if "entries" in info else [info]
             if len(videos) != 1 or videos[0].get("is_live"):
                 raise CannotDecode("web_page", f"{url}: is a playlist or a live stream; name single videos")
-            info = fetcher.process_ie_result(videos[0], download=True)
-    except (yt_dlp.utils.YoutubeDLError, Forbidden, OSError) as error:
-        reason = re.sub(r"\x1b\[[\d;]*m|ERROR: ", "", str(error)).strip().splitlines()[0]
-        raise CannotDecode("fetch_failed", f"{said}, and yt-dlp could not fetch a video from it: {reason}") from error
+            info = fetcher.process_ie_result(videos[0], download=False)
+            path = fetcher.download_video(info, folder)
+    except (yt_dlp.utils.YoutubeDLError, av.FFmpegError, Forbidden, OSError) as error:
+        message = re.sub(r"\x1b\[[\d;]*m|ERROR: ", "", str(error)).strip().partition("\n")[0]
+        reason = reason_of(message.replace(url, ""))
+        if reason != "fetch_failed":
+            pace.answered(url)
+        elif is_rate_limit(message.replace(url, "")):
+            pace.refused(url)
+        raise CannotDecode(reason, f"{said}, and yt-dlp could not fetch a video from it: {message}") from error
     finally:
         _trusted.reset(token)
-    path = (info.get("requested_downloads") or [{}])[0].get("filepath", "")
-    if not os.path.isfile(path):
+    if path is None:
         raise CannotDecode("fetch_failed", f"{said}, and yt-dlp found no video in it")
     return path, {key: info[key] for key in COLUMNS if info.get(key)}
 

@@ -35,6 +35,7 @@ def curate(
     preset: str | None = None,
     address: str | None = None,
     progress: bool = True,
+    retry_failed: bool = False,
     **spec: Any,
 ) -> Clips:
     """Cut videos into clips and score them, as `clipmill curate` does. Calling it again resumes the job.
@@ -46,6 +47,7 @@ def curate(
         preset: ready-made rules for the job's decision.
         address: of a Ray cluster.
         progress: show it on standard error.
+        retry_failed: try every video that has failed again, not only those whose failure may pass.
         spec: other keys of a job spec, e.g. `models={"profile": "small"}` or `gates={"black": {"max": 0.5}}`.
 
     Returns:
@@ -60,6 +62,7 @@ def curate(
     uris = [local_uri(os.fspath(each)) for each in ([videos] if isinstance(videos, str | os.PathLike) else videos)]
     data = spec | {"input": {**spec.get("input", {}), "uris": uris}, "output": os.fspath(output), "scorers": names}
     job = parse_spec(data, "curate")
+    job = job.with_input(retry_failed=True) if retry_failed else job
     job = with_preset(job, preset, warnings.warn) if preset else job
     return _run(curating.curate, with_scorers(job, objects), address, progress)
 

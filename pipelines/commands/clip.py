@@ -2,7 +2,6 @@
 
 import os
 import re
-import struct
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -12,6 +11,7 @@ from typing import Any
 import click
 
 from curation.clips import MODES, Clip, ClipFailure, Mode, Plan, cut_clips, plan
+from curation.clips.mark import MARK, has_mark
 from curation.clips.validate import failure_of
 from curation.cuts import detector
 from curation.cuts.cut import CutDetector
@@ -25,8 +25,6 @@ from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.spec.units import seconds
 
-_MARK = struct.pack(">I", 16) + b"free" + b"clipmill"
-"""Ends every file that is written here: an empty box of mp4, which players pass over. It tells our clips from films."""
 _CUTS_SHARE = 0.5  # of the time that a film takes, roughly, until its cuts are found
 _LOOK_SHORT_SIDE_PX = 16  # frames are decoded to see whether they can be; what they show is not looked at
 _NAME_BYTES = 235  # of a film's name in its clips' names: file systems take 255, number and suffix included
@@ -168,27 +166,17 @@ def _refuse_to_replace(folder: Path, files: Sequence[str], names: set[str]) -> N
             continue
         if os.path.realpath(path) in films:
             raise click.UsageError(f"a clip could replace the video {path}: choose another folder for the clips")
-        if not _is_ours(path):
+        if not has_mark(path):
             raise click.UsageError(
                 f"a clip could replace {path}, which `clipmill clip` did not write: choose another folder, or move it"
             )
-
-
-def _is_ours(path: Path) -> bool:
-    """Whether `_write` wrote the file."""
-    try:
-        with path.open("rb") as file:
-            file.seek(-len(_MARK), os.SEEK_END)
-            return file.read() == _MARK
-    except OSError:
-        return False
 
 
 def _write(path: Path, data: bytes) -> None:
     """Complete under its name, or not there."""
     part = path.with_suffix(".part")
     try:
-        part.write_bytes(data + _MARK)
+        part.write_bytes(data + MARK)
         os.replace(part, path)
     except OSError:
         with suppress(OSError):

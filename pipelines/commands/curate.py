@@ -31,6 +31,12 @@ _scorer_option = click.option(
     metavar="MODULE:NAME",
     help="Also run this scorer of your own, or an installed one by its name. Can be repeated.",
 )
+retry_option = click.option(
+    "--retry-failed",
+    is_flag=True,
+    help="Try every video that has failed again. Without it, only those whose failure may pass, such as a download.",
+)
+RETRY_FAILED = "input.retry_failed=true"
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -57,6 +63,7 @@ _scorer_option = click.option(
 )
 @click.option("--preset", metavar="NAME", help="Add ready-made rules, e.g. paper (see `clipmill decide --help`).")
 @_scorer_option
+@retry_option
 def command(
     what: str,
     output: str | None,
@@ -66,6 +73,7 @@ def command(
     profile: str | None = None,
     preset: str | None = None,
     scorers: tuple[str, ...] = (),
+    retry_failed: bool = False,
 ) -> None:
     """Turn videos into a dataset of training clips, with shards and a report.
 
@@ -77,6 +85,8 @@ def command(
         changes = (f"cuts.detector={detector}", *changes)
     if profile:
         changes = (f"models.profile={profile}", *changes)
+    if retry_failed:
+        changes = (*changes, RETRY_FAILED)
     try:
         spec = resolve(what, output, changes, scorers)
         if preset:
@@ -120,7 +130,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     from pipelines.job.execution.cluster import NO_RAY, ClusterError
     from pipelines.job.preflight import Refused
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
-    from pipelines.job.status.progress import Display, summary, total_failure
+    from pipelines.job.status.progress import Display, retry_advice, summary, total_failure
 
     log_if_asked()
     signal.signal(signal.SIGTERM, _interrupt)
@@ -151,6 +161,8 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     console.print(f"dataset  {dataset.storage.url()}", soft_wrap=True)
     if dataset.storage.exists("report.html"):
         console.print(f"report   {Path(report).as_uri() if report.startswith('/') else report}", soft_wrap=True)
+    if advice := retry_advice(sources):
+        click.echo(f"clipmill: {advice}", err=True)
     if reasons := total_failure(sources):
         click.echo(f"clipmill: no source could be used ({reasons}); {KEPT}: see {dataset}/sources", err=True)
         sys.exit(1)

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 import click
 
-from pipelines.commands.curate import refuse, resolve
+from pipelines.commands.curate import RETRY_FAILED, refuse, resolve, retry_option
 from pipelines.job.execution.ray_jobs import DEFAULT_ADDRESS, RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import Scoring
@@ -41,9 +41,10 @@ _T = TypeVar("_T")
 @click.option("--decision", metavar="NAME", help="With --score: only for the clips that this decision keeps.")
 @click.option("--installed", is_flag=True, help="With --ray: use the clipmill that is installed on the cluster.")
 @click.option("--wait", is_flag=True, help="Follow the job; its exit code becomes this command's.")
+@retry_option
 def submit(
     spec: str, address: str | None, ray: bool, output: str | None, installed: bool, wait: bool,
-    changes: tuple[str, ...] = (), score: bool = False, decision: str | None = None,
+    changes: tuple[str, ...] = (), score: bool = False, decision: str | None = None, retry_failed: bool = False,
 ) -> None:  # fmt: skip
     """Run SPEC on a cluster; or, with --score, add scores to DATASET. Prints the job's id.
 
@@ -55,6 +56,10 @@ def submit(
         refuse("--decision goes with --score, and --output without it")
     if installed and not ray:
         refuse("--installed goes with --ray; for the service it is an option of `clipmill serve`")
+    if retry_failed and (score or not ray):
+        refuse("--retry-failed goes with --ray and a spec; in the service: clipmill resume JOB --retry-failed")
+    if retry_failed:
+        changes = (*changes, RETRY_FAILED)
     scoring = Scoring(changes, decision) if score else None
     with _faults():
         if ray:
@@ -140,10 +145,11 @@ def stop(job: str, address: str | None, ray: bool) -> None:
 @click.command(context_settings=_SETTINGS)
 @click.argument("job")
 @_address
-def resume(job: str, address: str | None) -> None:
-    """Resume a stopped or failed JOB of the service."""
+@retry_option
+def resume(job: str, address: str | None, retry_failed: bool = False) -> None:
+    """Resume a JOB of the service that has ended."""
     with _faults():
-        click.echo(f"{job} {Client(address).resume(job)['state']}")
+        click.echo(f"{job} {Client(address).resume(job, retry_failed)['state']}")
 
 
 def describe(job: dict[str, Any], progress: dict[str, Any]) -> str:

@@ -1,6 +1,7 @@
 """Read a job's inputs, and tell its spec which captions and columns they give."""
 
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import pyarrow as pa
 
@@ -8,10 +9,11 @@ from curation.dataset.entries import CAPTION, types_of
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.errors import Refused
+from pipelines.job.sources.changed_files import changed_files
 from pipelines.job.sources.columns import widest
 from pipelines.job.sources.found import Reading
-from pipelines.job.sources.inputs import find_described
-from pipelines.job.sources.survey import Named, gather
+from pipelines.job.sources.inputs import find_described, find_duplicates
+from pipelines.job.sources.survey import Named, Survey, gather, survey
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
 from pipelines.job.store.commit import Committer, compact
@@ -34,14 +36,14 @@ def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
 
     named = gather(shown())
     named.remarks, named.parts.types = remarks, reading.columns.types()
+    named.pace, named.parts.commas = reading.pace, reading.columns.commas
     if named and (unseen := reading.columns.unseen()):
         raise Refused(f"input.columns: no list or sidecar has the column {min(unseen)!r}")
     return named
 
 
 def with_inputs(spec: Spec, named: Named, dataset: Dataset) -> Spec:
-    """The spec with the columns of its inputs, checked against its rules. Sources that the inputs describe differently
-    than when they were curated leave the dataset, so that this run curates them again.
+    """The spec with the columns of its inputs, checked against its rules.
 
     Raises:
         Refused: a rule names a column that no input has.
@@ -54,15 +56,41 @@ def with_inputs(spec: Spec, named: Named, dataset: Dataset) -> Spec:
         spec.check_rules()
     except ValueError as error:
         raise Refused(str(error)) from None
-    changed, remarks = parts.compare(dataset)
-    named.remarks += remarks
-    if changed:
+    return spec
+
+
+def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Progress], None]) -> Survey:
+    """What this run has to do. Sources whose content or description has changed leave the dataset to be curated again.
+
+    Raises:
+        NoRoom: see there.
+    """
+    progress = Progress()
+
+    def compared(done: int, files: int) -> None:
+        if progress.elapsed_s > _QUIET_S:
+            progress.stage = f"comparing files whose modification time has changed ({done}/{files})"
+            show(progress)
+
+    def after(work: Survey, rows: list[dict[str, Any]], remarks: list[str]) -> Survey:
+        named.remarks += remarks
+        if not rows:
+            return work
         committer = Committer(dataset)
-        for row in changed:
+        for row in rows:
             committer.add(row)
         committer.flush()
-        compact(dataset)  # their new clips must not meet the old ones
-    return spec
+        if any(row.get("file_version") is None for row in rows):  # not only new versions of the same content
+            compact(dataset)  # their new clips must not meet the old ones
+        return survey(named, dataset, spec.input.retry_failed)
+
+    work = survey(named, dataset, spec.input.retry_failed)
+    work = after(work, *changed_files(work, dataset, spec.input.fps, compared))
+    duplicates = find_duplicates(work.alike, work.curated) if work.pending else {}
+    named.remarks += named.parts.borrow(work.stored_duplicates() | duplicates)
+    work = after(work, *named.parts.compare())
+    work.duplicates = duplicates
+    return work
 
 
 def with_stored_inputs(spec: Spec, dataset: Dataset) -> Spec:

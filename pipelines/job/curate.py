@@ -13,10 +13,11 @@ from typing import Any
 
 import pyarrow as pa
 
+from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
-from pipelines.job._inputs import read_inputs, with_inputs
+from pipelines.job._inputs import pending_work, read_inputs, with_inputs
 from pipelines.job._second_pass import deferred, job_rules, second_pass
 from pipelines.job._stored_clips import score_clips
 from pipelines.job.custom_scorers import with_scorers
@@ -33,8 +34,9 @@ from pipelines.job.preflight import (
     traceless,
 )
 from pipelines.job.removal.remove import finish_removal
-from pipelines.job.sources.inputs import InputError, absolute, find_duplicates
-from pipelines.job.sources.survey import Named, NoRoom, Survey, survey
+from pipelines.job.sources.found import Found
+from pipelines.job.sources.inputs import InputError, absolute
+from pipelines.job.sources.survey import Named, NoRoom, Survey
 from pipelines.job.spec import Spec
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.status.live import Progress, describe, told
@@ -45,6 +47,7 @@ from workers.source import overdue_row
 from workers.wire import Kind
 
 _FEW_SOURCES = 1000  # more are never a small job
+_LATE_COPIES = "some copies were recognised only after their download; this run does not use their captions and columns"
 
 Show = Callable[[Progress], None]
 Message = tuple[Kind, str, dict[str, Any]]
@@ -95,7 +98,7 @@ def _curate(spec: Spec, address: str | None, show: Show) -> Dataset:
         try:
             with written(dataset):
                 spec = with_inputs(spec, named, dataset)
-            work = survey(named, dataset)
+                work = pending_work(spec, named, dataset, show)
         except NoRoom as error:
             raise Refused(str(error)) from None
         check_space(dataset.storage, work.pending, work.size)
@@ -109,7 +112,8 @@ def _curate(spec: Spec, address: str | None, show: Show) -> Dataset:
             Workplace(spec, address, dataset, progress) as place,
         ):
             if work.pending:
-                _curate_sources(spec, dataset, work, place, progress, show)
+                with _shared_pace(named.pace, dataset):
+                    _curate_sources(spec, dataset, work, place, progress, show)
             _compact(spec, dataset, progress, show)
             for unscored in second_pass(spec, dataset, resumed=earlier > 0):
                 if unscored.parts:
@@ -128,6 +132,23 @@ def written(dataset: Dataset) -> Iterator[None]:
     except OSError as error:
         where, said = error.filename or dataset, error.strerror or error
         raise JobFailed(f"cannot write to {where}: {said}") from error
+
+
+@contextmanager
+def _shared_pace(pace: Pace, dataset: Dataset) -> Iterator[None]:
+    """Workers learn of the pauses that servers have asked for so far. No pause outlasts its run."""
+
+    def forget() -> None:
+        with suppress(OSError):
+            if dataset.storage.exists(NOTES):
+                dataset.storage.fs.rm(dataset.storage.path(NOTES), recursive=True)
+
+    forget()
+    pace.share(dataset.storage)
+    try:
+        yield
+    finally:
+        forget()
 
 
 def _compact(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> None:
@@ -175,56 +196,58 @@ def _curate_sources(
     tasks = spec.scoring_tasks()
     place.check(tasks)
     committer = Committer(dataset)
-    duplicates = find_duplicates(work.alike, work.curated)
+    duplicates = work.duplicates
     if duplicates:
-        for uri, size in work.todo():
+        for (uri, size), version in zip(work.todo(), work.versions(), strict=True):
             if uri in duplicates:
-                committer.add(duplicate_row(uri, duplicates[uri], size))
+                committer.add(duplicate_row(uri, duplicates[uri], size) | {"file_version": version})
                 progress.sources_done += 1
                 progress.later -= 1
         committer.flush()
     if not progress.later:
         return
     show(progress)
-    sizes: dict[str, int | None] = {}  # of the sources that are under way
+    files: dict[str, Found] = {}  # of the sources that are under way
 
     def items() -> Iterator[tuple[str, pa.Table]]:
-        for uri, size, block in work.parts.blocks(work.todo()):
+        for (uri, size, block), version in zip(work.parts.blocks(work.todo()), work.versions(), strict=True):
             if uri not in duplicates:
-                sizes[uri], progress.waiting[uri] = size, None
+                files[uri], progress.waiting[uri] = Found(uri, size, version=version), None
                 progress.later -= 1
-                yield uri, block
+                yield uri, block.append_column("dataset", pa.array([dataset.storage.uri]))
 
     first = on_sources(spec, only(tasks, given_by(tasks) - deferred(spec)), dataset.storage.uri)
     known = work.pending <= _FEW_SOURCES and all(size is not None for _, size in work.todo())
     progress.stage = "curating"
     try:
         for event in place.run(first, items(), progress.later, work.size if known else math.inf):
-            if event.item in sizes:
+            if event.item in files:
                 if event.kind == "receipt":
                     progress.clips += event.note["clips"]
                     if place.metrics is not None:
                         place.metrics.segment(event.note)
-                if row := _commit(spec, committer, event, sizes[event.item]):
-                    _count(progress, row, sizes.pop(event.item), place.metrics)
+                if row := _commit(spec, committer, event, files[event.item]):
+                    _count(progress, row, files.pop(event.item).size, place.metrics)
+                    if row["status"] == "duplicate" and work.parts.types and _LATE_COPIES not in progress.warnings:
+                        progress.warnings.append(_LATE_COPIES)
             show(progress)
     finally:
         committer.flush()
 
 
-def _commit(spec: Spec, committer: Committer, event: Event, size: int | None) -> dict[str, Any] | None:
+def _commit(spec: Spec, committer: Committer, event: Event, file: Found) -> dict[str, Any] | None:
     """The source's row, if the event completes it."""
     kind, uri, note = event
     if kind == "receipt":
         return committer.receipt(uri, note["index"], note.get("timings"))
     if kind == "report":
-        return committer.report(uri, note["row"], note["segments"])
+        return committer.report(uri, note["row"] | {"file_version": file.version}, note["segments"])
     committer.forget_unfinished(uri)
     if kind == "retry":
         return None
     died = f"the worker process died {spec.resources.attempts} times on this source"
     row = overdue_row(uri, spec.resources.timeout) if kind == "timeout" else failed_row(uri, "crashed", died)
-    return committer.report(uri, row | {"size_bytes": size}, 0)
+    return committer.report(uri, row | {"size_bytes": file.size, "file_version": file.version}, 0)
 
 
 def _count(progress: Progress, row: dict[str, Any], size: int | None, metrics: Metrics | None) -> None:

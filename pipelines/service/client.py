@@ -76,9 +76,10 @@ class Client:
         """Stop a job."""
         return dict(self._ask("POST", f"/api/jobs/{_segment(job)}/cancel"))
 
-    def resume(self, job: str) -> dict[str, Any]:
-        """Carry a job on."""
-        return dict(self._ask("POST", f"/api/jobs/{_segment(job)}/resume"))
+    def resume(self, job: str, retry_failed: bool = False) -> dict[str, Any]:
+        """Resume a job. `retry_failed`: try every video that has failed again."""
+        query = "?retry_failed=true" if retry_failed else ""
+        return dict(self._ask("POST", f"/api/jobs/{_segment(job)}/resume{query}"))
 
     def delete(self, job: str) -> None:
         """Delete an ended job and its dataset."""

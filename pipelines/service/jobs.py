@@ -147,10 +147,13 @@ class Jobs:
             self._wake.set()
             return self._job(record)
 
-    def resume(self, job: str) -> Job:
+    def resume(self, job: str, retry_failed: bool = False) -> Job:
         """Put a job that has ended into the queue again; it goes on from where it is. Raises JobError."""
         with self._store.lock:
-            self._store.write(self._check_ended(job, "resume").but(submitted=now(), **_AGAIN))
+            record = self._check_ended(job, "resume").but(retry_failed=retry_failed)
+            if retry_failed:  # it curates again, even if it added scores last
+                record = record.but(changes=None, decision=None)
+            self._store.write(record.but(submitted=now(), **_AGAIN))
             self._wake.set()
             return self.get(job)
 

@@ -39,6 +39,7 @@ class Record:
         ended: how it ended; None while it is queued or running.
         message: why it failed, or what happened last.
         changes, decision: of `pipelines.job.spec.changes.Scoring`, where scores are added; None for a job that curates.
+        retry_failed: whether it was resumed to try all failed videos again.
     """
 
     id: str
@@ -59,6 +60,7 @@ class Record:
     """Told apart from a job of the same name that was deleted."""
     changes: list[str] | None = None
     decision: str | None = None
+    retry_failed: bool = False
 
     @property
     def ray_id(self) -> str:

@@ -278,10 +278,10 @@ def api(jobs: Jobs) -> APIRouter:
         return JobOut.of(jobs.cancel(job))
 
     @router.post("/jobs/{job}/resume", responses=_faults(404, 409), tags=["jobs"])
-    def resume(job: JobId, principal: Submitter) -> JobOut:
-        """Queue an ended job again. It resumes where it stopped."""
+    def resume(job: JobId, principal: Submitter, retry_failed: bool = False) -> JobOut:
+        """Queue an ended job again. It resumes where it stopped; with `retry_failed`, also with all failed videos."""
         own(job, principal)
-        return JobOut.of(jobs.resume(job))
+        return JobOut.of(jobs.resume(job, retry_failed))
 
     @router.post("/jobs/{job}/score", responses=_faults(404, 409, 503), tags=["jobs"])
     def score(job: JobId, wanted: ScoreIn, principal: Submitter) -> JobOut:

@@ -237,8 +237,8 @@ def absolute_paths(spec: Spec) -> Spec:
     """The spec with its local paths made absolute, from the folder of this process."""
     from pipelines.job.sources.inputs import absolute
 
-    inputs = spec.input.model_copy(update={"uris": [absolute(uri) for uri in spec.input.uris]})
-    return spec.model_copy(update={"input": inputs, "output": absolute(spec.output)})
+    spec = spec.with_input(uris=[absolute(uri) for uri in spec.input.uris])
+    return spec.model_copy(update={"output": absolute(spec.output)})
 
 
 def _command_with(spec: Spec) -> str | None:

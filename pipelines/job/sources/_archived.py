@@ -16,7 +16,7 @@ from curation.fetch.location import local_path
 from curation.fetch.member import Member, member_of
 from pipelines.job.sources import _sidecars
 from pipelines.job.sources.folder import VIDEO_SUFFIXES, Others, _has_videos_name
-from pipelines.job.sources.found import Found, Reading
+from pipelines.job.sources.found import Found, Reading, version_of
 
 _THREADS = 8
 _SIDECARS_BYTES = 1 << 30  # of one archive, which are held until its last video is known
@@ -31,6 +31,7 @@ class Listing:
     sidecars: dict[str, bytes | str] = field(default_factory=dict)
     remarks: list[str] = field(default_factory=list)
     error: str | None = None
+    version: int | None = None
 
     def matches(self, name: str) -> bool:
         """Whether the input asks for a member: by its name, its folder, or a glob."""
@@ -48,7 +49,7 @@ class Listing:
                 files = self._sidecars_of(name)
                 used.update(files, [name])
                 place = None if stored.offset is None else {"offset": stored.offset, "size": stored.size}
-                source = Found(self.asked._replace(name=name).uri, stored.size)
+                source = Found(self.asked._replace(name=name).uri, stored.size, version=self.version)
                 yield source.having(place=place, sidecar=_sidecars.values_of(files, reading, self.asked.archive))
         for name in self.files:
             if name not in used and self.matches(name):
@@ -79,6 +80,7 @@ def _listing(asked: Member, reading: Reading) -> Listing:
     found, held, repeated = Listing(asked), 0, 0
     try:
         reading.check(asked.archive)
+        found.version = version_of(asked.archive)
         with closing(Archive(asked.kind, asked.archive)) as archive:
             for member in archive.members():
                 repeated += member.name in found.files

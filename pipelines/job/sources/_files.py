@@ -2,39 +2,31 @@
 
 import os
 import posixpath
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from itertools import groupby
-from typing import Any
 
 import fsspec
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.errors import CannotDecode
 from curation.fetch.frame_folder import sequences
-from curation.fetch.input_policy import Forbidden, from_environment
+from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path, local_uri
 from curation.fetch.member import Member, archive_kind, member_of
+from curation.fetch.version import combined
 from pipelines.job.sources._archived import listings
+from pipelines.job.sources._not_footage import NotFootage
 from pipelines.job.sources._rows import embedded
-from pipelines.job.sources._sidecars import names_beside, with_sidecars
+from pipelines.job.sources._sidecars import names_beside, names_in, with_sidecars
+from pipelines.job.sources._unfinished import has_unfinished_name
 from pipelines.job.sources.folder import Others, _contents, _has_videos_name
-from pipelines.job.sources.found import Found, Reading
+from pipelines.job.sources.found import Found, Reading, found_at, is_web, local_file
 
 _LIKELY_VIDEO = 16  # numbered images, from which on the user is told about input.fps
-
-
-def is_web(uri: str) -> bool:
-    return uri.startswith(("http://", "https://"))
-
-
-def found_at(fs: fsspec.AbstractFileSystem, entry: dict[str, Any]) -> Found:
-    """Of what fsspec says about a file. The size of a web page says nothing about its video."""
-    name = str(entry["name"])
-    uri = local_uri(name) if isinstance(fs, LocalFileSystem) else fs.unstrip_protocol(name)
-    return Found(uri, None if "html" in entry.get("mimetype", "") else entry.get("size"))
 
 
 def globbed(pattern: str) -> list[Found]:
@@ -43,13 +35,26 @@ def globbed(pattern: str) -> list[Found]:
     return sorted((found_at(fs, entry) for entry in entries if entry["type"] == "file"), key=lambda each: each.uri)
 
 
-def of_files(files: Sequence[Found], reading: Reading) -> Iterator[Found]:
+def of_files(pattern: str, files: Sequence[Found], reading: Reading) -> Iterator[Found]:
     """The sources among the files that a glob matches. Whatever is not known to be something else is tried."""
+    fs, path = file_system(pattern)
+    top = re.split(r"[*?[]", path)[0].rpartition("/")[0]
+    unwanted = NotFootage(_uri(fs, top or "/"), keep_unfinished=has_unfinished_name(pattern))
+    yield from unwanted.without_split_clips(_matched(files, reading, unwanted))
+    unwanted.report(reading.say)
+
+
+def _matched(files: Sequence[Found], reading: Reading, unwanted: NotFootage) -> Iterator[Found]:
     folders: dict[str, dict[str, Found]] = defaultdict(dict)
     for each in files:
         folder, _, name = each.uri.rpartition("/")
         folders[folder][name] = each
-    for folder, named in folders.items():
+    left_out: dict[str, set[str]] = {}
+    for folder, matches in folders.items():
+        for above in (*unwanted.down_to(folder), folder):
+            if above not in left_out:
+                left_out[above] = unwanted.among(above, names_in(above) or set(folders.get(above, ())))
+        named = {name: each for name, each in matches.items() if name not in left_out[folder]}
         rest = [name for name in named if not _has_videos_name(name)]
         others: list[str] = []
         yield from _among(folder, [named[name] for name in named if _has_videos_name(name)], rest, reading, others)
@@ -60,21 +65,28 @@ def in_folder(
     fs: fsspec.AbstractFileSystem, path: str, uri: str, reading: Reading, skip: str | None
 ) -> Iterator[Found]:
     """The sources in a folder and below it, and the folders that cannot be read, which become rows that say so."""
-    others, datasets, found_any = Others(), list[str](), False
-    for folder, videos, rest in _local(path, skip) if isinstance(fs, LocalFileSystem) else _remote(fs, path, skip):
-        if rest is None:
-            yield Found(folder)
-            continue
-        if "job.yaml" in rest and folder.rstrip("/") != uri.rstrip("/"):
-            datasets += [f"{folder}/media/", f"{folder}/shards/"]  # another job's clips are not footage
-        left = rest if f"{folder}/".startswith(tuple(datasets)) else []
-        for source in _among(folder, videos, [] if left else rest, reading, left):
-            found_any = True
-            yield source
-        for name in left:
-            others.add(name)
-        if not reading.options.fps and any(len(each) >= _LIKELY_VIDEO for each in sequences(left).values()):
-            reading.say(f"{path}: has numbered images; to read them as videos, give their rate: --set input.fps=24")
+    is_local = isinstance(fs, LocalFileSystem)
+    others, unwanted = Others(), NotFootage(_uri(fs, path))
+
+    def sources() -> Iterator[Found]:
+        for folder, videos, rest in _local(path, skip) if is_local else _remote(fs, path, skip):
+            if rest is None:
+                yield Found(folder)
+                continue
+            left_out = unwanted.among(folder, {*rest, *(_name(each.uri) for each in videos)})
+            videos = [each for each in videos if _name(each.uri) not in left_out]
+            left: list[str] = []
+            yield from _among(folder, videos, [name for name in rest if name not in left_out], reading, left)
+            for name in left:
+                others.add(name)
+            if not reading.options.fps and any(len(each) >= _LIKELY_VIDEO for each in sequences(left).values()):
+                reading.say(f"{path}: has numbered images; to read them as videos, give their rate: --set input.fps=24")
+
+    found_any = False
+    for source in unwanted.without_split_clips(sources()):
+        found_any = True
+        yield source
+    unwanted.report(reading.say)
     if is_web(uri) and not found_any and not uri.endswith("/"):  # its links made it look like a folder
         yield Found(uri)
     elif others:
@@ -164,29 +176,22 @@ def _frames(folder: str, names: list[str] | None, reading: Reading) -> Iterator[
     if not reading.options.fps or names == []:
         return
     fs, path = file_system(folder)
-    sizes = {os.path.basename(each["name"]): each["size"] for each in fs.ls(path, detail=True)}
+    entries = {os.path.basename(each["name"]): each for each in fs.ls(path, detail=True)}
     found = []
-    for pattern, frames in sequences(sizes if names is None else names).items():
-        each = [os.path.getsize(f"{path}/{n}") if local_path(folder) else sizes[n] for _, n in frames]  # follows links
+    for pattern, frames in sequences(entries if names is None else names).items():
+        files = [found_at(fs, entries[name]) for _, name in frames]
+        sizes = [each.size for each in files if each.size is not None]
+        size = sum(sizes) if len(sizes) == len(files) else None
         part = {"place": {"fps": reading.options.fps}}
-        found.append(Found(Member("frames", pattern, folder).uri, None if None in each else sum(each), part))
+        version = combined(*(each.version for each in files))
+        found.append(Found(Member("frames", pattern, folder).uri, size, part, version))
     yield from with_sidecars(found, reading)
 
 
 def _local(path: str, skip: str | None) -> Iterator[tuple[str, list[Found], list[str] | None]]:
     for folder, videos, rest in _contents(path, None if skip is None else local_path(skip)):
         paths = [os.path.join(folder, name) for name in videos]
-        yield local_uri(folder), [Found(local_uri(each), _size(each)) for each in paths], rest
-
-
-def _size(path: str) -> int | None:
-    """None for what may not be read, so that the search for duplicates does not open it."""
-    try:
-        if (policy := from_environment()) is not None:
-            policy.check(path)
-        return os.path.getsize(path)
-    except (OSError, Forbidden):
-        return None
+        yield local_uri(folder), list(map(local_file, paths)), rest
 
 
 def _remote(
@@ -200,6 +205,10 @@ def _remote(
             videos, rest = folders[folder]
             videos.append(source) if _has_videos_name(name) else rest.append(name)
     return ((folder, *folders[folder]) for folder in sorted(folders))
+
+
+def _uri(fs: fsspec.AbstractFileSystem, path: str) -> str:
+    return local_uri(path) if isinstance(fs, LocalFileSystem) else str(fs.unstrip_protocol(path))
 
 
 def _name(uri: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import reduce
 from itertools import groupby
@@ -13,8 +14,9 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
+from curation.dataset.entries import CAPTION, values_by_span
 from curation.source import failed_row
-from pipelines.catalog.dataset import Dataset
+from pipelines.job.sources.found import Found, tables
 
 CHANGED = "input_changed"
 _AT_ONCE = 1000
@@ -25,46 +27,66 @@ class Parts:
 
     Attributes:
         types: of the columns that the parts have, by name.
+        commas: those of them that are written with a decimal comma.
     """
 
     def __init__(self, con: duckdb.DuckDBPyConnection) -> None:
         self.types: Mapping[str, str] = {}
+        self.commas: list[str] = []
         self._con = con
         con.execute("CREATE TABLE IF NOT EXISTS parts (uri BLOB, part TEXT, digest BIGINT, spans BOOL, place BIGINT)")
 
     def add(self, found: pa.Table, place: int) -> None:
-        rows = found.drop_columns("size").append_column("place", pa.array(np.arange(place, place + found.num_rows)))
+        rows = found.select(["uri", "part", "digest", "spans"])
+        rows = rows.append_column("place", pa.array(np.arange(place, place + found.num_rows)))
         self._con.register("described", rows.filter(rows["part"].is_valid()))
         self._con.execute("INSERT INTO parts SELECT * FROM described")
         self._con.unregister("described")
 
-    def compare(self, dataset: Dataset) -> tuple[list[dict[str, Any]], list[str]]:
-        """Find the sources of the dataset whose spans, captions or columns are others now.
+    def borrow(self, duplicates: Mapping[str, str]) -> list[str]:
+        """Give each source the caption and columns that only its copies have. Returns what to tell the user.
+
+        Args:
+            duplicates: for the uri of each copy, that of the source which is curated instead.
+        """
+        values = self._values([*duplicates, *duplicates.values()])
+        borrowed: dict[str, dict[str, Any]] = defaultdict(dict)
+        unused = []
+        for copy in sorted(values.keys() & duplicates.keys()):
+            original = duplicates[copy]
+            has = values.get(original, {}) | borrowed[original]
+            borrowed[original] |= {name: value for name, value in values[copy].items() if name not in has}
+            if CAPTION in has and values[copy].get(CAPTION, has[CAPTION]) != has[CAPTION]:
+                unused.append(f"{copy} is a copy of {original}")
+        for found in tables(Found(uri, part={"borrowed": some}) for uri, some in borrowed.items() if some):
+            self.add(found, 0)
+        return [f"{len(unused)} copies have another caption, which is not used: {unused[0]}"] if unused else []
+
+    def _values(self, uris: list[str]) -> dict[str, dict[str, Any]]:
+        """What the parts say about each of these whole videos."""
+        self._con.register("asked", pa.table({"uri": pa.array([uri.encode() for uri in uris], pa.binary())}))
+        sql = "SELECT decode(uri), list(part ORDER BY place) FROM parts SEMI JOIN asked USING (uri) GROUP BY uri"
+        found = self._con.execute(f"{sql} HAVING NOT bool_or(spans)").fetchall()
+        self._con.unregister("asked")
+        return {uri: values_by_span(list(map(json.loads, parts)))[0][1] for uri, parts in found}
+
+    def compare(self) -> tuple[list[dict[str, Any]], list[str]]:
+        """After `survey`, find the sources of the dataset whose spans, captions or columns are others now.
 
         Returns rows that take them out of the dataset, so that they are curated again, and what to tell the user.
         Those that an earlier release curated keep their clips; so do those that may no longer be there.
         """
-        con, rows = self._con, 0
-        con.execute("CREATE TEMP TABLE hashes (uri BLOB, hash BIGINT, status VARCHAR, place BIGINT)")
-        for table in dataset.source_parts(["source_uri", "input_hash", "status"]):
-            con.register("part", table.append_column("place", pa.array(np.arange(rows, rows := rows + len(table)))))
-            con.execute("INSERT INTO hashes SELECT encode(source_uri), input_hash, status, place FROM part")
-            con.unregister("part")
+        con = self._con
         differing = """
-            FROM (SELECT uri, arg_max_null(hash, place) hash, arg_max(status, place) status FROM hashes GROUP BY uri)
-            JOIN (SELECT uri, max(size) AS size FROM listed GROUP BY uri) USING (uri)
+            FROM done JOIN (SELECT uri, size AS size_now FROM named) USING (uri) ANTI JOIN pending USING (uri)
             LEFT JOIN (SELECT uri, bit_xor(DISTINCT digest) AS now FROM parts GROUP BY uri) USING (uri)
             WHERE coalesce(hash, 0) != coalesce(now, 0) AND status != 'duplicate'
         """
-        again = "(status = 'failed' OR (hash IS NOT NULL AND size IS NOT NULL))"
+        again = "(status = 'failed' OR (hash IS NOT NULL AND size_now IS NOT NULL))"
         changed, kept = [], 0
-        if (
-            rows
-            and con.execute("SELECT 1 FROM parts UNION ALL SELECT 1 FROM hashes WHERE hash != 0 LIMIT 1").fetchall()
-        ):
+        if con.execute("SELECT 1 FROM parts UNION ALL SELECT 1 FROM done WHERE hash != 0 LIMIT 1").fetchall():
             changed = con.execute(f"SELECT decode(uri) {differing} AND {again} ORDER BY uri").fetchall()
             ((kept,),) = con.execute(f"SELECT count(*) {differing} AND NOT {again}").fetchall()
-        con.execute("DROP TABLE hashes")
         what = "spans, captions or columns"
         said = [f"the {what} of {len(changed)} videos have changed; they are curated again"] * bool(changed)
         if changed and con.execute("SELECT 1 FROM parts WHERE spans LIMIT 1").fetchall():
@@ -80,13 +102,13 @@ class Parts:
         """Each of `Survey.todo` with its message to a `SourceActor`."""
         groups = groupby(self._pending(), lambda row: row[0])
         described, rows = next(groups, (None, iter(())))
-        types = json.dumps(self.types)
+        types, commas = json.dumps(self.types), json.dumps(self.commas)
         for uri, size in todo:
             parts: dict[str, int] = {}
             if described == uri.encode(errors="surrogateescape"):
                 parts = {part: digest for _, part, digest in rows}
                 described, rows = next(groups, (None, iter(())))
-            given = f'{{"types": {types}, "parts": [{", ".join(parts)}]}}'
+            given = f'{{"types": {types}, "commas": {commas}, "parts": [{", ".join(parts)}]}}'
             yield (
                 uri,
                 size,

@@ -13,7 +13,7 @@ from curation.dataset.records import Records, read_records
 from curation.fetch.archives import Archive
 from curation.fetch.member import Member
 from pipelines.job.sources._archived import video_column
-from pipelines.job.sources.found import Found, Reading
+from pipelines.job.sources.found import Found, Reading, version_of
 
 _SMALL_BYTES = 64 << 20  # of a Parquet file whose videos are measured, so that a small job is known to be small
 
@@ -25,7 +25,7 @@ class Rows:
         self._name, self._reading = name, reading
         self._layout = Layout(reading.choices)
         self._videos: dict[tuple[str, ...], Video] = {}
-        self._checked = False
+        self._checked = self._has_semicolons = False
         self._without_spans = 0
 
     def only_names(self, records: Records) -> pa.ChunkedArray | None:
@@ -48,6 +48,7 @@ class Rows:
     def sources(self, records: Records) -> Iterator[Found]:
         """With their names as the list writes them. A row without a name is passed over."""
         video = self._video(records)
+        self._has_semicolons = records.separator == ";"
         for line, row in self.rows(records):
             with self._at(line):
                 name = video.name(row)
@@ -64,7 +65,8 @@ class Rows:
         """The source with the row's entries; nothing for a row whose list of spans is empty."""
         with self._at(line):
             clips = self._layout.clips(row)
-        entries = [(each.span, self._reading.columns.values(each.cells, each.caption)) for each in clips]
+        columns = self._reading.columns
+        entries = [(each.span, columns.values(each.cells, each.caption, self._has_semicolons)) for each in clips]
         self._without_spans += not entries
         if entries:
             yield source.having(entries=entries if entries != [(None, {})] else None)
@@ -103,11 +105,11 @@ def embedded(uri: str, reading: Reading) -> Iterator[Found] | None:
 
 
 def _embedded(uri: str, column: str, reading: Reading) -> Iterator[Found]:
-    rows = Rows(uri, reading)
+    rows, version = Rows(uri, reading), version_of(uri)
     with closing(Archive("parquet", uri)) as archive:
         for records in read_records(archive.file, uri, [column], reading.say):
             for line, row in rows.rows(records):
                 member = Member("parquet", f"{column}/{line - 1:06d}", uri)
                 size = archive.size_of(member.name) if archive.size <= _SMALL_BYTES else None
-                yield from rows.described(Found(member.uri, size), line, row)
+                yield from rows.described(Found(member.uri, size, version=version), line, row)
     rows.end()

@@ -1,6 +1,5 @@
 """Files beside a video: `video.txt` is its caption, `video.json` and `video.info.json` give columns."""
 
-import codecs
 import json
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -9,7 +8,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any
 
-from curation.dataset import lists
+from curation.dataset.encodings import code_page, is_text, unicode_encoding
 from curation.dataset.list_layout import flattened, plain_name
 from curation.fetch import web_page as _web_page
 from curation.fetch.input_policy import Forbidden
@@ -21,6 +20,7 @@ SIDECAR_BYTES = 16 << 20
 SUFFIXES = (".info.json", ".json", ".caption", ".txt")
 """Of two values for one column, the later file's counts."""
 _THREADS = 16
+_SAMPLE_BYTES = 1 << 16  # by which a code page is recognised
 
 Files = Mapping[str, bytes | str]
 """Sidecars by name: their content, or why it could not be read."""
@@ -37,7 +37,7 @@ def values_of(files: Files, reading: Reading, archive: str = "") -> dict[str, An
     caption = None
     for name, data in files.items():
         try:
-            text = _text(data)
+            text = _text(data, reading)
             if name.endswith(".json"):
                 cells |= _cells(name, text)
             else:
@@ -59,7 +59,7 @@ def with_sidecars(sources: Iterable[Found], reading: Reading, remote: bool = Tru
     if not reading.options.sidecars:
         yield from sources
         return
-    listing = lru_cache(64)(_listing)
+    listing = lru_cache(64)(names_in)
 
     def files(source: Found) -> Files:
         member = member_of(source.uri)
@@ -97,7 +97,7 @@ def _read(video: str, reading: Reading, listing: Callable[[str], Collection[str]
     return found
 
 
-def _listing(folder: str) -> Collection[str]:
+def names_in(folder: str) -> Collection[str]:
     try:
         fs, path = file_system(f"{folder}/")
         return {name.rpartition("/")[2] for name in fs.ls(path, detail=False)}
@@ -105,17 +105,25 @@ def _listing(folder: str) -> Collection[str]:
         return ()
 
 
-def _text(data: bytes | str) -> str:
+def _text(data: bytes | str, reading: Reading) -> str:
     if isinstance(data, str):
         raise ValueError(data)
     if len(data) > SIDECAR_BYTES:
         raise ValueError(f"it is larger than the limit of {SIDECAR_BYTES >> 20} MiB")
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16")
     try:
-        return data.decode("utf-8-sig")
+        text = data.decode(unicode_encoding(data) or "utf-8-sig")
     except UnicodeDecodeError:
-        return data.decode(lists.local_code_page(), "replace")
+        sample = data if len(data) <= _SAMPLE_BYTES else data[:_SAMPLE_BYTES].rpartition(b" ")[0]
+        page = reading.options.encoding or code_page(sample)
+        if page is None:
+            raise ValueError("it is not UTF-8, and its encoding is not certain; set input.encoding") from None
+        if not reading.options.encoding:
+            reading.say(f"some sidecars are not UTF-8 and were read as {page}; if that is wrong, set input.encoding")
+        text = data.decode(page)
+    text = text.rstrip("\0\x1a")  # padding, and the end-of-file mark of DOS
+    if not is_text(text):
+        raise ValueError("it is not text, or it is damaged")
+    return text
 
 
 def _cells(name: str, text: str) -> dict[str, Any]:

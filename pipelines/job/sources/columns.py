@@ -2,11 +2,14 @@
 
 import json
 import re
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
 from curation.dataset.entries import CAPTION, MISSING
 from curation.dataset.list_layout import plain_name
+from curation.dataset.numbers import Mark, read_number
 from curation.dataset.schema import CLIPS
 from curation.decisions.columns import BUILT_IN, RESERVED
 
@@ -15,8 +18,6 @@ MOST_CHARACTERS = 1 << 16
 """Of a caption or a cell."""
 
 _TEXTS = re.compile(r"(.*_)?(id|key)|videoid|youtubeid|license|title")  # 7.1 and 7.10 are two of MiraData's clips
-_INTEGER = re.compile(r"-?(0|[1-9][0-9]{0,17})")
-_NUMBER = re.compile(r"[-+]?((0|[1-9][0-9]{0,17})(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]{1,3})?")
 
 
 def widest(first: str | None, second: str | None) -> str | None:
@@ -24,6 +25,15 @@ def widest(first: str | None, second: str | None) -> str | None:
     if first is None or second is None or first == second:
         return first or second
     return "number" if {first, second} == {"integer", "number"} else "text"
+
+
+@dataclass
+class _Marks:
+    """What the cells of one column say about its decimal mark."""
+
+    certain: set[Mark] = field(default_factory=set)  # of cells such as 4,5 and 1,234.5
+    open: dict[str, str] = field(default_factory=dict)  # a cell such as 1,234 or 1.234, by the sign that it has
+    has_semicolons: bool = False  # spreadsheets separate by them where the comma is the decimal mark
 
 
 class Columns:
@@ -36,9 +46,12 @@ class Columns:
         self._taken = {name.lower() for name in built_in}
         self._names: dict[str, str | None] = {}
         self._types: dict[str, str | None] = {}
+        self._marks: dict[str, _Marks] = defaultdict(_Marks)
         self._say = say
+        self.commas: list[str] = []
+        """After `types`: the columns in which 1,234 is a fraction and 1.234 is not."""
 
-    def values(self, record: Mapping[str, Any], caption: Any = None) -> dict[str, Any]:
+    def values(self, record: Mapping[str, Any], caption: Any = None, has_semicolons: bool = False) -> dict[str, Any]:
         """What a clip carries of a flat record: scalars by their names in `clips/`, without the empty ones."""
         found: dict[str, Any] = {}
         if (text := self._scalar(CAPTION, caption)) is not None:
@@ -50,12 +63,55 @@ class Columns:
                     name += "_2"
                 found[name], kind = value, self._types.get(name)
                 if kind != "text":
-                    self._types[name] = widest(kind, _type(value))
+                    self._types[name] = widest(kind, self._type(name, value, has_semicolons))
         return found
 
     def types(self) -> dict[str, str]:
         """Type by name, of the columns that have a value."""
-        return {name: kind for name, kind in sorted(self._types.items()) if kind}
+        types = dict(self._types)
+        numbers = {name: marks for name, marks in self._marks.items() if types[name] in ("integer", "number")}
+        elsewhere = {mark for marks in numbers.values() for mark in marks.certain}
+        self.commas = []
+        for name, marks in numbers.items():
+            if marks.open and (mark := self._mark(name, marks, elsewhere)) is None:
+                types[name] = "text"
+            elif marks.open:
+                types[name] = "number" if mark in marks.open else types[name]
+                if mark == ",":
+                    self.commas.append(name)
+        return {name: kind for name, kind in sorted(types.items()) if kind}
+
+    def _mark(self, name: str, marks: _Marks, elsewhere: set[Mark]) -> Mark | None:
+        """For a column with cells that are a number with either mark. `elsewhere`: the marks of all columns."""
+        if len(marks.certain) == 1:
+            return next(iter(marks.certain))
+        if not marks.certain and "," not in marks.open and not (marks.has_semicolons and elsewhere == {","}):
+            return "."
+        example = marks.open.get(",") or marks.open["."]
+        if marks.certain or not (len(elsewhere) == 1 or marks.has_semicolons):
+            self._say(f"the column {name} is text: {example} could be two numbers; leave thousands separators out")
+            return None
+        mark = next(iter(elsewhere)) if len(elsewhere) == 1 else ","
+        self._say(f"in the column {name}, {example} is read as {read_number(example, mark)}")
+        return mark
+
+    def _type(self, name: str, value: str | float | bool, has_semicolons: bool) -> str | None:
+        """The narrowest that a value may have. `types` widens it once the column's decimal mark is known."""
+        if isinstance(value, float):
+            return "number"
+        text = str(value).lower()
+        point = read_number(text, ".")
+        comma = point if text.isdecimal() else read_number(text, ",")
+        if point is None and comma is None:
+            return None if text in MISSING else "boolean" if text in ("true", "false") else "text"
+        if point != comma:
+            marks = self._marks[name]
+            marks.has_semicolons |= has_semicolons
+            if point is None or comma is None:
+                marks.certain.add("," if point is None else ".")
+            else:
+                marks.open.setdefault("," if "," in text else ".", text)
+        return "integer" if isinstance(point, int) or isinstance(comma, int) else "number"
 
     def unseen(self) -> set[str]:
         """The columns of `keep` that no input has."""
@@ -87,12 +143,3 @@ class Columns:
             self._say(f"values of {key} that are longer than the limit of {MOST_CHARACTERS} characters are left out")
             return None
         return (text if text.isascii() else text.encode(errors="replace").decode()).strip() or None
-
-
-def _type(value: str | float | bool) -> str | None:
-    text = str(value).lower()
-    if _INTEGER.fullmatch(text):
-        return "integer"
-    if isinstance(value, float) or _NUMBER.fullmatch(text):
-        return "number"
-    return None if text in MISSING else "boolean" if text in ("true", "false") else "text"

@@ -15,7 +15,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from itertools import chain, islice
 from typing import IO, NamedTuple
-from urllib.parse import urlsplit
 
 import fsspec
 import pyarrow as pa
@@ -28,17 +27,17 @@ from curation.dataset.records import read_records
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.identity import source_id
-from curation.fetch.input_policy import Forbidden, enforce, from_environment
+from curation.fetch.input_policy import Forbidden, enforce
 from curation.fetch.location import file_system, local_path, local_uri, on_disk, readable
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.web_page import is_known_page
 from pipelines.job.sources._archived import listings, member_ids
-from pipelines.job.sources._files import Located, found_at, globbed, in_folder, is_web, members, of_files
+from pipelines.job.sources._files import Located, globbed, in_folder, members, of_files
 from pipelines.job.sources._rows import Rows, embedded
 from pipelines.job.sources._sidecars import with_sidecars
 from pipelines.job.sources.folder import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from pipelines.job.sources.folder import _has_videos_name, has_films_name
-from pipelines.job.sources.found import Found, Reading, tables
+from pipelines.job.sources.found import Found, Reading, found_at, is_web, tables
 from pipelines.job.spec.sections import Input
 
 logger = logging.getLogger(__name__)
@@ -154,7 +153,7 @@ def absolute(uri: str) -> str:
 
 
 def _expand(uri: str, reading: Reading, skip: str | None) -> Iterator[pa.Table]:
-    if is_known_page(uri):
+    if is_known_page(uri) or (has_films_name(_plain(uri)) and not reading.may_ask(uri)):
         yield from tables([Found(uri)])
         return
     member = member_of(uri)
@@ -177,7 +176,7 @@ def _expand(uri: str, reading: Reading, skip: str | None) -> Iterator[pa.Table]:
                     reading.check(each.uri)
                     yield from _expand(each.uri, reading, skip)
             else:
-                yield from tables(of_files(matches, reading))
+                yield from tables(of_files(whole, matches, reading))
         elif member or (archive_kind(name) and not (isinstance(fs, LocalFileSystem) and fs.isdir(path))):
             yield from _inside(member or Member(str(archive_kind(name)), "", uri), reading)
         elif not _is_web_file(name) and fs.isdir(path):
@@ -194,6 +193,7 @@ def _expand(uri: str, reading: Reading, skip: str | None) -> Iterator[pa.Table]:
     except Exception as error:  # HTTP, object stores and archives have their own kinds
         if not has_films_name(name) or pattern:
             raise InputError(f"input: {uri}: {_reason(error)}") from None
+        reading.note_failure(uri, error)
         yield from tables([Found(uri)])
 
 
@@ -253,7 +253,7 @@ def _listed(file: IO[bytes], name: str, uri: str, reading: Reading) -> Iterator[
     reading.lists.add(local_path(uri) or uri)
 
     def batches() -> Iterator[pa.ChunkedArray | list[Found]]:
-        for records in read_records(file, name, header_names(reading.choices), reading.say):
+        for records in read_records(file, name, header_names(reading.choices), reading.say, reading.options.encoding):
             if (names := rows.only_names(records)) is not None:
                 yield _absolute(names, folder)
                 continue
@@ -265,7 +265,7 @@ def _listed(file: IO[bytes], name: str, uri: str, reading: Reading) -> Iterator[
     def as_sources(batch: pa.ChunkedArray | list[Found]) -> list[Found]:
         return batch if isinstance(batch, list) else [Found(each.decode()) for each in batch.to_pylist()]
 
-    found, number, held, silent = batches(), 0, list[bytes](), set[str]()
+    found, number, held = batches(), 0, list[bytes]()
     while number <= LONG_LIST and (some := next(found, None)) is not None:
         held.append(zlib.compress(pickle.dumps(some), 1))  # as objects, so many rows of Panda-70M take gigabytes
         number += len(some)
@@ -281,8 +281,8 @@ def _listed(file: IO[bytes], name: str, uri: str, reading: Reading) -> Iterator[
             for some in first:
                 sources = list(located.sources(as_sources(some)))
                 files = dict.fromkeys(each.uri for each in sources if not member_of(each.uri))
-                sizes = dict(pool.map(lambda uri: _stat(uri, silent), files))
-                sized = (each._replace(size=sizes.get(each.uri, each.size)) for each in sources)
+                seen = dict(zip(files, pool.map(lambda uri: _stat(uri, reading), files), strict=True))
+                sized = (seen[each.uri]._replace(part=each.part) if each.uri in seen else each for each in sources)
                 yield from tables(with_sidecars(sized, reading, remote=False))
     rows.end()
 
@@ -316,20 +316,14 @@ def _from(folder: str, name: str) -> str:
     return name if "://" in name or name.startswith(("/", "~/")) else f"{folder}/{name}"
 
 
-def _stat(uri: str, silent: set[str] | None = None) -> SourceFile:
-    """A listed source; one that is not there, or may not be read, stays in the list and becomes a row that says so.
-
-    `silent`: servers that have not answered in time. They are asked no more: a list may name thousands of their films.
-    """
-    server = urlsplit(uri).netloc if uri.startswith("http") else ""
-    if (silent and server in silent) or is_known_page(uri):
-        return SourceFile(uri, None)
+def _stat(uri: str, reading: Reading) -> Found:
+    """A listed source; one that is not there, or may not be read, stays in the list and becomes a row that says so."""
+    if is_known_page(uri) or not reading.may_ask(uri):
+        return Found(uri)
     try:
-        if (policy := from_environment()) is not None:
-            policy.check(uri)
+        reading.check(uri)
         fs, path = file_system(uri)
-        return SourceFile(uri, found_at(fs, fs.info(path)).size)
+        return found_at(fs, fs.info(path))._replace(uri=uri)
     except Exception as error:  # HTTP, object stores and archives have their own kinds
-        if silent is not None and isinstance(error.__cause__, TimeoutError):
-            silent.add(server)
-        return SourceFile(uri, None)
+        reading.note_failure(uri, error)
+        return Found(uri)

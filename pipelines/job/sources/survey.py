@@ -9,22 +9,36 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 import duckdb
 import numpy as np
 import pyarrow as pa
 
 from curation.decisions.score_table import connect
+from curation.fetch.pace import Pace
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources._given import CHANGED, Parts
+from pipelines.job.sources._unfinished import SUFFIX as UNFINISHED
 from pipelines.job.sources.inputs import SourceFile
 from pipelines.job.sources.removed import NAME as REMOVED
 from pipelines.job.sources.removed import read_removed
 
 MEMORY = "256MB"
 _AT_ONCE = 10_000
-_RETRIED = ("internal_error", "web_page", CHANGED)  # an upgrade, or installing yt-dlp, may have removed the cause
+_MAY_PASS = f"""(
+    done.reason IN ('fetch_failed', 'unreadable', 'forbidden', 'internal_error', 'web_page', '{CHANGED}')
+    OR (done.reason = 'missing' AND (named.size IS NOT NULL OR NOT regexp_matches(named.uri::VARCHAR, '^https?://')))
+)"""
+"""Failures that every run retries, because their cause is outside the video: an outage, a permission, a disk that was
+not mounted, our own version. Web servers are not asked again for what they do not have."""
+
+
+class Touched(NamedTuple):
+    """A file with the size that it was curated with, and with another version."""
+
+    version: int
+    has_spans: bool
 
 
 class NoRoom(Exception):
@@ -36,11 +50,12 @@ class Survey:
 
     Attributes:
         sources: how many the inputs name, each counted once.
-        pending: those without a row, whose size has changed since they got it, or that failed with `internal_error`
-            (our fault or a library's, which an upgrade may have fixed); `size`: bytes of those whose size is known.
+        pending: those without a row, whose size has changed since they got it, or whose failure is retried;
+            `size`: bytes of those whose size is known.
         clips: of the dataset's rows; `failed`: rows of sources that failed and are not pending.
         alike: sources whose size another one has too, so that their content may be the same.
         curated: uris of those of them whose clips are in the dataset.
+        duplicates: for the uri of each known copy, that of the source which is curated instead.
     """
 
     def __init__(self, con: duckdb.DuckDBPyConnection, parts: Parts | None = None) -> None:
@@ -55,11 +70,46 @@ class Survey:
         self.alike = [SourceFile(_text(uri), size) for uri, size in self._rows(f"SELECT uri, size {alike}")]
         curated = f"SELECT uri FROM done WHERE status = 'ok' AND uri IN (SELECT uri {alike})"
         self.curated = {_text(uri) for (uri,) in self._rows(curated)}
+        self.duplicates: dict[str, str] = {}
 
     def todo(self) -> Iterator[tuple[str, int | None]]:
         """Uri and size of the pending sources, sorted by uri."""
         for uri, size in self._rows("SELECT uri, size FROM pending ORDER BY uri"):
             yield _text(uri), size
+
+    def versions(self) -> Iterator[int | None]:
+        """Of the sources of `todo`, in its order."""
+        return (version for (version,) in self._rows("SELECT version FROM pending ORDER BY uri"))
+
+    def resized(self) -> list[str]:
+        """Uris of the sources whose size is not the one that they were curated with."""
+        sql = "SELECT uri FROM named JOIN done USING (uri) WHERE named.size != done.size"
+        return [_text(uri) for (uri,) in self._rows(sql)]
+
+    def touched(self) -> dict[str, Touched]:
+        """By uri, the sources that are not pending, and whose content may have changed all the same."""
+        sql = """
+            SELECT uri, named.version, uri IN (SELECT uri FROM parts WHERE spans)
+            FROM named JOIN done USING (uri) ANTI JOIN pending USING (uri)
+            WHERE named.version IS NOT NULL AND named.version IS DISTINCT FROM done.version
+        """
+        return {_text(uri): Touched(*rest) for uri, *rest in self._rows(sql)}
+
+    def finished_downloads(self) -> dict[str, str]:
+        """For each unfinished download that an earlier release curated, the complete file, if the inputs have it."""
+        sql = f"""
+            WITH partial AS (
+                SELECT uri, encode(regexp_replace(decode(uri), '{UNFINISHED}', '')) AS whole FROM done
+                WHERE status = 'ok' AND regexp_matches(decode(uri), '{UNFINISHED}')
+            )
+            SELECT uri, whole FROM partial ANTI JOIN named USING (uri) WHERE whole IN (SELECT uri FROM named)
+        """
+        return {_text(uri): _text(whole) for uri, whole in self._rows(sql)}
+
+    def stored_duplicates(self) -> dict[str, str]:
+        """`duplicates`, as far as the dataset knows them and the inputs describe the copy."""
+        sql = "SELECT uri, duplicate_of FROM done SEMI JOIN parts USING (uri) WHERE status = 'duplicate'"
+        return {_text(uri): original for uri, original in self._rows(sql) if original}
 
     def rounds(self, most: int, without: Collection[str]) -> Iterator[dict[str, int | None]]:
         """The same, but for some uris, up to `most` at a time: size by uri."""
@@ -82,12 +132,14 @@ class Named:
 
     Attributes:
         remarks: what a person should know of the inputs, a sentence each.
+        pace: knows which web servers asked for a pause while the inputs were read.
     """
 
     def __init__(self) -> None:
         self.remarks: list[str] = []
         self.con = connect(memory_limit=MEMORY)
-        self.con.execute("CREATE TABLE listed (uri BLOB, size BIGINT, place BIGINT)")
+        self.con.execute("CREATE TABLE listed (uri BLOB, size BIGINT, version BIGINT, place BIGINT)")
+        self.pace = Pace()
         self._number, self.parts = 0, Parts(self.con)
 
     def __len__(self) -> int:
@@ -97,7 +149,8 @@ class Named:
         """Take sources in: a table as `pipelines.job.sources.inputs.FOUND`."""
         if "part" in found.column_names:
             self.parts.add(found, self._number)
-        _insert(self.con, "listed", found.select([0, 1]), self._number)
+        versions = found["version"] if "version" in found.column_names else pa.nulls(found.num_rows, pa.int64())
+        _insert(self.con, "listed", found.select([0, 1]).append_column("version", versions), self._number)
         self._number += found.num_rows
 
 
@@ -115,27 +168,36 @@ def gather(found: Iterable[pa.Table]) -> Named:
     return named
 
 
-def survey(named: Named, dataset: Dataset) -> Survey:
-    """Compare what the inputs name with what the dataset has.
+def survey(named: Named, dataset: Dataset, retry_failed: bool = False) -> Survey:
+    """Compare what the inputs name with what the dataset has. This ends an earlier `Survey` of the same inputs.
 
     Raises:
         NoRoom: see there.
     """
     con, rows = named.con, 0
+    stored = {
+        "source_uri": "uri BLOB",
+        "size_bytes": "size BIGINT",
+        "file_version": "version BIGINT",
+        "input_hash": "hash BIGINT",
+        "status": "status VARCHAR",
+        "reason": "reason VARCHAR",
+        "duplicate_of": "duplicate_of VARCHAR",
+        "clips": "clips BIGINT",
+    }
+    names = [each.split()[0] for each in stored.values()]
     with _room():
-        con.execute(
-            "CREATE TABLE stored (uri BLOB, size BIGINT, status VARCHAR, reason VARCHAR, clips BIGINT, place BIGINT)"
-        )
-        for table in dataset.source_parts(["source_uri", "size_bytes", "status", "reason", "clips"]):
-            _insert(con, "stored", table.rename_columns(["uri", "size", "status", "reason", "clips"]), rows)
+        con.execute(f"CREATE OR REPLACE TABLE stored ({', '.join(stored.values())}, place BIGINT)")
+        for table in dataset.source_parts(list(stored)):
+            _insert(con, "stored", table.rename_columns(names), rows)
             rows += table.num_rows
         _leave_out_removed(named, dataset)
-        _once_each(con, "named", "listed", size="arg_min(size, place)")  # the first size that is known
-        latest = {name: f"arg_max_null({name}, place)" for name in ("size", "status", "reason", "clips")}
-        _once_each(con, "done", "stored", **latest)
+        _once_each(con, "named", "listed", size="arg_min(size, place)", version="arg_min(version, place)")  # if known
+        _once_each(con, "done", "stored", **{name: f"arg_max_null({name}, place)" for name in names[1:]})
+        retried = "done.status = 'failed'" if retry_failed else _MAY_PASS
         con.execute(
-            "CREATE TABLE pending AS SELECT named.uri, named.size FROM named LEFT JOIN done ON named.uri = done.uri "
-            f"WHERE done.uri IS NULL OR named.size != done.size OR done.reason IN {_RETRIED}"
+            "CREATE OR REPLACE TABLE pending AS SELECT named.* FROM named LEFT JOIN done ON named.uri = done.uri "
+            f"WHERE done.uri IS NULL OR named.size != done.size OR {retried}"
         )
     return Survey(con, named.parts)
 
@@ -148,13 +210,13 @@ def _leave_out_removed(named: Named, dataset: Dataset) -> None:
 
 
 def _once_each(con: duckdb.DuckDBPyConnection, name: str, rows: str, **chosen: str) -> None:
-    """Make the table or view `name` of `rows`, with one row for each uri; of several, the values that are chosen."""
+    """Make the view `name` of `rows`, with one row for each uri; of several, the values that are chosen."""
     twice = f"SELECT 1 FROM {rows} GROUP BY hash(uri) HAVING count(*) > 1 LIMIT 1"
-    if con.execute(twice).fetchone() is None:  # by hash, which takes a tenth of the time
-        con.execute(f"CREATE VIEW {name} AS SELECT uri, {', '.join(chosen)} FROM {rows}")
-        return
-    values = ", ".join(f"{sql} AS {column}" for column, sql in chosen.items())
-    con.execute(f"CREATE TABLE {name} AS SELECT uri, {values} FROM {rows} GROUP BY uri")
+    if con.execute(twice).fetchone() is not None:  # by hash, which takes a tenth of the time
+        values = ", ".join(f"{sql} AS {column}" for column, sql in chosen.items())
+        con.execute(f"CREATE OR REPLACE TABLE {rows}_once AS SELECT uri, {values} FROM {rows} GROUP BY uri")
+        rows = f"{rows}_once"
+    con.execute(f"CREATE OR REPLACE VIEW {name} AS SELECT uri, {', '.join(chosen)} FROM {rows}")
 
 
 def _insert(con: duckdb.DuckDBPyConnection, name: str, rows: pa.Table, place: int) -> None:

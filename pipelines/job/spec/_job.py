@@ -213,6 +213,10 @@ class Spec(_Section):
             segment_bytes=self.resources.segment,
         )
 
+    def with_input(self, **keys: Any) -> Self:
+        """The spec with these keys of `input` replaced."""
+        return self.model_copy(update={"input": self.input.model_copy(update=keys)})
+
     def as_yaml(self) -> str:
         """The resolved spec: every default written out."""
         data = self.model_dump(mode="json")

@@ -48,11 +48,24 @@ class Input(_Section):
     """Read the caption in VIDEO.txt, and columns from VIDEO.json and VIDEO.info.json."""
     fps: float | None = Field(default=None, ge=0.01, le=1000)
     """Frame rate of folders of numbered images. Without it, they are left out."""
+    encoding: str | None = None
+    """Encoding of the lists and sidecars that are not Unicode, e.g. gbk, cp932 or cp1251. null: detect it."""
+    retry_failed: bool = False
+    """Try every video that has failed again, whatever the reason (`--retry-failed`). It holds for one run only."""
 
     @field_validator("uris", mode="before")
     @classmethod
     def _one_or_many(cls, value: Any) -> Any:
         return [value] if isinstance(value, str) else value
+
+    @field_validator("encoding")
+    @classmethod
+    def _known_encoding(cls, value: str | None) -> str | None:
+        try:
+            b"a".decode("ascii" if value is None else value, "ignore")
+        except (LookupError, ValueError):
+            raise ValueError(f"{value!r} is no encoding; write e.g. gbk, cp932, cp949, cp1251 or cp1252") from None
+        return value
 
     def may_describe(self) -> bool:
         """Whether the inputs may give captions and columns, as far as can be told without reading them."""

@@ -18,6 +18,8 @@ input:
   columns: null           # other columns that clips carry, e.g. [license, aesthetic_score]; null: all
   sidecars: true          # read VIDEO.txt as the caption, and VIDEO.json and VIDEO.info.json as columns
   fps: null               # frame rate of folders of numbered images; null: they are left out
+  encoding: null          # of lists and sidecars that are not Unicode, e.g. gbk or cp1251; null: detect it
+  retry_failed: false     # try every video that has failed again, whatever the reason; holds for one run only
 output: clipmill-out      # folder or URL of the dataset
 
 cuts:

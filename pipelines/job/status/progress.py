@@ -118,6 +118,17 @@ def total_failure(sources: pa.Table) -> str | None:
     return ", ".join(f"{number} {reason}" for _, reason, number in sorted(outcomes, key=lambda row: -row[2]))
 
 
+def retry_advice(sources: pa.Table) -> str | None:
+    """How to try the videos again whose failure may not be their own fault."""
+    failed = {reason: number for status, reason, number in _outcomes(sources) if status == "failed"}
+    advice = []
+    if number := failed.get("fetch_failed"):
+        advice.append(f"{number} downloads failed; running the same command again retries them")
+    if number := failed.get("crashed", 0) + failed.get("timeout", 0):
+        advice.append(f"{number} videos crashed or timed out; --retry-failed tries them again")
+    return "; ".join(advice) or None
+
+
 _LOSSES = {
     "lost_transition_s": "inside transitions",
     "lost_short_s": "shots below the minimum",

@@ -135,7 +135,8 @@ class Committer:
             add_timings(row, spent)
         first = self._contents.first(row["source_id"], uri) if row["status"] == "ok" else uri
         if first != row["source_uri"]:  # sources whose size was not known could not be compared before
-            row = duplicate_row(row["source_uri"], first, row.get("size_bytes"))
+            as_read = {name: row.get(name) for name in ("file_version", "checksum")}
+            row = duplicate_row(row["source_uri"], first, row.get("size_bytes")) | as_read
         self.add(row)
         return row
 
@@ -283,7 +284,8 @@ def _remove_orphans(dataset: Dataset, media: set[str]) -> None:
 
 def without_timings(sources: pa.Table) -> pa.Table:
     """The part of `sources` that two runs of a job agree in."""
-    return sources.drop_columns([name for name in (*TIMINGS, "by_scorer_s") if name in sources.column_names])
+    measured = (*TIMINGS, "by_scorer_s", "file_version")
+    return sources.drop_columns([name for name in measured if name in sources.column_names])
 
 
 def seconds_close(sources: pa.Table) -> bool:

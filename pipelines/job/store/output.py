@@ -26,7 +26,7 @@ _SPARE_BYTES = 64 * 2**20
 _FREE_KEYS = (
     *("resources", "decision", "shards", "on_error", "output"),
     *("scorers", "scores.expensive"),  # the second pass gives earlier clips what they lack
-    *(f"input.{key}" for key in ("span", "caption", "columns", "sidecars", "fps")),  # what they change is done again
+    *(f"input.{key}" for key in ("span", "caption", "columns", "sidecars", "fps", "encoding")),  # see `_inputs`
     *(f"scores.text.{key}" for key in ("cpus", "gpus", "actors")),
     *(f"models.chat.{key}" for key in ("base_url", "key", "requests", "timeout")),
 )
@@ -40,7 +40,7 @@ def open_output(spec: Spec) -> Storage:
     """
     storage = _output(spec)
     try:
-        spec = with_text_detector(spec)
+        spec = with_text_detector(spec).with_input(retry_failed=False)
         if storage.is_local:
             os.makedirs(storage.path(), exist_ok=True)
         if storage.exists("job.yaml"):

@@ -149,3 +149,52 @@ def test_what_cannot_be_had_is_told(
 def test_a_film_that_is_not_there(serve: Callable[..., str], tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         fetched(serve(lambda server: server.refuse(404)), tmp_path / "film")
+
+
+def part(
+    start: int, end: int, said: str | None = None, status: int = 206, content: bytes = FILM, tag: str = '"1"'
+) -> Act:
+    """Send these bytes, whichever were asked for. `said`: the Content-Range, if it is not the true one."""
+
+    def act(server: Server) -> None:
+        server.send_response(status)
+        if said != "":
+            server.send_header("Content-Range", said or f"bytes {start}-{end - 1}/{len(content)}")
+        server.send_header("ETag", tag)
+        server.send_header("Content-Length", str(end - start))
+        server.end_headers()
+        server.wfile.write(content[start:end])
+
+    return act
+
+
+@pytest.mark.parametrize(
+    ("act", "then"),
+    [
+        (part(1000, 3000), "bytes=3000-"),
+        (part(500, 3000), "bytes=3000-"),
+        (part(0, 3000), "bytes=3000-"),
+        (part(1000, 3000, status=200), "bytes=3000-"),
+        (part(2000, len(FILM)), None),
+        (part(1000, 3000, "bytes 1000-2999/3000"), None),
+        (part(1000, 3000, "bytes 1000-2999/*"), None),
+        (part(1000, 3000, f"bytes 1000-{len(FILM) - 1}/{len(FILM)}"), None),
+        (part(1000, 4000, f"bytes 1000-2999/{len(FILM)}"), None),
+        (part(1000, len(FILM), ""), None),
+        (part(1000, len(FILM), "", status=200), None),
+        (part(1000, len(FILM), content=FILM[::-1], tag='"2"'), None),
+        (lambda server: server.refuse(416), None),
+    ],
+    ids="short overlap from-0 as-200 gap other-total no-total less more unnamed unnamed-200 other-file 416".split(),  # noqa: SIM905
+)
+def test_a_range_that_is_not_the_rest_never_counts_as_complete(
+    act: Act, then: str | None, serve: Callable[..., str], tmp_path: Path
+) -> None:
+    assert fetched(serve(lambda server: server.film(most=1000), act, Server.film), tmp_path / "film") == FILM
+    assert Server.ranges == [None, "bytes=1000-", then]
+
+
+def test_a_first_answer_may_be_a_range_too(serve: Callable[..., str], tmp_path: Path) -> None:
+    assert fetched(serve(part(0, 3000), Server.film), tmp_path / "film") == FILM
+    with pytest.raises(OSError, match=r"only a part .*tried 5 times"):
+        fetched(serve(part(0, 3000)), tmp_path / "film")

@@ -15,7 +15,8 @@ from hypothesis import given
 
 import pipelines.job.sources.inputs
 from pipelines.job.errors import Refused
-from pipelines.job.sources.inputs import InputError, SourceFile
+from pipelines.job.sources.found import Found
+from pipelines.job.sources.inputs import InputError
 from tests.curation.dataset.saved_lists import workbook
 from tests.damage import DAMAGE, ENDS, Damage, damaged
 from tests.examples import examples
@@ -34,7 +35,7 @@ PANDA = {
 
 @pytest.fixture(autouse=True)
 def nothing_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pipelines.job.sources.inputs, "_stat", lambda uri, silent: SourceFile(uri, None))
+    monkeypatch.setattr(pipelines.job.sources.inputs, "_stat", lambda uri, reading: Found(uri))
 
 
 def saved(path: Path, *rows: dict[str, object]) -> Path:

@@ -96,6 +96,17 @@ def test_scores_are_submitted_as_a_job_is(jobs: Jobs, tmp_path: Path) -> None:
     assert jobs.ray.scorings == [None, wanted, None], "what has its scores is curated again"  # type: ignore[attr-defined]
 
 
+def test_failed_videos_are_retried_by_the_one_resume_that_asks_for_it(jobs: Jobs, tmp_path: Path) -> None:
+    (tmp_path / "job.yaml").write_text("input: {uris: films}\noutput: one\nscores: {text: off}\n")
+    assert "clipmill resume JOB --retry-failed" in clipmill("submit", "job.yaml", "--retry-failed").output
+    for command in ("submit job.yaml", "resume one --retry-failed", "resume one"):
+        assert clipmill(*command.split()).exit_code == 0
+        jobs.tick()
+        jobs.ray.set("one", "SUCCEEDED", 0)  # type: ignore[attr-defined]
+        jobs.tick()
+    assert [spec.input.retry_failed for spec in jobs.ray.specs] == [False, True, False]  # type: ignore[attr-defined]
+
+
 def test_the_list_is_a_table(jobs: Jobs, tmp_path: Path) -> None:
     assert clipmill("list").output == ""
     (tmp_path / "job.yaml").write_text("input: {uris: films}\nscores: {text: off}\n")

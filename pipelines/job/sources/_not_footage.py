@@ -1,0 +1,96 @@
+"""What a search of folders leaves out although it holds video: Clipmill's own outputs, and unfinished downloads.
+
+An output is read all the same when the input names its folder itself.
+"""
+
+import os
+import re
+from array import array
+from collections.abc import Callable, Collection, Iterable, Iterator
+
+import numpy as np
+
+from curation.clips.mark import has_mark
+from curation.fetch.location import local_path
+from pipelines.job.sources._unfinished import unfinished
+from pipelines.job.sources.found import Found
+
+_MEDIA = re.compile(r"(part-[0-9a-f]{32}-\d+|pack-[0-9a-f]{32})\.tar")
+_SPLIT_CLIP = re.compile(r"(.*)_\d{4,}\.mp4", re.S)
+_TRAINING_STAGE = re.compile(r"\d\d-.+")
+
+
+class NotFootage:
+    """One search below the folder `top`. Folders are given to `among` before those inside them."""
+
+    def __init__(self, top: str, keep_unfinished: bool = False) -> None:
+        self._top, self._keep_unfinished = top.rstrip("/"), keep_unfinished
+        self._outputs: dict[str, str] = {}  # folders that are left out whole, and what each is
+        self._datasets: dict[str, None] = {}
+        self._unfinished: list[str] = []
+        self._split = 0
+
+    def among(self, folder: str, names: Collection[str]) -> set[str]:
+        """The files of a folder that are left out."""
+        folder = folder.rstrip("/")
+        if any(each in self._outputs for each in self.down_to(folder)):
+            return set(names)
+        if folder != self._top and (kind := _kind_of_output(folder, names)):
+            self._outputs[folder] = kind
+            return set(names)
+        partial = set() if self._keep_unfinished else unfinished(folder, names)
+        self._unfinished += sorted(partial)
+        return partial | self._stored_clips(folder, names)
+
+    def down_to(self, folder: str) -> Iterator[str]:
+        """The folders below `top` on the way to this one, and itself."""
+        way = self._top
+        for step in filter(None, folder.removeprefix(self._top).split("/")):
+            yield (way := f"{way}/{step}")
+
+    def without_split_clips(self, sources: Iterable[Found]) -> Iterator[Found]:
+        """All but what `clipmill clip` has cut out of another of the sources."""
+        stems, clips = array("q"), []
+        for source in sources:
+            path = local_path(source.uri) or ""
+            name = os.path.basename(path)
+            if (clip := _SPLIT_CLIP.fullmatch(name)) and source.size and has_mark(path):
+                clips.append((source, hash(clip[1])))
+            else:
+                stems.append(hash(os.path.splitext(name)[0]))
+                yield source
+        has_original = np.isin([stem for _, stem in clips], stems)
+        self._split += int(has_original.sum())
+        yield from (source for (source, _), left_out in zip(clips, has_original, strict=True) if not left_out)
+
+    def report(self, say: Callable[[str], None]) -> None:
+        for folder, kind in self._outputs.items():
+            say(f"{folder}: left out, because it is {kind} by Clipmill; to curate it all the same, name it as an input")
+        for folder in self._datasets:
+            say(f"{folder}: is a dataset, so its clips are left out; to curate them again, name {folder}/shards/NAME")
+        if self._unfinished:
+            say(f"{self._top}: left out {len(self._unfinished)} unfinished downloads, such as {self._unfinished[0]}")
+        if self._split:
+            say(f"{self._top}: left out {self._split} clips that `clipmill clip` has cut out of its other videos")
+
+    def _stored_clips(self, folder: str, names: Collection[str]) -> set[str]:
+        """The tars of a dataset's `media/` and `shards/`."""
+        inside = next((each for each in self.down_to(folder) if each.endswith(("/media", "/shards"))), None)
+        if inside is None:
+            return set()
+        there = set(names)
+        tars = {name for name in names if name.endswith(".tar")}
+        ours = {name for name in tars if _MEDIA.fullmatch(name) or f"{name[:-4]}.index.parquet" in there}
+        if ours:
+            self._datasets[max(folder.rpartition("/media")[0], f"{folder}/".rpartition("/shards/")[0], key=len)] = None
+        return ours
+
+
+def _kind_of_output(folder: str, names: Collection[str]) -> str | None:
+    if ".clipmill.json" in names:
+        return "an export"
+    if "study.json" in names and {"votes.jsonl", "train.yaml"}.intersection(names):
+        return "a study"
+    if "metrics.jsonl" in names and _TRAINING_STAGE.fullmatch(folder.rpartition("/")[2]):
+        return "a training stage"
+    return None
