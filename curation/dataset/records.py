@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import lists
-from curation.dataset.lists import ListError
+from curation.dataset.lists import ListError, _opened
 
 _PARQUET_ROWS = 10_000
 _FILE_BYTES = 512  # on average; some writers store names as bytes too
@@ -43,7 +43,7 @@ def read_records(
         encoding: of a list that is not Unicode; by default it is detected.
     """
     wanted = lists._Wanted(name, known[:1], (), known[1:])
-    with lists._opened(file, name, say, encoding) as (kind, opened):
+    with _opened(file, name, say, encoding) as (kind, opened):
         if kind == "parquet":
             yield from _parquet(opened, name)
         elif kind == "json":
