@@ -6,13 +6,14 @@ bytes and in number, and frames are asked for a few clips at a time. Whatever is
 """
 
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
 import cv2
 import numpy as np
+from av.video.frame import VideoFrame
 
 from curation._source_rows import _about_fields, _clip_row, _Clock, _identify, _properties
 from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
@@ -34,6 +35,7 @@ from curation.scorers.overlays.overlays import SourceLayout, source_layout
 from curation.scoring.plan import Task
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Context, LumaFrames
+from curation.video.combing import CombWatch
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
 from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
@@ -141,16 +143,27 @@ class SourceStage:
             note, spans = remark(info), Spans(info, entries)
             known |= {"source_id": id_with_spans(known["source_id"], entries), "duration_s": spans.seconds}
         with clock("cuts_s"):
-            frames = self._frames(info)
-            overview = SourceLuma(info, frames.grid(MOTION_FPS) if self._detector.name == "cascade" else None)
-            # Bars and logos are not the same in all formats of a video.
-            with frames.observed([overview.see] if self.settings.motion and not info.format_runs else []):
-                cuts, candidates = spans.cuts(self._detector, frames)
+            watch = CombWatch(info)
+            frames, overview, cuts, candidates = self._shots(info, spans, [watch.see])
+            if (combed := watch.marked()) is not None:  # it may be telecine, whose cuts lie between fields
+                info, spans = combed, Spans(combed, entries)
+                frames, overview, cuts, candidates = self._shots(info, spans, [])
             known["hard_cuts"] = sum(cut.kind == "hard" for cut in cuts)
             known["gradual_cuts"] = sum(cut.kind == "gradual" for cut in cuts)
             if self._detector.name == "paper":
                 known |= cuts_per_pass(cuts)
         yield from self._clips(uri, info, frames, spans, cuts, candidates, overview, known, spans.note() or note, clock)
+
+    def _shots(
+        self, info: VideoInfo, spans: Spans, observers: list[Callable[[int, VideoFrame], None]]
+    ) -> tuple[FilmFrames, SourceLuma, list[Cut], list[Cut] | None]:
+        """The pass of shot detection: what it keeps for the scores, its cuts, and the candidates that it rejected."""
+        frames = self._frames(info)
+        overview = SourceLuma(info, frames.grid(MOTION_FPS) if self._detector.name == "cascade" else None)
+        if self.settings.motion and not info.format_runs:  # bars and logos are not the same in all formats of a video
+            observers = [*observers, overview.see]
+        with frames.observed(observers):
+            return frames, overview, *spans.cuts(self._detector, frames)
 
     def _frames(self, info: VideoInfo) -> FilmFrames:
         return FilmFrames(

@@ -22,7 +22,7 @@ from curation.clips.layout import Layout, exact_layout, keyframe_layout, smart_l
 from curation.clips.pictures import Pictures, telecined_pictures
 from curation.clips.sound import Sound, SoundReader
 from curation.video.decode import decode_ranges, open_decoder
-from curation.video.fields import is_interlaced
+from curation.video.fields import combed_part, is_interlaced
 from curation.video.probe import VideoInfo, first_audio_stream, open_video, packets_of
 from curation.video.telecine import Weaver
 
@@ -81,6 +81,11 @@ class _Pass:
     ) -> None:
         self.info, self.spans, self.mode, self.threads, self.pictures = info, spans, mode, threads, pictures
         self.layouts = _layouts(info, spans, mode)
+        if info.combed and mode == "smart":
+            for index, span in enumerate(spans):
+                is_woven = pictures is not None and pictures.first is not None and pictures.spans[index] is not None
+                if is_woven or combed_part(info, span.start_frame, span.end_frame).interlaced:
+                    self.layouts[index] = exact_layout(span.start_frame, span.end_frame)
         self.copied_by = np.full(info.frames, -1, dtype=np.int32)  # span that copies the frame's packet
         self.encoded_by = np.full(info.frames, -1, dtype=np.int32)  # span that re-encodes the frame
         for index, layout in enumerate(self.layouts):
@@ -138,7 +143,8 @@ class _Pass:
             info, span, given = self.info, self.spans[index], None
             if self.pictures is not None and (timed := self.pictures.spans[index]) is not None:
                 info, span, given = self.pictures.info, timed, self.pictures.given
-            self.open.append(Job(info.at_frame(span.start_frame), span, self.layouts[index], index, self.stream, given))
+            info = combed_part(info.at_frame(span.start_frame), span.start_frame, span.end_frame)
+            self.open.append(Job(info, span, self.layouts[index], index, self.stream, given))
             self.next_span += 1
 
     def _take(self, packet: av.Packet) -> None:

@@ -90,7 +90,7 @@ class PieceEncoder:
         self._context: VideoCodecContext | None = None
         self._sides = (1, 1)  # what the picture's width and height must be multiples of
         self._crop = _Crop()
-        self._deinterlacer = Deinterlacer() if info.interlaced else None
+        self._deinterlacer = Deinterlacer(info.combed) if info.interlaced else None
 
     def encode(self, frame: VideoFrame) -> list[Encoded]:
         """Packets that come out on a frame going in. The frame's pts are units of the film's time base."""

@@ -3,9 +3,11 @@
 Cameras, and most stations, also mark film as interlaced whose fields were taken at once. Only the pictures tell.
 """
 
+import bisect
 import dataclasses
 import functools
-from collections.abc import Callable
+import statistics
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 from weakref import WeakKeyDictionary
@@ -27,6 +29,7 @@ _VIDEO_FPS = 30 / 1.001  # what film is telecined to
 _RATE_OFF = 0.03  # a clock in milliseconds is off by this much
 _TELECINED, _TELECINED_SHARE = 2, 0.1  # stretches from which on every frame is looked at: in many too little moves
 _DEINTERLACED = "mode=send_frame:parity=auto:deint=interlaced"
+_FORCED = {"top": "mode=send_frame:parity=tff:deint=all", "bottom": "mode=send_frame:parity=bff:deint=all"}
 
 _Found = TypeVar("_Found")
 
@@ -59,17 +62,38 @@ def _once(look: Callable[[VideoInfo], _Found]) -> Callable[[VideoInfo], _Found]:
 
 @_once
 def fields(info: VideoInfo) -> Fields:
-    """What the pictures tell, in a few stretches. Costs nothing where the film says that it is progressive."""
-    if info.field_order == _PROGRESSIVE or info.codec in _WITHOUT_FIELDS:
-        return Fields()
-    starts = np.linspace(0, max(0, info.frames - _FRAMES), _STRETCHES).astype(np.int64)
+    """What the pictures tell, in a few stretches. Costs nothing where the film says that it is progressive.
+
+    Where `combed` frames were found without a flag, it also tells whether they are telecine.
+    """
+    stated = Fields()
+    if info.field_order != _PROGRESSIVE and info.codec not in _WITHOUT_FIELDS:
+        starts = np.linspace(0, max(0, info.frames - _FRAMES), _STRETCHES).astype(np.int64)
+        stated = _examined(info, starts, needs_flags=info.field_order == 0)
+    if stated.telecined or not info.combed:
+        return stated
+    combed = np.array([number for number, _ in info.combed])
+    starts = combed[np.linspace(0, len(combed) - 1, _STRETCHES).astype(np.int64)]
+    return Fields(stated.interlaced, _examined(info, starts, needs_flags=False).telecined)
+
+
+def combed_part(info: VideoInfo, start: int, end: int) -> VideoInfo:
+    """The video as its frames [start, end) are to be treated: as interlaced if any of them is among `combed`."""
+    if not info.combed:
+        return info
+    inside = info.combed[bisect.bisect_left(info.combed, (start,)) : bisect.bisect_left(info.combed, (end,))]
+    return dataclasses.replace(info, combed=inside, interlaced=info.interlaced or bool(inside))
+
+
+def _examined(info: VideoInfo, starts: np.ndarray, *, needs_flags: bool) -> Fields:
+    """By the stretches from these frames on. `needs_flags`: one frame without the flag makes it progressive."""
     wanted = np.unique(np.minimum(starts[:, None] + np.arange(_FRAMES), info.frames - 1))
     judges, stretches = list[_Judge](), list[FieldChanges]()
     # Parts of a film may have other rates: DVDs join telecined film to film that only says how to show it as video.
     at_video_rate = np.abs(np.diff(info.times_s) * _VIDEO_FPS - 1) < _RATE_OFF
     last = -1
     for number, frame in decode(info, wanted):
-        if info.field_order == 0 and not frame.interlaced_frame:
+        if needs_flags and not frame.interlaced_frame:
             return Fields()
         if number in info.breaks:
             last = -2
@@ -127,14 +151,18 @@ class _Judge:
 class Deinterlacer:
     """Makes one whole picture of the two fields of each frame (bwdif), at the frame's own time."""
 
-    def __init__(self) -> None:
+    def __init__(self, combed: Sequence[tuple[int, Field]] = ()) -> None:
+        """With `VideoInfo.combed`, all frames are deinterlaced in its usual field order, flagged or not."""
+        self._options = _DEINTERLACED
+        if combed:
+            self._options = _FORCED[statistics.mode(first for _, first in combed)]
         self._filter: Filter | None = None
         self._pts: list[int] = []
 
     def push(self, frame: VideoFrame | None) -> list[VideoFrame]:
         """What comes out when a frame goes in: it needs the next one, and None at the end."""
         if frame is not None:
-            self._filter = self._filter or Filter(frame, "bwdif", _DEINTERLACED)
+            self._filter = self._filter or Filter(frame, "bwdif", self._options)
             assert frame.pts is not None
             self._pts.append(frame.pts)
         made = [] if self._filter is None else self._filter.push(frame)

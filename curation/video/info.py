@@ -11,6 +11,7 @@ from av.video.format import VideoFormat
 
 from curation.video._format import Format
 from curation.video.color import Color
+from curation.video.telecine import Field
 from curation.video.timeline import is_gap, usual_step
 
 
@@ -66,6 +67,7 @@ class VideoInfo:
     corrected_times: np.ndarray | None = field(default=None, repr=False)  # where the file's are wrong: see order.py
     recovery_points: tuple[tuple[int, int], ...] = ()  # of intra refresh: (frame to start at, first that is then whole)
     stereo: str | None = None  # the layout of both eyes in a frame, where a tag states one
+    combed: tuple[tuple[int, Field], ...] = ()  # (frame, its first field) that no flag announces: see combing.py
 
     @property
     def frames(self) -> int:

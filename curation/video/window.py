@@ -28,6 +28,7 @@ class Window(FilmFrames):
             dropouts=(),
             format_runs=(),
             recovery_points=(),
+            combed=(),
         )
         super().__init__(part, small_short_side_px=min(whole.small_size), threads=whole.threads)
         self._whole, self._first = whole, first

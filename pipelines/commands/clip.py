@@ -18,6 +18,7 @@ from curation.cuts.cut import CutDetector
 from curation.errors import CannotDecode
 from curation.fetch.path_option import LocalPath
 from curation.source import MOTION_FPS, damage_in
+from curation.video.combing import CombWatch
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo, probe
 from curation.video.stereo import refuse_stereo
@@ -101,7 +102,12 @@ def _clip(
         if info.note:
             bar.print(f"warning: {file}: {info.note}", error=True)
         frames = FilmFrames(info, small_short_side_px=_LOOK_SHORT_SIDE_PX)
-        cuts = finder.detect(info, frames, seen=lambda share: seen(_CUTS_SHARE * share))
+        watch = CombWatch(info)
+        with frames.observed([watch.see]):
+            cuts = finder.detect(info, frames, seen=lambda share: seen(_CUTS_SHARE * share))
+        if (combed := watch.marked()) is not None:  # it may be telecine, whose cuts lie between fields
+            info, frames = combed, FilmFrames(combed, small_short_side_px=_LOOK_SHORT_SIDE_PX)
+            cuts = finder.detect(info, frames)
         plans: dict[Mode, Plan] = {
             each: plan(info, cuts, mode=each, min_s=lengths_s[0], max_s=lengths_s[1]) for each in MODES
         }
