@@ -18,7 +18,8 @@ from pipelines.job import score as scoring
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.errors import JobFailed, Refused
 from pipelines.job.spec import Spec, parse_spec
-from pipelines.job.spec.changes import resolve
+from pipelines.job.spec.adding import adding_to
+from pipelines.job.spec.changes import apply, resolve
 from pipelines.job.spec.presets import with_preset
 from pipelines.job.status.failed_scores import failed_everywhere, failed_scores
 from pipelines.job.status.progress import Display, total_failure
@@ -35,6 +36,7 @@ def curate(
     preset: str | None = None,
     address: str | None = None,
     progress: bool = True,
+    add: bool = False,
     retry_failed: bool = False,
     **spec: Any,
 ) -> Clips:
@@ -47,6 +49,7 @@ def curate(
         preset: ready-made rules for the job's decision.
         address: of a Ray cluster.
         progress: show it on standard error.
+        add: add the videos to the existing dataset `output`, with the settings that it has.
         retry_failed: try every video that has failed again, not only those whose failure may pass.
         spec: other keys of a job spec, e.g. `models={"profile": "small"}` or `gates={"black": {"max": 0.5}}`.
 
@@ -61,6 +64,10 @@ def curate(
     names, objects = _named(scorers)
     uris = [local_uri(os.fspath(each)) for each in ([videos] if isinstance(videos, str | os.PathLike) else videos)]
     data = spec | {"input": {**spec.get("input", {}), "uris": uris}, "output": os.fspath(output), "scorers": names}
+    if add:
+        data = adding_to(os.fspath(output), uris, names)
+        for change in _assignments(spec):
+            apply(data, change)
     job = parse_spec(data, "curate")
     job = job.with_input(retry_failed=True) if retry_failed else job
     job = with_preset(job, preset, warnings.warn) if preset else job

@@ -17,6 +17,7 @@ from curation.fetch.location import local_uri
 from curation.weights.implementations import PROFILES
 from pipelines.commands.main import KEPT, again
 from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
+from pipelines.job.spec.adding import adding_to
 from pipelines.job.spec.changes import apply
 from pipelines.job.spec.presets import with_preset
 
@@ -36,11 +37,13 @@ retry_option = click.option(
     is_flag=True,
     help="Try every video that has failed again. Without it, only those whose failure may pass, such as a download.",
 )
+_SPECS = (".yaml", ".yml")
 RETRY_FAILED = "input.retry_failed=true"
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("what", metavar="SPEC|FOLDER")
+@click.argument("more", metavar="[FOLDER]...", nargs=-1)
 @click.option("-o", "--output", metavar="OUT", help="Dataset folder or URL; replaces the spec's output.")
 @click.option(
     "--address",
@@ -63,6 +66,7 @@ RETRY_FAILED = "input.retry_failed=true"
 )
 @click.option("--preset", metavar="NAME", help="Add ready-made rules, e.g. paper (see `clipmill decide --help`).")
 @_scorer_option
+@click.option("--add", is_flag=True, help="Add these inputs to the dataset OUT, with the settings that it has.")
 @retry_option
 def command(
     what: str,
@@ -74,12 +78,14 @@ def command(
     preset: str | None = None,
     scorers: tuple[str, ...] = (),
     retry_failed: bool = False,
+    more: tuple[str, ...] = (),
+    add: bool = False,
 ) -> None:
     """Turn videos into a dataset of training clips, with shards and a report.
 
     SPEC is a job's YAML file (see `clipmill spec template`), or - for standard input. FOLDER (or a video, a glob, a
-    URL, or a list of videos: .csv .xlsx .txt .m3u .jsonl .parquet ...) is curated with the defaults. A job that was
-    stopped is resumed by the same command.
+    URL, or a list of videos: .csv .xlsx .txt .m3u .jsonl .parquet ...) is curated with the defaults, and there may
+    be several. A job that was stopped is resumed by the same command.
     """
     if detector:
         changes = (f"cuts.detector={detector}", *changes)
@@ -88,7 +94,7 @@ def command(
     if retry_failed:
         changes = (*changes, RETRY_FAILED)
     try:
-        spec = resolve(what, output, changes, scorers)
+        spec = resolve(what, output, changes, scorers, more=more, add=add)
         if preset:
             spec = with_preset(spec, preset, lambda line: click.echo(f"clipmill: {line}", err=True))
     except SpecError as error:
@@ -96,17 +102,33 @@ def command(
     run(spec, address)
 
 
-def resolve(what: str, output: str | None, changes: tuple[str, ...] = (), scorers: tuple[str, ...] = ()) -> Spec:
+def resolve(
+    what: str,
+    output: str | None,
+    changes: tuple[str, ...] = (),
+    scorers: tuple[str, ...] = (),
+    *,
+    more: tuple[str, ...] = (),
+    add: bool = False,
+) -> Spec:
     """The spec that the arguments of `clipmill curate` mean. Raises SpecError."""
+    if more and (specs := [each for each in (what, *more) if each == "-" or each.endswith(_SPECS)]):
+        raise SpecError(f"{specs[0]}: a spec takes no further arguments; list the inputs under its input.uris")
+    uris = [local_uri(each) for each in (what, *more)]
     if what == "-":
         data, where = read_yaml_text(sys.stdin.buffer.read(), "standard input"), "standard input"
-    elif what.endswith((".yaml", ".yml")):
+    elif what.endswith(_SPECS):
         data, where = read_yaml(what), what
+    elif add:
+        dataset = output or Spec.model_fields["output"].default
+        data, where = adding_to(dataset, uris, scorers), f"{dataset}/job.yaml"
     else:
-        data, where = {"input": {"uris": [local_uri(what)]}}, "defaults"
+        data, where = {"input": {"uris": uris}}, "defaults"
     if isinstance(data, dict):
         if output is not None:
             data["output"] = output
+        if add:
+            changes = (*changes, "input.add=true")
         for change in changes:
             apply(data, change)
         if scorers and isinstance(named := data.get("scorers") or [], list):

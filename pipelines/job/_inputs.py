@@ -12,13 +12,30 @@ from pipelines.job.errors import Refused
 from pipelines.job.sources.changed_files import changed_files
 from pipelines.job.sources.columns import widest
 from pipelines.job.sources.found import Reading
-from pipelines.job.sources.inputs import find_described, find_duplicates
+from pipelines.job.sources.inputs import absolute, find_described, find_duplicates, is_there
+from pipelines.job.sources.moved_files import moved_files
 from pipelines.job.sources.survey import Named, Survey, gather, survey
-from pipelines.job.spec import Spec
+from pipelines.job.spec import Spec, SpecError, parse_spec
+from pipelines.job.spec.changes import stored_job
 from pipelines.job.status.live import Progress
 from pipelines.job.store.commit import Committer, compact
+from pipelines.job.store.rename import rename_sources
 
 _QUIET_S = 3.0
+
+
+def with_earlier_inputs(spec: Spec) -> tuple[Spec, list[str]]:
+    """For `input.add`: the spec with the dataset's inputs before its own, and what to tell the user. Raises Refused."""
+    try:
+        earlier = parse_spec(stored_job(spec.output), f"{spec.output}/job.yaml").input.uris
+    except SpecError as error:
+        raise Refused(f"--add: {error}") from None
+    gone = [uri for uri in earlier if not is_there(uri)]
+    uris = dict.fromkeys(
+        absolute(uri) for uri in (*earlier, *spec.input.uris) if uri not in gone or uri in spec.input.uris
+    )
+    remarks = [f"the dataset's input {uri} is no longer there; its clips stay" for uri in gone]
+    return spec.with_input(uris=list(uris)), remarks
 
 
 def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
@@ -69,7 +86,7 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
 
     def compared(done: int, files: int) -> None:
         if progress.elapsed_s > _QUIET_S:
-            progress.stage = f"comparing files whose modification time has changed ({done}/{files})"
+            progress.stage = f"comparing files with those of the dataset ({done}/{files})"
             show(progress)
 
     def after(work: Survey, rows: list[dict[str, Any]], remarks: list[str]) -> Survey:
@@ -85,6 +102,10 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
         return survey(named, dataset, spec.input.retry_failed)
 
     work = survey(named, dataset, spec.input.retry_failed)
+    if moved := moved_files(work, dataset, spec.input.fps, compared):
+        rename_sources(dataset, moved)
+        named.remarks.append(f"{len(moved)} videos were renamed or moved; they keep their clips")
+        work = survey(named, dataset, spec.input.retry_failed)
     work = after(work, *changed_files(work, dataset, spec.input.fps, compared))
     duplicates = find_duplicates(work.alike, work.curated) if work.pending else {}
     named.remarks += named.parts.borrow(work.stored_duplicates() | duplicates)

@@ -17,7 +17,7 @@ from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
-from pipelines.job._inputs import pending_work, read_inputs, with_inputs
+from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._second_pass import deferred, job_rules, second_pass
 from pipelines.job._stored_clips import score_clips
 from pipelines.job.custom_scorers import with_scorers
@@ -90,7 +90,9 @@ def curate(spec: Spec, address: str | None = None, show: Show = lambda progress:
 
 
 def _curate(spec: Spec, address: str | None, show: Show) -> Dataset:
+    spec, remarks = with_earlier_inputs(spec) if spec.input.add else (spec, [])
     dataset, named = prepare(spec, show)
+    named.remarks += remarks
     spec = with_former_models(spec)
     with locked(dataset.storage):
         finish_compaction(dataset)

@@ -52,7 +52,7 @@ def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Calla
     remarks = [f"the content of {len(curated)} videos has changed; they are curated again"] if curated else []
     if finished:
         remarks.append(f"{len(finished)} downloads have finished; the clips of their unfinished files are removed")
-    changed.update(_having(sources, "duplicate_of", [*changed, *finished])["source_uri"].to_pylist())
+    changed.update(work.copies_of([*changed, *finished]))
     rows = [row for row in rows if row["source_uri"] not in changed]
     rows += [failed_row(uri, CHANGED, "its content has changed") for uri in sorted(changed)]
     for uri, whole in finished.items():

@@ -27,7 +27,7 @@ from curation.dataset.records import read_records
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.identity import source_id
-from curation.fetch.input_policy import Forbidden, enforce
+from curation.fetch.input_policy import Forbidden, enforce, from_environment
 from curation.fetch.location import file_system, local_path, local_uri, on_disk, readable
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.web_page import is_known_page
@@ -150,6 +150,21 @@ def absolute(uri: str) -> str:
     if not path.startswith("/") or "//" in path or "/." in path or path.endswith("/"):
         path = os.path.abspath(os.path.expanduser(path))  # slow, and lists are long
     return local_uri(path if path.isascii() and "\\" not in path else on_disk(path))
+
+
+def is_there(uri: str) -> bool:
+    """False if an input or a source is certain to be gone. Web servers are not asked."""
+    member = member_of(uri)
+    whole = absolute(member.archive if member else uri)
+    if is_web(whole):
+        return True
+    try:
+        if (policy := from_environment()) is not None:
+            policy.check(whole)
+        fs, path = file_system(whole)
+        return bool(fs.exists(path) or (any(character in path for character in "*?[") and fs.glob(path)))
+    except Exception:  # object stores have their own kinds
+        return True
 
 
 def _expand(uri: str, reading: Reading, skip: str | None) -> Iterator[pa.Table]:

@@ -20,6 +20,7 @@ from curation.fetch.pace import Pace
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources._given import CHANGED, Parts
 from pipelines.job.sources._unfinished import SUFFIX as UNFINISHED
+from pipelines.job.sources.found import Found
 from pipelines.job.sources.inputs import SourceFile
 from pipelines.job.sources.removed import NAME as REMOVED
 from pipelines.job.sources.removed import read_removed
@@ -81,6 +82,14 @@ class Survey:
         """Of the sources of `todo`, in its order."""
         return (version for (version,) in self._rows("SELECT version FROM pending ORDER BY uri"))
 
+    def perhaps_moved(self) -> tuple[list[str], list[Found]]:
+        """Uris of the dataset that the inputs no longer name, and sources that are new, as far as they share sizes."""
+        old = "FROM done ANTI JOIN named USING (uri) WHERE size > 0"
+        new = "FROM pending ANTI JOIN done USING (uri) WHERE size > 0"
+        uris = self._rows(f"SELECT uri {old} AND size IN (SELECT size {new}) ORDER BY uri")
+        files = self._rows(f"SELECT uri, size, version {new} AND size IN (SELECT size {old}) ORDER BY uri")
+        return [_text(uri) for (uri,) in uris], [Found(_text(uri), size, None, version) for uri, size, version in files]
+
     def resized(self) -> list[str]:
         """Uris of the sources whose size is not the one that they were curated with."""
         sql = "SELECT uri FROM named JOIN done USING (uri) WHERE named.size != done.size"
@@ -105,6 +114,11 @@ class Survey:
             SELECT uri, whole FROM partial ANTI JOIN named USING (uri) WHERE whole IN (SELECT uri FROM named)
         """
         return {_text(uri): _text(whole) for uri, whole in self._rows(sql)}
+
+    def copies_of(self, uris: list[str]) -> list[str]:
+        """The sources of the inputs that the dataset knows as copies of these."""
+        sql = "SELECT uri FROM done SEMI JOIN named USING (uri) WHERE duplicate_of IN (SELECT unnest(?::VARCHAR[]))"
+        return [_text(uri) for (uri,) in self._con.execute(sql, [uris]).fetchall()]
 
     def stored_duplicates(self) -> dict[str, str]:
         """`duplicates`, as far as the dataset knows them and the inputs describe the copy."""

@@ -24,8 +24,8 @@ class Scoring:
         return [f"--set={change}" for change in self.changes] + [f"--decision={self.decision}"] * bool(self.decision)
 
 
-def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
-    """The job of a dataset with these changes. Raises SpecError."""
+def stored_job(dataset: str) -> dict[str, Any]:
+    """The data in a dataset's `job.yaml`. Raises SpecError."""
     where = f"{dataset.rstrip('/')}/job.yaml"
     try:
         data = read_yaml_text(Storage(dataset).read("job.yaml"), where)
@@ -33,6 +33,14 @@ def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
         raise SpecError(f"{dataset} is not a dataset: it has no job.yaml") from None
     except (OSError, ValueError, ImportError) as error:
         raise SpecError(f"{where}: cannot be read ({error})") from None
+    if not isinstance(data, dict):
+        raise SpecError(f"{where}: is not a job spec")
+    return data
+
+
+def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
+    """The job of a dataset with these changes. Raises SpecError."""
+    data = stored_job(dataset)
     for change in changes:
         if change.partition("=")[0].partition(".")[0].strip() not in _SECTIONS:
             raise SpecError(f"--set {change}: here only keys of {', '.join(_SECTIONS)} can be set")
@@ -43,7 +51,7 @@ def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
             kept = [each for each in before if each in named or str(each).rpartition(":")[2] not in short]
             data["scorers"] = kept + [each for each in named if each not in kept]
     data["output"] = dataset
-    return parse_spec(data, where)
+    return parse_spec(data, f"{dataset.rstrip('/')}/job.yaml")
 
 
 def named_scorers(changes: Iterable[str]) -> list[str]:

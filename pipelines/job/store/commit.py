@@ -157,14 +157,16 @@ def compact(dataset: Dataset, complete: Complete = lambda clips: clips, spent: S
     `spent`: files of `clips/` that `complete` has taken its columns from; they go when the new rows are there.
     """
     finish_compaction(dataset)
-    _compact_sources(dataset)
+    compact_sources(dataset)
     _remove_orphans(dataset, _compact_clips(dataset, complete, spent))
 
 
-def _compact_sources(dataset: Dataset) -> None:
+def compact_sources(dataset: Dataset, without: pa.Array | None = None) -> None:
     """One file, sorted by uri. Written before the small files go: a kill in between leaves rows twice, and
-    `Dataset.sources` takes one of them."""
+    `Dataset.sources` takes one of them. `without`: uris whose rows are deleted."""
     table = dataset.sources()
+    if without is not None:
+        table = table.filter(~pc.field("source_uri").isin(without))
     for name, start in _numbered(table.num_rows):
         dataset.storage.write(f"sources/{name}", parquet_bytes(table.slice(start, ROWS_PER_FILE).combine_chunks()))
     keep = {name for name, _ in _numbered(table.num_rows)}

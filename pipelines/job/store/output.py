@@ -40,12 +40,20 @@ def open_output(spec: Spec) -> Storage:
     """
     storage = _output(spec)
     try:
-        spec = with_text_detector(spec).with_input(retry_failed=False)
+        adds = spec.input.add
+        spec = with_text_detector(spec).with_input(add=False, retry_failed=False)
         if storage.is_local:
             os.makedirs(storage.path(), exist_ok=True)
         if storage.exists("job.yaml"):
             theirs = read_yaml(storage.read("job.yaml"))
             differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
+            if adds and "input.uris" in differing:
+                differing.remove("input.uris")
+            if "input.uris" in differing:
+                raise Refused(
+                    f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
+                    "to add these inputs to it, with its settings, use --add; or choose another output folder"
+                )
             if differing and (command := _scoring_command(spec, theirs, differing)):
                 raise Refused(f"{spec.output} holds this job without some of its scores; add them with: {command}")
             if differing:

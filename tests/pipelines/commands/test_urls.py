@@ -30,7 +30,7 @@ NAMES_A_PATH = re.compile(r"dataset|dir|file|folder|input|output|path|picture|sh
 TAKES_URLS = {
     "ablate": "dataset",
     "browse": "dataset",
-    "curate": "what output",
+    "curate": "what more output",
     "dashboard": "datasets",
     "decide": "dataset",
     "diff": "names",
