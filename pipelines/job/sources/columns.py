@@ -64,6 +64,8 @@ class Columns:
                 found[name], kind = value, self._types.get(name)
                 if kind != "text":
                     self._types[name] = widest(kind, self._type(name, value, has_semicolons))
+                    if kind in ("integer", "number") and self._types[name] == "text":
+                        self._say(f"the column {name} is text, because {str(value)[:40]!r} is not a number")
         return found
 
     def types(self) -> dict[str, str]:

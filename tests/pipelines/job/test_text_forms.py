@@ -119,6 +119,13 @@ def test_times_in_other_spellings(tmp_path: Path, header: str, cells: str, span:
     assert [entries[0][0] for entries in described(tmp_path / "list.csv").values()] == [span]
 
 
+def test_the_cell_that_turns_numbers_into_text_is_named(tmp_path: Path) -> None:
+    (tmp_path / "list.csv").write_text("uri,score\na.mp4,4.5\nb.mp4,(0.75)\n")
+    said: list[str] = []
+    described(tmp_path / "list.csv", said)
+    assert said == ["the column score is text, because '(0.75)' is not a number"]
+
+
 def test_milliseconds_that_could_be_two_times_are_refused(tmp_path: Path) -> None:
     (tmp_path / "list.csv").write_text('uri,start_ms,end_ms\na.mp4,0,"2,500"\n')
     with pytest.raises(InputError, match="line 2: '2,500' ms could be two times"):
