@@ -6,8 +6,9 @@ bytes and in number, and frames are asked for a few clips at a time. Whatever is
 """
 
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, cast
 
@@ -17,6 +18,7 @@ from av.video.frame import VideoFrame
 
 from curation._source_rows import _about_fields, _clip_row, _Clock, _identify, _properties
 from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
+from curation.clips.delivery import plan_delivery
 from curation.clips.spans import Spans, disjoint, id_with_spans
 from curation.clips.validate import failure_of
 from curation.cuts import detector
@@ -32,9 +34,10 @@ from curation.errors import CannotDecode
 from curation.moved import former
 from curation.scorers.built_in import SCORERS
 from curation.scorers.overlays.overlays import SourceLayout, source_layout
-from curation.scoring.plan import Task
+from curation.scoring.cropping import cropped_frames
+from curation.scoring.plan import Task, only
 from curation.scoring.runner import in_this_process
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Context, LumaFrames
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Context, LumaFrames, follows_crop
 from curation.video.combing import CombWatch
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
@@ -62,6 +65,9 @@ class SourceSettings:
         thresholds: of the `paper` detector's passes; None for its defaults.
         small_frames: keep the 2 fps frames of each clip for the learned flow.
         overlays: with `motion`, also find logos and subtitles, which loads a text detector.
+        crop_limit: of the decision whose crops the scorers see, as for `plan_delivery`; None for whole frames.
+        cropped_key_frames: a later stage looks at the first, middle and last frame inside the crop.
+        columns: with `motion`, score only these; None for all.
         segment_bytes, segment_clips: a segment is closed when it holds this much.
     """
 
@@ -79,6 +85,9 @@ class SourceSettings:
     thresholds: Sequence[float] | None = None
     overlays: bool = False
     exact_key_frames: bool = True  # else the nearest 2 fps luma frames do, which saves a second decode
+    crop_limit: float | None = None
+    cropped_key_frames: bool = False
+    columns: Collection[str] | None = None
 
     @property
     def decodes_key_frames(self) -> bool:
@@ -298,7 +307,10 @@ class _SharedFrameScorers:
         tasks = [
             Task(each, tuple(each.columns), {}) for each in scorers if settings.overlays or not each.only_with_role
         ]
-        self._runners = [in_this_process(task, Context(), {}) for task in tasks]
+        tasks = tasks if settings.columns is None else only(tasks, settings.columns)
+        runners = [in_this_process(task, Context(), {}) for task in tasks]
+        self._before_crop = list(takewhile(lambda runner: not follows_crop(runner.scorer.frames), runners))
+        self._after_crop = runners[len(self._before_crop) :]
         self.need_frames = settings.motion or settings.small_frames
 
     def score(
@@ -317,18 +329,25 @@ class _SharedFrameScorers:
             if self.need_frames:
                 used, small = frames.small(grid)
                 clip.small = small, (used - start_pts) * float(info.time_base)
-            for runner in self._runners:
+            for runner in self._before_crop:
+                runner.run([clip])
+            self._crop(clip)
+            for runner in self._after_crop:
                 runner.run([clip])
         except CannotDecode as error:
             self.fail(clip, error.reason)
         clip.luma, clip.source = None, {}
         apply_gates(clip, self._settings.gates)
-        if not self._settings.small_frames:
-            clip.small = None
+        clip.keep_frames(key_frames=True, small_frames=self._settings.small_frames)
 
     def fail(self, clip: FinishedClip, reason: str) -> None:
-        for runner in self._runners:
+        for runner in (*self._before_crop, *self._after_crop):
             runner.fail(clip, reason)
+
+    def _crop(self, clip: FinishedClip) -> None:
+        delivery = plan_delivery(clip.row, self._settings.crop_limit)
+        if delivery.is_cropped:
+            clip.cropped = cropped_frames(clip, delivery.box, key_frames=self._settings.cropped_key_frames)
 
 
 def damage_in(info: VideoInfo, frames: FilmFrames, span: ClipSpan) -> ClipFailure | None:

@@ -6,19 +6,19 @@ of 255), and 2 fps frames that the search for cuts had decoded without the loop 
 from the clip alone, without the evidence of the source's other shots.
 """
 
-import tempfile
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 
+from curation.clips.delivery import plan_delivery
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
 from curation.scoring.scorer import LumaFrames
 from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SourceSettings, _SharedFrameScorers
+from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma, collecting
-from curation.video.probe import VideoInfo, probe
+from curation.video.probe import VideoInfo
 from curation.video.telecine import CYCLE
 
 
@@ -26,7 +26,7 @@ class StoredClipStage:
     """Gives clips back what the later stages look at, and the scores that need no model."""
 
     def __init__(self, settings: SourceSettings) -> None:
-        """Of the settings count `motion`, `gates`, `key_frames` and `small_frames`."""
+        """Of the settings count those on scores, gates, frames and the crop."""
         self.settings = settings
         self._scorers = _SharedFrameScorers(settings)
 
@@ -38,26 +38,25 @@ class StoredClipStage:
             film_frames: how many frames the clip's film has.
         """
         chosen = self.settings
-        with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
-            path = Path(folder) / "clip.mp4"
-            path.write_bytes(clip.data)
-            try:
-                info = probe(path)
+        # The 2 fps frames of a crop take their detail from the luma frames.
+        needs_luma = chosen.motion or (chosen.small_frames and plan_delivery(clip.row, chosen.crop_limit).is_cropped)
+        try:
+            with probed(clip.data) as info:
                 frames = FilmFrames(info, small_short_side_px=SMALL_SHORT_SIDE_PX)
                 grid = _film_grid(info, clip.row, film_frames) if self._scorers.need_frames else info.pts[:0]
                 keys = _key_pts(info, clip.row) if chosen.key_frames else []
                 luma = ClipLuma(info, np.arange(info.frames), grid)
-                with collecting(frames, [luma] if chosen.motion else []):
+                with collecting(frames, [luma] if needs_luma else []):
                     frames.prefetch(grid, keys, KEY_SHORT_SIDE_PX)
                 pictures = dict(frames.full(keys, short_side_px=KEY_SHORT_SIDE_PX)) if keys else {}
                 if all(pts in pictures for pts in keys):
                     clip.frames = [pictures[pts] for pts in keys]
                 clip.luma = LumaFrames(*luma.frames())
                 self._scorers.score(clip, info, frames, grid, int(info.pts[0]))
-            except CannotDecode as error:
-                self._scorers.fail(clip, error.reason)
-            except Exception as error:  # the boundary of one item, whatever it does to a library
-                self._scorers.fail(clip, f"internal_error: {type(error).__name__}: {error}")
+        except CannotDecode as error:
+            self._scorers.fail(clip, error.reason)
+        except Exception as error:  # the boundary of one item, whatever it does to a library
+            self._scorers.fail(clip, f"internal_error: {type(error).__name__}: {error}")
 
 
 def _key_pts(info: VideoInfo, row: dict[str, Any]) -> list[int]:

@@ -45,8 +45,7 @@ def score_block(
             if said.messages:
                 note.setdefault("warnings", []).extend(said.messages)
             for clip in segment.clips:
-                clip.frames = clip.frames if key_frames else []
-                clip.small = clip.small if small_frames else None
+                clip.keep_frames(key_frames=key_frames, small_frames=small_frames)
             clips = pack(segment)
         answers.append(message(kind, uri, note, clips))
     return pa.concat_tables(answers)

@@ -5,13 +5,15 @@ from shared memory without copying them. A source's report and every receipt are
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, Literal
 
 import numpy as np
 import pyarrow as pa
+from curation.clips.delivery import Box
 
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.segment import Segment
+from curation.scoring.finished_clip import Cropped, FinishedClip
 
 Kind = Literal["segment", "report", "receipt", "abort"]
 
@@ -23,15 +25,23 @@ MESSAGE = pa.schema(
         pa.field("clips", pa.large_binary()),  # Arrow IPC stream of the clips' rows with _MEDIA
     ]
 )
-_MEDIA = pa.schema(
+_FRAMES = pa.schema(
     [
-        pa.field("data", pa.large_binary()),
-        pa.field("thumbnail", pa.large_binary()),
         pa.field("pictures", pa.large_list(pa.large_binary())),
         pa.field("picture_shapes", pa.list_(pa.list_(pa.int32()))),
         pa.field("small", pa.large_binary()),
         pa.field("small_shape", pa.list_(pa.int32())),
         pa.field("small_times_s", pa.list_(pa.float64())),
+    ]
+)
+_CROPPED = "cropped_"
+_MEDIA = pa.schema(
+    [
+        pa.field("data", pa.large_binary()),
+        pa.field("thumbnail", pa.large_binary()),
+        *_FRAMES,
+        pa.field("crop", pa.list_(pa.int32())),
+        *(field.with_name(_CROPPED + field.name) for field in _FRAMES),
     ]
 )
 
@@ -66,12 +76,10 @@ def pack(segment: Segment) -> pa.Buffer:
     # Never a memoryview: `pa.array` does not release one, so every segment would stay in the worker's memory.
     media["data"] = [bytes(clip.data) for clip in segment.clips]
     media["thumbnail"] = [bytes(clip.thumbnail) for clip in segment.clips]
-    media["pictures"] = [[picture.tobytes() for picture in clip.frames] for clip in segment.clips]
-    media["picture_shapes"] = [[picture.shape for picture in clip.frames] for clip in segment.clips]
-    small = [clip.small for clip in segment.clips]
-    media["small"] = [None if each is None else each[0].tobytes() for each in small]
-    media["small_shape"] = [None if each is None else each[0].shape for each in small]
-    media["small_times_s"] = [None if each is None else each[1] for each in small]
+    media |= _packed_frames(segment.clips)
+    cropped = [clip.cropped for clip in segment.clips]
+    media["crop"] = [None if each is None else list(each.box) for each in cropped]
+    media |= _packed_frames(cropped, _CROPPED)
     schema = pa.schema([*segment.schema, *_MEDIA], segment.schema.metadata)
     arrays = [pa.array(columns[field.name], field.type) for field in segment.schema]
     arrays += [pa.array(media[field.name], field.type) for field in _MEDIA]
@@ -88,17 +96,38 @@ def unpack(source_id: str, index: int, clips: pa.Buffer) -> Segment:
     rows, table = table.select(range(split)), table.select(range(split, table.num_columns))
     finished = []
     for k, row in enumerate(rows.to_pylist()):
-        pictures = [
-            np.frombuffer(picture.as_buffer(), np.uint8).reshape(shape)
-            for picture, shape in zip(
-                table["pictures"][k].values or (), table["picture_shapes"][k].as_py() or (), strict=True
-            )
-        ]
         data, thumbnail = (memoryview(table[name][k].as_buffer()) for name in ("data", "thumbnail"))
-        small = None
-        if table["small"][k].is_valid:
-            shape = table["small_shape"][k].as_py()
-            frames = np.frombuffer(table["small"][k].as_buffer(), np.uint8).reshape(shape)
-            small = frames, np.array(table["small_times_s"][k].as_py())
-        finished.append(FinishedClip(row, data, thumbnail, pictures, small))
+        clip = FinishedClip(row, data, thumbnail, *_unpacked_frames(table, k))
+        if box := table["crop"][k].as_py():
+            clip.cropped = Cropped(Box(*box), *_unpacked_frames(table, k, _CROPPED))
+        finished.append(clip)
     return Segment(source_id, index, finished, rows.schema)
+
+
+def _packed_frames(views: Sequence[FinishedClip | Cropped | None], prefix: str = "") -> dict[str, list[Any]]:
+    """The columns of `_FRAMES`."""
+    frames = [view.frames if view else [] for view in views]
+    small = [view.small if view else None for view in views]
+    columns: dict[str, list[Any]] = {
+        "pictures": [[picture.tobytes() for picture in each] for each in frames],
+        "picture_shapes": [[picture.shape for picture in each] for each in frames],
+        "small": [None if each is None else each[0].tobytes() for each in small],
+        "small_shape": [None if each is None else each[0].shape for each in small],
+        "small_times_s": [None if each is None else each[1] for each in small],
+    }
+    return {prefix + name: values for name, values in columns.items()}
+
+
+def _unpacked_frames(
+    table: pa.Table, row: int, prefix: str = ""
+) -> tuple[list[np.ndarray], tuple[np.ndarray, np.ndarray] | None]:
+    """`frames` and `small` of one clip."""
+    cells = {name: table[prefix + name][row] for name in _FRAMES.names}
+    pictures = [
+        np.frombuffer(picture.as_buffer(), np.uint8).reshape(shape)
+        for picture, shape in zip(cells["pictures"].values or (), cells["picture_shapes"].as_py() or (), strict=True)
+    ]
+    if not cells["small"].is_valid:
+        return pictures, None
+    small = np.frombuffer(cells["small"].as_buffer(), np.uint8).reshape(cells["small_shape"].as_py())
+    return pictures, (small, np.array(cells["small_times_s"].as_py()))

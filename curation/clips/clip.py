@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Literal
 
-from curation.dataset.schema import Scan
+from curation.video.scan import Scan
 
 Mode = Literal["smart", "keyframe", "exact"]
 MODES: tuple[Mode, ...] = ("smart", "keyframe", "exact")

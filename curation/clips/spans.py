@@ -14,8 +14,8 @@ from curation.clips.clip import ClipSpan, Mode
 from curation.clips.plan import Plan, plan
 from curation.cuts.continuity import cuts_and_candidates
 from curation.cuts.cut import Cut, CutDetector, cut_time_s
-from curation.dataset.entries import Entry
 from curation.errors import CannotDecode
+from curation.fetch.entry import Entry
 from curation.fetch.identity import ID_BYTES
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo

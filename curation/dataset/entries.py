@@ -7,11 +7,13 @@ import json
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any
 
 import pyarrow as pa
 
 from curation.dataset.numbers import Mark, number_of
+from curation.fetch.entry import Entry as Entry
+from curation.fetch.entry import Span as Span
 
 CAPTION = "caption_source"
 TYPES = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "text": pa.string()}
@@ -19,17 +21,6 @@ MARK = b"from_input"
 """In the metadata of the fields of `clips/` that the inputs gave."""
 MISSING = frozenset(("nan", "n/a", "na", "null", "none", "#n/a", "#nv", "#div/0!", "#value!", "#num!", "#ref!"))
 """In lower case: what stands for no value in a column of numbers or booleans."""
-
-Span = tuple[float, float | None]
-"""Start and end in seconds from the video's first frame; None: its end."""
-
-
-class Entry(NamedTuple):
-    """One row of a list, or one of the clips that the row names."""
-
-    span: Span | None
-    row: dict[str, Any]
-    """What its clips carry."""
 
 
 @dataclass(frozen=True)

@@ -2,11 +2,11 @@
 
 A score is three columns: the value, `<column>_error` (why there is none) and `<column>_model` (what measured it).
 Exactly one of value and error is set once a stage has looked at a clip; neither is set when the stage was off or a
-gate stopped the clip before it.
+gate stopped the clip before it. A score of the delivered image also has `<column>_scored_on`, the crop that it saw.
 """
 
 import json
-from typing import Any, Literal, get_args
+from typing import Any, get_args
 
 import pyarrow as pa
 
@@ -16,11 +16,9 @@ from curation.scorers.captions.kinds import clip_caption as clip_caption
 from curation.scoring.column import Column, all_fields, is_score
 from curation.scoring.column import field as _field
 from curation.scoring.dependencies import columns_of
+from curation.video.scan import Scan as Scan
 
 VERSION = 1
-
-Scan = Literal["progressive", "deinterlaced", "detelecined", "interlaced"]
-"""What a clip's pictures are, of the score `scan`."""
 
 
 Score = Column
@@ -37,7 +35,7 @@ _COLUMNS = (
         "low",
         beside=(
             _field("nearest_clip", pa.string(), "clip_id of the clip that near_duplicate is the similarity to"),
-            _field("nearest_by", pa.string(), "the embedding and fingerprint models that were compared"),
+            _field("nearest_by", pa.string(), "the models that were compared, and the embedding's crop"),
         ),
     ),
     Score(

@@ -10,6 +10,7 @@ import pyarrow as pa
 from curation.clips.delivery import crop_loss, delivered_rate, even_span
 from curation.dataset import schema
 from curation.decisions.sampling_rules import BALANCE, SPLIT
+from curation.scoring.column import SCORED_ON
 
 BOOLEAN = ("false", "true")
 OTHER = "(other)"
@@ -133,7 +134,8 @@ _COMMON = ("height", "width", "duration_s", "frames", "rate_fps", "has_audio", "
 
 def is_joined(column: schema.Score) -> bool:
     """Whether a column was computed elsewhere and joined to the dataset."""
-    return isinstance(column, Column) and column.name not in BUILT_IN and not column.name.endswith(("_error", "_model"))
+    of_a_score = column.name.endswith(("_error", "_model", SCORED_ON))
+    return isinstance(column, Column) and column.name not in BUILT_IN and not of_a_score
 
 
 def suggested(columns: Iterable[schema.Score]) -> list[str]:

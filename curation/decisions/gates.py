@@ -12,4 +12,4 @@ def apply_gates(clip: FinishedClip, gates: Sequence[Rule]) -> None:
     row = clip.row | {"media_size": len(clip.data)}
     clip.row["gate"] = row.get("gate") or next((gate.score for gate in gates if breaks(gate, row)), None)
     if clip.row["gate"]:
-        clip.frames, clip.small = [], None
+        clip.keep_frames(key_frames=False, small_frames=False)

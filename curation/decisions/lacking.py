@@ -71,13 +71,18 @@ def written_columns(columns: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def lacking(clips: pa.Table, wanted: Mapping[str, Measure]) -> dict[str, np.ndarray]:
-    """Per column of `wanted`, a bool (clips,) that is true where the clip does not have it from that model."""
+def lacking(
+    clips: pa.Table, wanted: Mapping[str, Measure], stale: Mapping[str, np.ndarray] | None = None
+) -> dict[str, np.ndarray]:
+    """Per column of `wanted`, a bool (clips,) that is true where the clip does not have it from that model.
+
+    `stale`: see `curation.decisions.stale.stale_scores`; these count as lacking too.
+    """
     found: dict[str, np.ndarray] = {}
     for column, measure in wanted.items():
         same = pc.fill_null(pc.equal(clips[f"{column}_model"], measure.model), False)
         failed = pc.fill_null(pc.match_substring_regex(clips[f"{column}_error"], f"^({'|'.join(FAILURES)})"), False)
-        found[column] = ~np.asarray(same) | np.asarray(failed)
+        found[column] = ~np.asarray(same) | np.asarray(failed) | (stale or {}).get(column, False)
         for name in found.keys() & measure.inputs:
             found[column] |= found[name]
     return found

@@ -14,9 +14,9 @@ from curation.scorers.overlays.scorer import Bars, Overlays
 from curation.scorers.quality.scorer import Quality
 from curation.scorers.similarity import Similarity
 from curation.scorers.text.scorer import Text
-from curation.scoring.scorer import Scorer
+from curation.scoring.dependencies import recording_crops
 
-SCORERS: tuple[Scorer, ...] = (
+SCORERS = recording_crops(
     Continuity(),
     Flaws(),
     Bars(),
@@ -33,4 +33,6 @@ SCORERS: tuple[Scorer, ...] = (
     Aesthetic(),
     Similarity(),
 )
-"""In the order in which they run: by stage, and each after those whose columns it reads."""
+"""In the order in which they run: by stage, and each after those whose columns it reads.
+
+Those that find the crop come before the first one that sees it."""

@@ -1,5 +1,6 @@
 """A column that a scorer gives: its description, its Parquet fields, and which values fit it."""
 
+import dataclasses
 import json
 from dataclasses import dataclass, replace
 from typing import Any, Literal
@@ -11,6 +12,8 @@ from curation.errors import CannotScore
 
 Kind = Literal["number", "per_frame", "label", "text", "vector"]
 NON_FINITE = "non_finite"
+SCORED_ON = "_scored_on"
+"""Ends the name of the field that records which crop a score saw."""
 TYPES = {
     "number": pa.float32(),
     "per_frame": pa.list_(pa.float32()),
@@ -52,11 +55,21 @@ class Column:
     made_of: tuple[str, ...] = ()
     beside: tuple[pa.Field, ...] = ()
     _needs: tuple[str, ...] = ()  # of a user's scorer: stored, since an input can change while its code is absent
+    _records_crop: bool = dataclasses.field(default=False, kw_only=True)
 
     @property
     def column(self) -> str:
         """Its name in Parquet."""
         return self.name.replace(".", "_")
+
+    @property
+    def scored_on(self) -> str | None:
+        """The field that records its crop; None for a column that does not depend on one."""
+        return self.column + SCORED_ON if self._records_crop else None
+
+    def recording_crop(self) -> "Column":
+        """The same column with the field `scored_on`."""
+        return replace(self, _records_crop=True)
 
     def needing(self, inputs: tuple[str, ...]) -> "Column":
         """The same column, whose stored field names the columns that it is computed from."""
@@ -67,6 +80,8 @@ class Column:
         about = {"unit": self.unit, "doc": self.doc}
         if self._needs:
             about["needs"] = json.dumps(self._needs)
+        if self.scored_on:
+            about["scored_on"] = self.scored_on
         if is_score(self):
             about |= {"score": self.name, "better": self.better or ""}
             about |= {"frames": self.frames, "labels": json.dumps(self.labels)}
@@ -84,7 +99,11 @@ def is_score(column: Column) -> bool:
 
 def all_fields(column: Column) -> list[pa.Field]:
     """Everything that is written when the column is."""
-    return [*column.fields(), *column.beside]
+    fields = [*column.fields(), *column.beside]
+    if column.scored_on:
+        doc = f"left,top,width,height of the crop that {column.name} saw; null for the whole frame"
+        fields.append(field(column.scored_on, pa.string(), doc, "px"))
+    return fields
 
 
 def failure(reason: str, detail: str) -> CannotScore:

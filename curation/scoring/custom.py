@@ -19,7 +19,7 @@ from typing import Any
 import cloudpickle
 
 from curation.scoring.column import TYPES, Column
-from curation.scoring.dependencies import inputs_of
+from curation.scoring.dependencies import inputs_of, recording_crops
 from curation.scoring.scorer import SOURCE, ClipInput, Context, Frames, Scorer
 
 ENTRY_POINTS = "clipmill.scorers"
@@ -83,6 +83,7 @@ class Packed(Scorer):
         for key in inspect.get_annotations(Scorer):
             setattr(self, key, getattr(scorer, key))
         self.columns = [each.needing(inputs_of(scorer, each)) for each in scorer.columns]
+        recording_crops(self)
         self.weights = [Path(path).expanduser().absolute() for path in scorer.weights]
         self.stage = None if scorer.stage == SOURCE else scorer.stage
         self.loads_model = type(scorer).setup is not Scorer.setup

@@ -4,7 +4,7 @@ import graphlib
 from collections.abc import Iterable
 
 from curation.scoring.column import Column
-from curation.scoring.scorer import Scorer
+from curation.scoring.scorer import Scorer, follows_crop
 
 
 def columns_of(scorers: Iterable[Scorer]) -> dict[str, Column]:
@@ -25,3 +25,13 @@ def in_order(scorers: list[Scorer]) -> list[Scorer]:
         needed = {place.get(name, number) for column in scorer.columns for name in inputs_of(scorer, column)}
         order.add(number, *sorted(needed - {number}))
     return [scorers[number] for number in order.static_order()]
+
+
+def recording_crops(*scorers: Scorer) -> tuple[Scorer, ...]:
+    """Give the field `scored_on` to the columns of the scorers that see the crop, or read a column that did."""
+    recorded: set[str] = set()
+    for scorer in scorers:
+        if follows_crop(scorer.frames) or recorded.intersection(scorer.needs):
+            scorer.columns = tuple(column.recording_crop() for column in scorer.columns)
+            recorded.update(columns_of([scorer]))
+    return scorers

@@ -1,11 +1,28 @@
 """A clip on its way from the cut through the scoring stages to the writer."""
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from curation.scoring.scorer import LumaFrames
+
+if TYPE_CHECKING:
+    from curation.clips.delivery import Box
+
+
+@dataclass
+class Cropped:
+    """The part of a clip that is delivered, with its own `frames` and `small` as in `FinishedClip`."""
+
+    box: "Box"
+    frames: list[np.ndarray] = field(default_factory=list)
+    small: tuple[np.ndarray, np.ndarray] | None = None
+
+    @property
+    def scored_on(self) -> str:
+        """What a score of these frames records."""
+        return ",".join(map(str, self.box))
 
 
 @dataclass
@@ -19,6 +36,7 @@ class FinishedClip:
         frames: first, middle and last frame, (H, W, 3) RGB uint8, where a later stage needs them; else empty.
         small: the frames of the 2 fps grid, (N, h, w, 3) RGB uint8, and their times in seconds (N,), where a later
             stage needs them; else None.
+        cropped: None unless the job's decision crops the clip.
         luma, source: as in `ClipInput`, while the source stage scores the clip.
     """
 
@@ -27,11 +45,23 @@ class FinishedClip:
     thumbnail: bytes | memoryview
     frames: list[np.ndarray] = field(default_factory=list)
     small: tuple[np.ndarray, np.ndarray] | None = None
+    cropped: Cropped | None = None
     luma: LumaFrames | None = field(default=None, repr=False, compare=False)
     source: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
     @property
     def nbytes(self) -> int:
         """Bytes that the clip holds in memory."""
-        pictures = sum(frame.nbytes for frame in self.frames) + (0 if self.small is None else self.small[0].nbytes)
-        return len(self.data) + len(self.thumbnail) + pictures
+        images = [image for view in self._views for image in view.frames]
+        images += [view.small[0] for view in self._views if view.small is not None]
+        return len(self.data) + len(self.thumbnail) + sum(image.nbytes for image in images)
+
+    def keep_frames(self, *, key_frames: bool, small_frames: bool) -> None:
+        """Free the frames that no later stage needs."""
+        for view in self._views:
+            view.frames = view.frames if key_frames else []
+            view.small = view.small if small_frames else None
+
+    @property
+    def _views(self) -> "list[FinishedClip | Cropped]":
+        return [self] if self.cropped is None else [self, self.cropped]

@@ -8,10 +8,11 @@ from typing import Any
 from curation.errors import CannotDecode, CannotScore
 from curation.scoring.batching import Batches
 from curation.scoring.clip_input import clip_input
+from curation.scoring.column import SCORED_ON
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.loaded import load
 from curation.scoring.plan import Task
-from curation.scoring.scorer import ClipInput, Context, Scorer
+from curation.scoring.scorer import ClipInput, Context, Scorer, follows_crop
 
 
 @dataclass
@@ -56,6 +57,15 @@ class Runner:
 
     def _write(self, clip: FinishedClip, columns: Mapping[str, Any]) -> None:
         clip.row |= {f"{column}_model": model for column, model in self.models.items()} | dict(columns)
+        for column in self.scorer.columns:
+            if column.scored_on and column.column in self.models:
+                clip.row[column.scored_on] = self._crop_seen(clip)
+
+    def _crop_seen(self, clip: FinishedClip) -> str | None:
+        """A scorer without frames has seen what the columns that it reads have."""
+        if follows_crop(self.scorer.frames):
+            return clip.cropped.scored_on if clip.cropped else None
+        return next(filter(None, (clip.row.get(name + SCORED_ON) for name in self.scorer.needs)), None)
 
 
 def in_this_process(task: Task, context: Context, models: dict[str, Any]) -> Runner:

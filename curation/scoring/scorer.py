@@ -1,7 +1,7 @@
 """What a scorer is. Built-in scorers (`curation/scorers/`) and users' own implement the same class."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 from curation.scoring.column import Column
 
 if TYPE_CHECKING:
+    from curation.clips.delivery import Box
     from curation.weights.registry import Choice
 
 SOURCE = "source"
@@ -21,7 +22,7 @@ STAGES = (SOURCE, "text", "flow", "captions", "images")
 
 @dataclass(frozen=True)
 class Frames:
-    """The frames that a scorer looks at.
+    """The frames that a scorer looks at. Where the job's decision crops a clip, they show what is inside the crop.
 
     `Frames()` and `Frames(fps=2, short_side=128)`, or smaller, come from the decode that the job does anyway.
     Anything else decodes the clip again.
@@ -31,11 +32,13 @@ class Frames:
         short_side: in pixels, at most. Frames are never enlarged.
         exact: False if grey frames up to half a second from the first, middle and last one do as well. That can save
             a decode.
+        whole: the whole stored frame, also of a clip that is cropped.
     """
 
     fps: float | None = None
     short_side: int = 480
     exact: bool = True
+    whole: bool = False
 
     def __post_init__(self) -> None:
         if self.short_side < 2 or (self.fps is not None and not self.fps > 0):
@@ -63,6 +66,11 @@ class LumaFrames(NamedTuple):
     run: NDArray[np.uint8]
 
 
+def follows_crop(wanted: Frames | None) -> bool:
+    """Whether these frames depend on the clip's crop."""
+    return wanted is not None and not wanted.whole
+
+
 @dataclass(frozen=True)
 class ClipInput:
     """What a scorer gets of one clip.
@@ -70,11 +78,12 @@ class ClipInput:
     Attributes:
         frames: (N, H, W, 3) RGB, upright; N is 0 if the scorer asks for none.
         times: (N,) seconds from the clip's start.
-        data: the clip as an MP4 file, with its audio.
+        data: the stored clip as an MP4 file, with its audio.
         row: the clip's columns so far, by their names in Parquet. A missing value is None or absent.
         luma: for a scorer with `needs_luma`.
         source: what the decode of the whole source video has shown: its `layout` of bars and logos, and the clip's
             `continuity`. Empty in later stages and for stored clips, so a scorer must also work without it.
+        crop: the part of the stored frame that `frames` show, as (left, top, width, height); None for all of it.
     """
 
     frames: NDArray[np.uint8]
@@ -83,12 +92,24 @@ class ClipInput:
     row: Mapping[str, Any]
     luma: LumaFrames | None = field(default=None, repr=False)
     source: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    crop: "Box | None" = None
 
     def sample(self, wanted: Frames, threads: int = 1) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
         """Decode other frames than the declared ones; returns them and their times. Raises CannotDecode."""
-        from curation.video.clip_frames import sample_clip  # the decoders, which a declaration does not need
+        from curation.video.clip_frames import sample_clip, sample_part  # decoders, which a declaration does not need
 
-        return sample_clip(self.data, wanted.fps, wanted.short_side, threads=threads)
+        if self.crop is None or wanted.whole:
+            return sample_clip(self.data, wanted.fps, wanted.short_side, threads=threads)
+        return sample_part(self.data, wanted.fps, wanted.short_side, self.crop.cut, threads=threads)
+
+    def cropped_data(self) -> bytes:
+        """The MP4 of what `frames` show. A crop costs an encode. Raises CannotDecode."""
+        from curation.clips.delivery import plan_delivery
+        from curation.clips.render import render
+
+        if self.crop is None:
+            return bytes(self.data)
+        return render(bytes(self.data), replace(plan_delivery(self.row, None), box=self.crop))
 
 
 @dataclass(frozen=True)

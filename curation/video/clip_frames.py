@@ -5,10 +5,11 @@ instead of being sent raw frames. Times, rotation and pixel shape are handled as
 """
 
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import cv2
 import numpy as np
 from numpy.typing import NDArray
 
@@ -49,9 +50,46 @@ def sample_clip(
     """
     with probed(data) as info:
         frames = FilmFrames(info, small_short_side_px=short_side_px, threads=threads)
-        ends = info.pts[[0, (info.frames - 1) // 2, -1]]
-        used, pictures = frames.small(np.unique(ends) if rate_fps is None else frames.grid(rate_fps))
+        used, pictures = frames.small(_wanted_pts(frames, rate_fps))
     if len(pictures) == 0:
         raise CannotDecode("no_frames", "no frame of the clip can be decoded")
     used, first = np.unique(used, return_index=True)
     return pictures[first], (used - info.pts[0]) * float(info.time_base)
+
+
+def sample_part(
+    data: bytes | memoryview,
+    rate_fps: float | None,
+    short_side_px: int,
+    cut: Callable[[np.ndarray, tuple[int, int]], np.ndarray],
+    *,
+    threads: int = 1,
+) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
+    """`sample_clip` of a part of the frame. It is cut out at full size, so `short_side_px` is that of the part.
+
+    Args:
+        cut: gives the part of an upright frame, from the frame and its (width, height).
+    """
+    with probed(data) as info:
+        frames = FilmFrames(info, threads=threads)
+        wanted = _wanted_pts(frames, rate_fps).tolist()
+        if rate_fps is None:  # few enough to hold at full size, and this pass skips what they do not need
+            frames.prefetch(info.pts[:0], wanted, None)
+        parts = {pts: reduced(cut(image, info.display_size), short_side_px) for pts, image in frames.full(wanted)}
+    if not parts:
+        raise CannotDecode("no_frames", "no frame of the clip can be decoded")
+    return np.stack(list(parts.values())), (np.array(list(parts)) - info.pts[0]) * float(info.time_base)
+
+
+def reduced(image: NDArray[np.uint8], short_side_px: int) -> NDArray[np.uint8]:
+    """An image with at most this short side."""
+    scale = short_side_px / min(image.shape[:2])
+    if scale >= 1:
+        return np.ascontiguousarray(image)
+    size = round(image.shape[1] * scale), round(image.shape[0] * scale)
+    return cv2.resize(image, size, interpolation=cv2.INTER_AREA)
+
+
+def _wanted_pts(frames: FilmFrames, rate_fps: float | None) -> np.ndarray:
+    info = frames.info
+    return np.unique(info.pts[[0, (info.frames - 1) // 2, -1]]) if rate_fps is None else frames.grid(rate_fps)

@@ -30,7 +30,7 @@ def scoring(
 
 def _on_clips(spec: Spec, choices: Mapping[str, Choice], columns: Sequence[str], dataset: str) -> Work:
     tasks = spec.scoring_tasks(choices, motion="motion_coarse" in columns)
-    return replace(on_clips(spec, tasks, dataset), writer=(ScoreWriterActor, (dataset, columns)))
+    return replace(on_clips(spec, tasks, dataset, spec.crop_limit()), writer=(ScoreWriterActor, (dataset, columns)))
 
 
 def _messages(executor: Executor, blocks: Sequence[pa.Table], timeout_s: float | None = None) -> _Messages:

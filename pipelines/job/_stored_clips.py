@@ -1,6 +1,7 @@
 """Score clips that a dataset holds: all of `clipmill score`, and the second pass of `clipmill curate`."""
 
 from collections.abc import Callable, Iterator, Sequence
+from typing import Any
 
 import pyarrow as pa
 
@@ -18,8 +19,17 @@ from pipelines.job.store.unscored import Part, StoredSegment, Unscored
 
 def unscored_clips(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: pa.Table | None) -> Unscored:
     """The clips that lack columns of these tasks. `decided`: `clip_id` and `keep`, where only kept clips count."""
+    return _unscored(spec, dataset, tasks, decided, crop_limit=spec.crop_limit())
+
+
+def unscored_or_stale(spec: Spec, dataset: Dataset, decided: pa.Table | None, crop_limit: float | None) -> Unscored:
+    """The clips that lack scores of the spec, or whose scores saw another crop than this limit gives."""
+    return _unscored(spec, dataset, spec.scoring_tasks(), decided, crop_limit=crop_limit, with_stale=True)
+
+
+def _unscored(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: pa.Table | None, **crops: Any) -> Unscored:
     take_in(dataset)
-    return Unscored(dataset, measures_of_tasks(tasks), decided, spec.resources.segment, spec.extra_schema())
+    return Unscored(dataset, measures_of_tasks(tasks), decided, spec.resources.segment, spec.extra_schema(), **crops)
 
 
 def score_clips(
@@ -44,7 +54,7 @@ def score_clips(
             yield segment.name, segment.message
 
     for part in unscored.parts:
-        work = on_clips(spec, only(spec.scoring_tasks(), part.columns), dataset.storage.uri)
+        work = on_clips(spec, only(spec.scoring_tasks(), part.columns), dataset.storage.uri, unscored.crop_limit)
         place.check(work.tasks)
         show(progress)
         for kind, name, note in place.run(work, items(part), part.clips, progress.bytes):

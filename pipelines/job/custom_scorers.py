@@ -6,7 +6,7 @@ from typing import Any
 
 from curation.dataset.schema import CLIPS
 from curation.decisions.columns import BUILT_IN, DERIVED, RESERVED
-from curation.scoring.column import all_fields
+from curation.scoring.column import SCORED_ON, all_fields
 from curation.scoring.custom import Packed, ScorerError, imported
 from curation.scoring.dependencies import inputs_of
 from curation.scoring.plan import by_stage
@@ -29,7 +29,9 @@ def with_scorers(spec: Spec, given: Mapping[str, Any] | None = None, only: Colle
     stored = _stored_columns(spec)
     taken = {*CLIPS.names, *BUILT_IN, *RESERVED, *STAGES, "sources", "writer"}
     taken |= {
-        name.lower() for name in stored if f"{name}_model" not in stored and not name.endswith(("_model", "_error"))
+        name.lower()
+        for name in stored
+        if f"{name}_model" not in stored and not name.endswith(("_model", "_error", SCORED_ON))
     }
     custom = {}
     for reference in dict.fromkeys(spec.scorers):
@@ -40,7 +42,7 @@ def with_scorers(spec: Spec, given: Mapping[str, Any] | None = None, only: Colle
                 )
             except ScorerError as error:
                 raise Refused(f"scorers: {reference}: {error}") from None
-            names = {scorer.name, *(field.name for column in scorer.columns for field in column.fields())}
+            names = {scorer.name, *(field.name for column in scorer.columns for field in all_fields(column))}
             if names & taken:
                 raise Refused(f"scorers: {reference}: the name {min(names & taken)} is taken; choose another")
             taken |= names

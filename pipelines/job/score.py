@@ -9,11 +9,13 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 import pyarrow as pa
+from curation.clips.delivery import BOX_COLUMNS
 
+from curation.decisions.crop import limit_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.job._inputs import with_stored_inputs
-from pipelines.job._stored_clips import score_clips, unscored_clips
+from pipelines.job._stored_clips import score_clips, unscored_or_stale
 from pipelines.job.curate import Show, _compact, finish, written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
@@ -37,8 +39,10 @@ def score(
 ) -> Dataset:
     """Measure the scores of `spec` that the clips of the dataset `spec.output` lack. Returns the finished dataset.
 
+    Scores that saw another crop than the decision delivers are measured again.
+
     Args:
-        decision: score only the clips that it keeps.
+        decision: score only the clips that it keeps, as it crops them. By default all, as the job's decision does.
         scorers: those of the spec's that may be imported. The spec is a dataset's, which may be somebody else's.
 
     Raises:
@@ -51,16 +55,21 @@ def score(
     dataset = Dataset(spec.output)
     spec = with_stored_inputs(spec, dataset)
     decided = None if decision is None else _decided(dataset, decision)
+    crop_limit = _crop_limit(spec, dataset, decision)
     with locked(dataset.storage):
         finish_compaction(dataset)
         progress = Progress(unit="clips")
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
-            unscored = unscored_clips(spec, dataset, spec.scoring_tasks(), decided)
+            unscored = unscored_or_stale(spec, dataset, decided, crop_limit)
             progress.warnings += _said(unscored)
             progress.warnings += not_run(spec)
             with Workplace(spec, address, dataset, progress) as place:
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)
+                if crop_limit is not None and _finds_crops(unscored):  # what has seen the former ones is stale now
+                    unscored = unscored_or_stale(spec, dataset, decided, crop_limit)
+                    if unscored.parts:
+                        score_clips(spec, dataset, unscored, place, progress, show)
                 dataset.storage.write("job.yaml", asked.as_yaml().encode())
                 _compact(spec, dataset, progress, show)
                 finish(spec, dataset, progress, show, rules=_rules(dataset, spec.decision.name))
@@ -74,6 +83,18 @@ def _decided(dataset: Dataset, decision: str) -> pa.Table:
     except DatasetError as error:
         raise Refused(str(error)) from None
     return dataset.read_table(f"decisions/{decision}.parquet", ["clip_id", "keep"])
+
+
+def _crop_limit(spec: Spec, dataset: Dataset, decision: str | None) -> float | None:
+    """Of the named decision, else of the job's as it was made last."""
+    try:
+        return limit_of(read_decision(dataset, decision or spec.decision.name))
+    except DatasetError:
+        return spec.crop_limit()
+
+
+def _finds_crops(unscored: Unscored) -> bool:
+    return any(column in BOX_COLUMNS for part in unscored.parts for column in part.columns)
 
 
 _LEFT_OUT = {

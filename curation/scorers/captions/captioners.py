@@ -96,7 +96,7 @@ class Captioners:
         for kind, model in self._whole.items():
             takes = getattr(model, "takes", "frames")
             if takes == "video":
-                shown: list[Any] = [bytes(clip.data) for clip in clips]
+                shown: list[Any] = [_video(clip) for clip in clips]
             elif takes == "key_frames":
                 shown = [
                     list(clip.frames) or self._frames(clip, model.frame_count, model.frame_short_side_px)
@@ -118,6 +118,13 @@ class Captioners:
             return list(clip.sample(Frames(rate, short_side_px), self._threads)[0])
         except CannotDecode as error:
             return CannotScore(error.reason, str(error))
+
+
+def _video(clip: ClipInput) -> bytes | CannotScore:
+    try:
+        return clip.cropped_data()
+    except CannotDecode as error:
+        return CannotScore(error.reason, str(error))
 
 
 def _write_captions(rows: Sequence[Row], kind: str, answers: Sequence[str | Written | CannotScore]) -> None:

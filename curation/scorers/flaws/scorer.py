@@ -1,6 +1,7 @@
 """Black frames and frozen frames."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -13,7 +14,7 @@ from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
 
 class Flaws(BuiltIn):
     stage = SOURCE
-    frames = SMALL_FRAMES
+    frames = replace(SMALL_FRAMES, whole=True)
     columns = (
         Column("black", "number", "fraction of the time", "black frames at 2 fps", "low"),
         Column("frozen", "number", "fraction of the time", "pairs of frames 0.5 s apart without any change", "low"),

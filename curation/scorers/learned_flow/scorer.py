@@ -12,6 +12,7 @@ from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, Frames
 
 class LearnedFlow(BuiltIn):
     stage = "flow"
+    frames = SMALL_FRAMES
     gpu_memory_gb = 3.0
     expensive = True
     columns = (

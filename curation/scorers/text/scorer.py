@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, field
-from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context, Frames
+from curation.scoring.scorer import ClipInput, Context, Frames
 
 _BY = field(
     "text_area_by",
@@ -19,7 +19,7 @@ _BY = field(
 
 class Text(BuiltIn):
     stage = "text"
-    frames = KEY_FRAMES
+    frames = Frames(whole=True)  # one detection gives the text area with and without the crop
     gpu_memory_gb = 2.0
     columns = (
         Column(
@@ -63,7 +63,7 @@ class Text(BuiltIn):
         return TextFinder(detector, batch=choice.batch or 12, look=look)
 
     def frames_with_models(self, choices: Mapping[str, Any]) -> Frames:
-        return replace(KEY_FRAMES, exact=choices["text"].implementation.name != "fast")
+        return Frames(whole=True, exact=choices["text"].implementation.name != "fast")
 
     def setup(self, context: Context) -> None:
         self._finder = context.models["text"]

@@ -23,7 +23,7 @@ from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import Task, given_by, plan, uses
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer, follows_crop
 from curation.weights.implementations import PROFILES
 from curation.weights.registry import Choice, choose
 from pipelines.job.spec._models import Models
@@ -192,9 +192,18 @@ class Spec(_Section):
         self, choices: Mapping[str, Choice] | None = None, motion: bool | None = None
     ) -> "SourceSettings":
         """What `curation.source` needs to know; `choices`, `motion`: of what runs, where that is not all."""
-        return self.settings_for(self.scoring_tasks(choices, motion), self.gate_rules())
+        return self.settings_for(self.scoring_tasks(choices, motion), self.gate_rules(), self.crop_limit())
 
-    def settings_for(self, tasks: Sequence[Task], gates: Sequence[Rule]) -> "SourceSettings":
+    def crop_limit(self) -> float | None:
+        """The largest `crop_loss` that the job's decision can keep; None if it does not crop."""
+        asked = {name: rule for name, rule in self.decision.rules.items() if name in ("crop", "crop_loss")}
+        parsed = parse_rules({"rules": asked, "crop": self.decision.crop})
+        if not parsed.crop:
+            return None
+        (rule,) = parsed.rules
+        return 1.0 if rule.max is None else rule.max  # a percentage is known only at the end
+
+    def settings_for(self, tasks: Sequence[Task], gates: Sequence[Rule], crop_limit: float | None) -> "SourceSettings":
         from curation.source import SourceSettings  # brings the decoders, which a spec alone does not need
 
         return SourceSettings(
@@ -209,6 +218,9 @@ class Spec(_Section):
             gates=gates,
             key_frames=uses(tasks, KEY_FRAMES),
             exact_key_frames=uses((each for each in tasks if each.frames and each.frames.exact), KEY_FRAMES),
+            crop_limit=crop_limit,
+            cropped_key_frames=uses((each for each in tasks if follows_crop(each.frames)), KEY_FRAMES),
+            columns=sorted(given_by(task for task in tasks if task.stage == SOURCE)),
             small_frames=uses(tasks, SMALL_FRAMES),
             segment_bytes=self.resources.segment,
         )

@@ -10,6 +10,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.scoring.column import SCORED_ON
+
 
 def without_outdated(clips: pa.Table, changed: Mapping[str, np.ndarray]) -> pa.Table:
     """The clips with null in every score that was computed, directly or not, from a value that has been replaced.
@@ -25,7 +27,8 @@ def without_outdated(clips: pa.Table, changed: Mapping[str, np.ndarray]) -> pa.T
                 outdated[name] |= outdated.get(each, False)
                 outdated[name] |= name not in changed and changed.get(each, False)
     for name, rows in outdated.items():
-        for column in (name, f"{name}_error", f"{name}_model") if rows.any() else ():
+        fields = {name, f"{name}_error", f"{name}_model", name + SCORED_ON}.intersection(clips.column_names)
+        for column in fields if rows.any() else ():
             kept = clips[column].take(pa.array(np.arange(len(rows)), mask=rows))
             clips = clips.set_column(clips.schema.get_field_index(column), clips.field(column), kept)
     return clips

@@ -40,6 +40,7 @@ _COLUMNS = (
 _SPACES = (Space("embedding", 3, 0.0), Space("fingerprint", 1, SAME))
 _READ = (
     *("clip_id", "source_id", "duration_s", "width", "height", "picture_area", "gate", *_COLUMNS),
+    "embedding_scored_on",
     *(f"{space.column}_{what}" for space in _SPACES for what in ("model", "error")),
 )
 _DIGITS = 4  # so that the last bits of a matrix product do not show in the dataset
@@ -117,12 +118,13 @@ def _ranked(clips: pa.Table, committed: set[str]) -> pa.Table:
         clips["embedding_model"], pc.if_else(pc.is_valid(clips["gate"]), _NONE, clips["fingerprint_model"])
     )
     models = [pc.fill_null(clips[f"{space.column}_model"], "") for space in _SPACES]
+    crop = pc.fill_null(clips["embedding_scored_on"], "")  # with another one, the same model gives another vector
     pixels = pc.multiply(pc.fill_null(clips["picture_area"], 1), pc.multiply(clips["width"], clips["height"]))
     more = {
         "row": pa.array(np.arange(len(clips))),
         "model": model,
         "error": pc.if_else(embedded, clips["embedding_error"], clips["fingerprint_error"]),
-        "by": pc.utf8_trim_whitespace(pc.binary_join_element_wise(*models, " ")),
+        "by": pc.utf8_trim_whitespace(pc.binary_join_element_wise(*models, crop, " ")),
         "embedded": embedded,  # those that the cheap filters dropped are not
         "length": pc.round(clips["duration_s"], 1),  # a copy's differs by a frame
         "pixels": pixels,

@@ -16,6 +16,7 @@ from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import FinishedClip, Segment
 from curation.decisions.lacking import Measure, lacking, read_columns, roles_of, written_columns
+from curation.decisions.stale import columns_to_read, recorded, stale_scores
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import SCORED, Dataset
 from workers.wire import message, pack
@@ -62,6 +63,9 @@ class Unscored:
         decision: pa.Table | None,
         most_bytes: int,
         schema: pa.Schema = CLIPS,
+        *,
+        crop_limit: float | None = None,
+        with_stale: bool = False,
     ) -> None:
         """Look at all clips.
 
@@ -70,8 +74,11 @@ class Unscored:
             decision: `clip_id` and `keep`, where only the clips that it keeps are to be scored.
             most_bytes: of a segment.
             schema: with the columns of users' scorers, which the dataset may not have yet.
+            crop_limit: of the decision whose crops the scorers are to see.
+            with_stale: a score that saw another crop counts as lacking.
         """
         self._dataset, self._wanted, self._most_bytes = dataset, wanted, most_bytes
+        self.crop_limit, self._with_stale = crop_limit, with_stale
         self._schema = merged_schema([dataset.clip_schema(), schema])
         self._decision = None if decision is None else decision.combine_chunks()
         sources = dataset.sources()
@@ -135,8 +142,10 @@ class Unscored:
     def _tables(self, more: tuple[str, ...] = ()) -> Iterator[tuple[pa.Table, np.ndarray, Counter[str]]]:
         """The clips that count; for each the columns that it lacks and can get, bit k for the k-th of `wanted`; and
         `left_out` of these clips."""
+        checked = [score for score in recorded(self._schema) if self._with_stale and score in self._wanted]
+        columns = [*_LOOKED_AT, *read_columns(self._wanted), *columns_to_read(checked), *more]
         for name in self._dataset.part_files("clips"):
-            table = self._dataset.clip_part(name, [*_LOOKED_AT, *read_columns(self._wanted), *more], self._schema)
+            table = self._dataset.clip_part(name, list(dict.fromkeys(columns)), self._schema)
             table = table.filter(pc.is_in(table["source_id"], value_set=self._source_ids))
             left_out = Counter[str]()
             if self._decision is not None:
@@ -146,7 +155,8 @@ class Unscored:
                 table = table.filter(pc.fill_null(keep.take(places.combine_chunks()), False))
             lacks = np.zeros(table.num_rows, np.int64 if len(self._wanted) < 64 else object)
             gates, stopped = pc.replace_substring(table["gate"], ".", "_"), np.array(pc.is_valid(table["gate"]))
-            for place, (column, missing) in enumerate(lacking(table, self._wanted).items()):
+            stale = stale_scores(table, checked, self.crop_limit)
+            for place, (column, missing) in enumerate(lacking(table, self._wanted, stale).items()):
                 lacks |= missing.astype(lacks.dtype) << place
                 stopped &= ~(missing & np.asarray(pc.fill_null(pc.equal(gates, column), False)))  # by an outdated value
             there = pa.array([name for name in pc.unique(table["media_file"]).to_pylist() if name in self._media])

@@ -1,0 +1,79 @@
+"""Stale scores: those that saw another crop of a clip than a decision delivers.
+
+A score records its crop in `<column>_scored_on`. Null is the whole frame, which is what releases without that field
+showed to every scorer.
+"""
+
+import shlex
+from collections import Counter
+from collections.abc import Callable, Iterable
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.clips.delivery import BOX_COLUMNS, boxes
+from curation.dataset.schema import CLIPS
+from curation.scoring.column import SCORED_ON
+
+
+def recorded(clips: pa.Schema) -> list[str]:
+    """The scores that record their crop."""
+    return [field.name for field in clips if b"scored_on" in (field.metadata or {})]
+
+
+def columns_to_read(scores: Iterable[str]) -> list[str]:
+    """Those that tell whether these scores are stale."""
+    return [*BOX_COLUMNS, *(score + end for score in scores for end in (SCORED_ON, "_model", "_error"))]
+
+
+def stale_scores(clips: pa.Table, scores: Iterable[str], crop_limit: float | None) -> dict[str, np.ndarray]:
+    """For each of these `recorded` scores, a bool (clips,) that is true where it saw another crop."""
+    delivered = _delivered_crops(clips, crop_limit)
+    found = {}
+    for score in scores:
+        seen = pc.fill_null(clips[score + SCORED_ON].cast(pa.string()), "")
+        found[score] = np.asarray(pc.and_(pc.is_valid(clips[f"{score}_model"]), pc.not_equal(seen, delivered)))
+    return found
+
+
+def stale_warnings(
+    parts: Callable[[list[str]], Iterable[pa.Table]],
+    schema: pa.Schema,
+    crop_limit: float | None,
+    dataset: str,
+    decision: str,
+) -> list[str]:
+    """What an export says if its clips have stale scores: one line, or none.
+
+    Args:
+        parts: gives these columns of the exported clips, a table at a time.
+        schema: of the dataset's clips.
+    """
+    checked = recorded(schema)
+    affected, scores = 0, Counter[str]()
+    for clips in parts(columns_to_read(checked)):
+        any_stale = np.zeros(clips.num_rows, bool)
+        for score, stale in stale_scores(clips, checked, crop_limit).items():
+            with_value = stale & np.asarray(pc.is_null(clips[f"{score}_error"]))
+            scores[score] += int(with_value.sum())
+            any_stale |= with_value
+        affected += int(any_stale.sum())
+    if not affected:
+        return []
+    command = f"clipmill score {shlex.quote(dataset)} --decision {shlex.quote(decision)}"
+    own = [score for score in +scores if score not in CLIPS.names]
+    return [
+        f"{affected} {'clip has' if affected == 1 else 'clips have'} stale scores, measured on another crop than the "
+        f"exported one ({', '.join(+scores)}); update them with `{command}`"
+        + (f", adding --scorer for {', '.join(own)}" if own else "")
+    ]
+
+
+def _delivered_crops(clips: pa.Table, crop_limit: float | None) -> pa.Array:
+    """Each clip's crop as a score records it; empty for the whole frame."""
+    numbers = {name: np.asarray(clips[name].cast(pa.float64())) for name in BOX_COLUMNS}
+    found = boxes(numbers, crop_limit)
+    is_cropped = (found != boxes(numbers, None)).any(axis=1)
+    written = pc.binary_join_element_wise(*(pa.array(side).cast(pa.string()) for side in found.T), ",")
+    return pc.if_else(pa.array(is_cropped), written, "")
