@@ -10,8 +10,8 @@ from typing import Any, Literal
 
 import numpy as np
 import pyarrow as pa
-from curation.clips.delivery import Box
 
+from curation.clips.delivery import Box
 from curation.dataset.segment import Segment
 from curation.scoring.finished_clip import Cropped, FinishedClip
 

@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 import pyarrow as pa
-from curation.clips.delivery import BOX_COLUMNS
 
+from curation.clips.delivery import BOX_COLUMNS
 from curation.decisions.crop import limit_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision

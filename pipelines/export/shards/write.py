@@ -62,6 +62,7 @@ from pipelines.export.shards.card import NAMES as CARDS
 from pipelines.export.shards.card import write_card
 from pipelines.export.shards.layout import MARKER, RELATIVE, appends, placed, plan
 from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
+from pipelines.export.stale_scores import stale_score_warnings
 from workers.tasks import each
 
 ERRORS: pa.Schema = pa.schema(
@@ -184,6 +185,7 @@ def export(
         wanted = {shard[key] for shard in shards[split] for key in ("url", "index")}
         _remove_others(storage, folder, wanted | ({"errors.parquet"} if lost[split] else set()))
     with con:
+        stale = stale_score_warnings(where, name, con, kept)
         write_card(storage, con, name, decision)
 
     def summary(listed: list[dict[str, Any]], failures: int) -> dict[str, Any]:
@@ -204,7 +206,8 @@ def export(
     indexes = {split: summary(shards[split], lost[split]) for split in folders}
     for split, folder in folders.items():
         storage.write(f"{folder}/index.json", (json.dumps(indexes[split], indent=1) + "\n").encode())
-    warned = {"warnings": said} if (said := codec_warnings(codecs, str(where), name)) else {}
+    said = [*codec_warnings(codecs, str(where), name), *stale]
+    warned = {"warnings": said} if said else {}
     if not splits:
         return indexes[""] | warned
     listed = [

@@ -13,6 +13,7 @@ from clipmill import Frames, Scorer, scorer
 from curation.scorers.overlays.scorer import Overlays
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.shards.write import export
+from pipelines.export.trainers.run import Order, preview
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
 
@@ -22,8 +23,9 @@ BAR_PX = 120
 
 
 def write_video(path, frames):
+    """Nearly lossless: CLIP notices compression, which differs with the bars."""
     with av.open(path, "w") as out:
-        stream = out.add_stream("libx264", rate=25, options={"crf": "16", "preset": "veryfast"})
+        stream = out.add_stream("libx264", rate=25, options={"crf": "4", "preset": "veryfast"})
         stream.height, stream.width = frames[0].shape[:2]
         for frame in frames:
             out.mux(stream.encode(av.VideoFrame.from_ndarray(frame, format="rgb24")))
@@ -123,6 +125,7 @@ def test_stale_scores_are_reported_and_only_they_are_scored_again(videos, out):
     before = rows(out)
     assert not warnings_of(out, "default")
     (warning,) = warnings_of(out, "cropped")
+    assert preview(Dataset(str(out)), Order("folder", "cropped", caption="none", trigger="bikes")).notes == [warning]
     assert "1 clip has stale scores" in warning
     assert f"`clipmill score {out} --decision cropped`" in warning
     clipmill.score(out, decision="cropped")
