@@ -62,7 +62,7 @@ def test_what_is_made_of_a_column_goes_with_it(
 
 
 def test_columns_are_written_with_what_belongs_to_them() -> None:
-    assert written_columns(["nsfw"]) == ["nsfw", "nsfw_error", "nsfw_model"]
+    assert written_columns(["nsfw"]) == ["nsfw", "nsfw_error", "nsfw_model", "nsfw_scored_on"]
     assert "merge_fallback" in written_columns(["caption_merged"])
     every = written_columns(each.removesuffix("_model") for each in CLIPS.names if each.endswith("_model"))
     place = CLIPS.names.index("gate") + 1
