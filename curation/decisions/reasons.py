@@ -8,7 +8,7 @@ Three kinds come last, and hold only for clips that nothing before them drops: `
 `balance per_source` or `balance budget`, and `pruned`.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial, reduce
 from typing import Any
@@ -110,24 +110,41 @@ def reasons(scores: ScoreTable, bounds: Sequence[Bound]) -> list[Reason]:
             add(f"{name} label", name, "place", outside.__getitem__)
         if name in WITHOUT_COLUMN:
             continue
-        low, high = low_column(score, bound.rule.frames), high_column(score, bound.rule.frames)
-        if bound.low is not None:
-            test = partial(np.greater, precision(score)(bound.low))
-            add(f"{name} below", name, low, test)
-        if bound.high is not None:
-            test = partial(np.less, precision(score)(bound.high))
-            add(f"{name} above", name, high, test)
-        if score.kind == "label":
-            column, table = _refused(scores, score, bound.rule)
-            if listed := np.count_nonzero(table):
-                test = partial(_is_among, np.flatnonzero(table).tolist()) if listed <= 8 else partial(np.take, table)
-                add(f"{name} label", name, column, test)
+        for word, column, breaks in _tests(scores, score, bound.rule, bound.low, bound.high):
+            add(f"{name} {word}", name, column, breaks)
         if bound.unscored:
-            drops = bound.rule.on_error == "drop"
+            drops, low = bound.rule.on_error == "drop", low_column(score, bound.rule.frames)
             found.append(Reason(f"{name} unscored", name, True, drops, bit=len(found), column=low, test=_absent))
     for text, name, where in _last(scores, bounds, list(found)):
         add(text, name, "place", where.__getitem__)
     return found
+
+
+def _tests(
+    scores: ScoreTable, score: Score, rule: Rule, low: float | None, high: float | None
+) -> Iterator[tuple[str, str, Callable[[np.ndarray], np.ndarray]]]:
+    """Each way to break a rule with these bounds: its word, the column that it looks at, and which values break it."""
+    if low is not None:
+        yield "below", low_column(score, rule.frames), partial(np.greater, precision(score)(low))
+    if high is not None:
+        yield "above", high_column(score, rule.frames), partial(np.less, precision(score)(high))
+    if score.kind == "label":
+        column, table = _refused(scores, score, rule)
+        if listed := np.count_nonzero(table):
+            test = partial(_is_among, np.flatnonzero(table).tolist()) if listed <= 8 else partial(np.take, table)
+            yield "label", column, test
+
+
+def passes_and_breaks(scores: ScoreTable, rule: Rule, crop: bool) -> tuple[np.ndarray, np.ndarray]:
+    """Which clips pass a rule without percentages, and which break it: bool (clips,). One without a value does neither.
+
+    These are a decision's own tests, without its gates and manual choices.
+    """
+    score = judged_score(scores, rule.score, crop)
+    broken = np.zeros(scores.clips, bool)
+    for _, column, test in _tests(scores, score, rule, rule.min, rule.max):
+        broken |= test(scores.column(column))
+    return ~broken & ~_absent(scores.column(low_column(score, rule.frames))), broken
 
 
 def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) -> list[tuple[str, str, np.ndarray]]:

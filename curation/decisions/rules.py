@@ -16,6 +16,7 @@ A clip is kept when no rule drops it. A rule names a score or any scalar column 
 - `frames` is for scores with one value per frame and says how many frames must break the bound before the clip is
   dropped: `any` (the default), `all`, or `mean` to compare their mean.
 - `by_hand: {keep: [CLIP_ID], drop: [CLIP_ID]}` stands above all other rules and gates: a person has chosen these clips.
+  `reset: [CLIP_ID]` takes back choices that the saved decision has (`curation.decisions.choices`).
 - `balance` and `validation_split` apply to the clips that pass the other rules (`curation.decisions.sampling_rules`).
 - `on_error` says where a clip goes that has no value for this score: `drop` or `keep`. Never is it given a number.
 
@@ -30,6 +31,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from difflib import get_close_matches
 from fractions import Fraction
+from itertools import combinations
 from typing import Any, Literal, get_args
 
 from curation.clips.delivery import MAX_LOSS
@@ -46,6 +48,7 @@ DECISION_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}"
 _NUMERIC_KEYS = ("min", "max", "range", "drop_lowest", "drop_highest")
 _LABEL_KEYS = ("in", "not_in", "matches", "not_matches")
 RULE_KEYS = (*_NUMERIC_KEYS, *_LABEL_KEYS, "frames", "on_error")
+_CHOICES = ("keep", "drop", "reset")
 _SHARE = re.compile(r"\s*(\d{1,3}(?:\.\d{1,20})?)\s*%\s*")  # as many digits as `write_share` gives back
 _LARGEST = (2 - 2**-23) * 2.0**127  # scores are float32, so bounds are compared as such
 
@@ -73,6 +76,7 @@ class Rule:
     not_matches: tuple[str, ...] | None = None
     balance: Balance | None = None  # of `balance` alone
     fraction: Fraction | None = None  # of `validation_split` alone
+    reset: tuple[str, ...] = ()  # clip ids, of `by_hand` alone; never in a saved decision
 
     def as_data(self) -> dict[str, Any]:
         """The rule as it is written in YAML; `parse_rule` of it gives the same rule."""
@@ -99,6 +103,8 @@ class Rule:
             data["keep"] = list(self.keep)
         if self.drop:
             data["drop"] = list(self.drop)
+        if self.reset:
+            data["reset"] = list(self.reset)
         if self.frames != "any":
             data["frames"] = self.frames
         data["on_error"] = self.on_error
@@ -172,8 +178,8 @@ def _labels(value: Any, where: str, known: Sequence[str] | None) -> tuple[str, .
 def _by_hand(spec: Mapping[str, Any], where: str) -> Rule:
     chosen: dict[str, tuple[str, ...]] = {}
     for key, value in spec.items():
-        if key not in ("keep", "drop", "on_error"):
-            raise RulesError(f"{where}: unknown key {shown(key)}; known: keep, drop")
+        if key not in (*_CHOICES, "on_error"):
+            raise RulesError(f"{where}: unknown key {shown(key)}; known: keep, drop, reset")
         if key == "on_error":
             continue
         value = [value] if isinstance(value, str) else value
@@ -183,9 +189,11 @@ def _by_hand(spec: Mapping[str, Any], where: str) -> Rule:
             way_out = "put one that looks like a number in quotes"
             raise RulesError(f"{where}.{key}: {shown(odd[0])} is not a clip id; {way_out}")
         chosen[key] = tuple(dict.fromkeys(value))
-    if both := set(chosen.get("keep", ())) & set(chosen.get("drop", ())):
-        raise RulesError(f"{where}: clip {min(both)} is in both keep and drop")
-    return Rule(schema.BY_HAND.name, keep=chosen.get("keep", ()), drop=chosen.get("drop", ()))
+    for first, second in combinations(sorted(chosen, key=_CHOICES.index), 2):
+        if both := set(chosen[first]) & set(chosen[second]):
+            raise RulesError(f"{where}: clip {min(both)} is in both {first} and {second}")
+    keep, drop, reset = (chosen.get(key, ()) for key in _CHOICES)
+    return Rule(schema.BY_HAND.name, keep=keep, drop=drop, reset=reset)
 
 
 def _balance(spec: Any, where: str) -> Rule:
@@ -298,6 +306,9 @@ def parse_rules(data: Any, *, scores: Iterable[schema.Score] = ()) -> Rules:
         return data
     if is_decision(data):
         data = {score: entry["rule"] for score, entry in data["rules"].items()} | {"crop": data.get("crop")}
+        manual = data.get(schema.BY_HAND.name)
+        if isinstance(manual, Mapping) and not (manual.get("keep") or manual.get("drop")):
+            del data[schema.BY_HAND.name]  # it has no choices, which is no request to discard those of another one
     if not isinstance(data, Mapping):
         raise RulesError(f"rules: expected a mapping of scores to rules, got {shown(data)}")
     on_error: OnError = "drop"

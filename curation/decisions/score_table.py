@@ -384,11 +384,14 @@ class ScoreTable:
     def stream(self, names: Sequence[str]) -> Iterator[tuple[slice, pa.Table]]:
         """These columns of all clips, piece by piece in the order of `scores`, with the rows that a piece holds."""
         for number, start in enumerate(self.starts[:-1]):
-            if self._table is None:
-                piece = read_table(self.files[number], names, self.clip_schema)
-            else:
-                piece = _padded(self._table, names, self.clip_schema)
+            piece = self.part(number, names)
             yield slice(int(start), int(start) + piece.num_rows), piece
+
+    def part(self, number: int, names: Sequence[str]) -> pa.Table:
+        """These columns of the piece that begins at `starts[number]`."""
+        if self._table is None:
+            return read_table(self.files[number], names, self.clip_schema)
+        return _padded(self._table, names, self.clip_schema)
 
     def rows(self, places: Iterable[int], *, embeddings: bool = True) -> list[dict[str, Any]]:
         """Whole rows of `clips`, with the derived columns, by their places in `scores`, in the order given; places

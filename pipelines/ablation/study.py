@@ -25,7 +25,7 @@ from pipelines.ablation.subsets import SHARES, ablate
 from pipelines.ablation.trials import Load, Progress, Start, TrialError, last_word, run_trials
 from pipelines.ablation.verdict import Verdict, judge
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, read_decision
+from pipelines.catalog.decide import DatasetError, read_decision, read_rows
 from pipelines.export.shards.write import export
 
 SCORES = {"fvd": False, "psnr_db": True, "frame_distance": False}
@@ -214,7 +214,7 @@ def _lay_out(comparison: Comparison, drawn: Draw, places: dict[str, str], folder
 
 
 def _kept(dataset: Dataset, decision: str) -> frozenset[str]:
-    table = dataset.read_table(f"decisions/{decision}.parquet", ["clip_id", "keep"])
+    table = read_rows(dataset, decision, ["clip_id", "keep"])
     return frozenset(table.filter(pc.field("keep"))["clip_id"].to_pylist())
 
 

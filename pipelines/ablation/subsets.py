@@ -10,8 +10,8 @@ from typing import Any
 
 from curation.dataset.schema import SCORES
 from curation.decisions.rules import Rule, Rules, RulesError, write_share
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import open_scores, write_decision
 
 SHARES = (Fraction(0), Fraction(1, 8), Fraction(1, 4), Fraction(1, 2))
 AXES = {"motion": "motion.coarse", "aesthetic": "aesthetic", "similarity": "similarity", "text": "text_area"}
@@ -27,10 +27,10 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
 
     Raises:
         RulesError: no clip of the dataset has that score.
-        DatasetError, SchemaError: as `pipelines.catalog.decide.decide`.
+        DatasetError, SchemaError: as `pipelines.catalog.clips.open_clips`.
     """
-    where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
-    scores = open_scores(where)
+    clips = open_clips(dataset)
+    scores = clips.catalog.now().all_scores
     asked, _, better = axis.partition(":")
     name = AXES.get(asked, asked)
     candidates = [*scores.known, *(scores.score(name) for each in scores.filterable if each.name == name)]
@@ -38,7 +38,7 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
     if name not in measured:
         usable = [key for key, each in AXES.items() if each in measured]
         raise RulesError(
-            f"axis {axis!r}: no clip of {where} has the score {name!r}; axes of this dataset: "
+            f"axis {axis!r}: no clip of {dataset} has the score {name!r}; axes of this dataset: "
             f"{', '.join(dict.fromkeys([*usable, *measured])) or 'none'}"
         )
     score = scores.score(name)
@@ -50,5 +50,5 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
     for share in SHARES:
         rule = Rule(name, **{f"drop_{bad}": share}, frames=frames)  # type: ignore[arg-type]
         label = write_share(share).removesuffix("%") if share else "all"
-        made.append(write_decision(where, scores, Rules((rule,)), f"ablate-{axis.replace(':', '-')}-{label}"))
+        made.append(clips.decide(Rules((rule,)), f"ablate-{axis.replace(':', '-')}-{label}"))
     return made

@@ -9,7 +9,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.clips.delivery import Delivery, plan_delivery
-from curation.clips.render import render, render_frames
 from curation.dataset.schema import clip_caption
 from curation.fetch.member import file_name
 from pipelines.catalog.dataset import Dataset
@@ -53,7 +52,11 @@ class Clip(Mapping[str, Any]):
     def read_bytes(self, *, stored: bool = False) -> bytes:
         """The MP4 file as shards hold it, or as it is `stored`. Raises CannotDecode if it is missing or has changed."""
         data = clip_media(self._dataset, self._row)
-        return data if stored else render(data, self.delivery)
+        if stored:
+            return data
+        from curation.clips.render import render  # brings the codecs, which deciding does not need
+
+        return render(data, self.delivery)
 
     def __bytes__(self) -> bytes:
         return self.read_bytes()
@@ -65,6 +68,8 @@ class Clip(Mapping[str, Any]):
             fps: sample at this rate; by default every frame.
             short_side: scale down to this many pixels; by default the full size.
         """
+        from curation.clips.render import render_frames
+
         if any(each is not None and not each > 0 for each in (fps, short_side)):
             raise ValueError(f"fps and short_side must be positive, got {fps} and {short_side}")
         return render_frames(clip_media(self._dataset, self._row), self.delivery, fps, short_side)

@@ -8,37 +8,38 @@ The Parquet file is the decision: it appears whole, under one name, by one renam
 nor a kill nor two processes that save at once can mix the rules of one decision with the clips of another. Readers in
 this package look at it alone. The YAML file is a copy that follows it; it goes before the Parquet file is replaced, so
 that a kill in between leaves none, not one of another decision.
+
+Only this module reads and writes these files. Whoever changes a decision holds `locked` from reading it to saving it.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import Any
 
 import duckdb
-import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import yaml
 
 from curation.data_files import read_yaml
-from curation.dataset.schema import BY_HAND, SCORES
+from curation.dataset.schema import BY_HAND
 from curation.decisions import decide as decisions
+from curation.decisions.choices import choices_of, merged
 from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
-from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
+from curation.decisions.score_table import ScoreTable, text
 from curation.decisions.split import COLUMN
-from curation.decisions.statistics import open_sources
+from curation.moved import former
+from pipelines.catalog._lock import exclusive
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.sets import read_set
 from pipelines.catalog.splits import with_split
 
-_COMPACTED = re.compile(r"part-\d{5}\.parquet")
+__getattr__ = former(__name__, "pipelines._released.opening")
+
 _RECORD = b"clipmill_decision"  # key of the Parquet file's metadata
 
 
@@ -46,89 +47,13 @@ class DatasetError(ValueError):
     """A dataset or a decision that cannot be used. The message is one plain sentence with the way out."""
 
 
-def open_scores(dataset: Dataset, only: Collection[str] | None = None) -> ScoreTable:
-    """The scores and sources of a dataset as of now; rows of sources that are not committed do not count.
-
-    `only`: names of the scores to read now; the rest are read on demand. All take a minute with ten million clips.
-
-    Raises:
-        DatasetError: the path is not a dataset.
-        SchemaError: its tables are of another schema version.
-    """
-    clips, sources = _tables(dataset)
-    with _readable(dataset):
-        table = ScoreTable(clips, scores=None if only is None else [each for each in SCORES if each.name in only])
-        table.sets = partial(read_set, dataset)
-        open_sources(table.con, sources)
-    return table
-
-
-@dataclass
-class ClipTable:
-    """The clips of a dataset without their scores in memory: a part of what a `ScoreTable` is, there much sooner.
-
-    Attributes:
-        con: has the relation `clips` of `curation.decisions.score_table`.
-        files: the Parquet files; empty where the rows are in memory.
-        starts: the first row of each file, and the number of rows.
-    """
-
-    con: duckdb.DuckDBPyConnection
-    files: list[str]
-    starts: np.ndarray
-
-
-def open_clip_table(dataset: Dataset) -> ClipTable:
-    """The clips of a dataset as of now. Raises DatasetError or SchemaError, as `open_scores` does."""
-    clips, _ = _tables(dataset)
-    con = connect()
-    with _readable(dataset):
-        view_clips(con, clips)
-        files = [] if isinstance(clips, pa.Table) else clips
-        rows = [pq.read_metadata(path).num_rows for path in files] if files else [len(clips)]
-    return ClipTable(con, files, np.cumsum([0, *rows]))
-
-
-def open_clips(dataset: Dataset) -> duckdb.DuckDBPyConnection:
-    """The connection of `open_clip_table`; where captions were edited, `clips` has `caption_edited` too. Raises what
-    it does."""
-    con = open_clip_table(dataset).con
-    if len(edited := Edits(dataset).refresh().captions()):
-        con.register("edited", edited)
-        con.execute("ALTER VIEW clips RENAME TO stored")
-        con.execute("CREATE VIEW clips AS SELECT * FROM stored LEFT JOIN edited USING (clip_id)")
-    return con
-
-
-def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Table]:
-    """The clips and the sources: as files where nobody is going to change those, else as they are now."""
+def check_is_dataset(dataset: Dataset) -> None:
+    """Raises DatasetError if there is nothing, or a folder of anything else."""
+    if any(map(dataset.storage.exists, ("job.yaml", "sources", "clips"))):
+        return
     if not dataset.storage.exists():
         raise DatasetError(f"{dataset} does not exist")
-    parts, source_parts = dataset.part_files("clips"), dataset.part_files("sources")
-    if not parts and not source_parts:
-        check_is_dataset(dataset)
-    if dataset.storage.is_local and all(_COMPACTED.fullmatch(name) for name in [*parts, *source_parts]):
-        clips = [dataset.storage.path(f"clips/{name}") for name in parts]
-        return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
-    with _readable(dataset):
-        return dataset.clips(), dataset.sources()
-
-
-def check_is_dataset(dataset: Dataset) -> None:
-    """Raises DatasetError for a folder of anything else."""
-    if not any(map(dataset.storage.exists, ("job.yaml", "sources", "clips"))):
-        raise DatasetError(f"{dataset} is not a Clipmill dataset: it has neither job.yaml nor sources/ nor clips/")
-
-
-@contextmanager
-def _readable(dataset: Dataset) -> Iterator[None]:
-    """Say in a sentence that tables cannot be read."""
-    try:
-        yield
-    except (pa.ArrowInvalid, pa.ArrowKeyError, KeyError, ValueError, duckdb.Error) as error:
-        if isinstance(error, SchemaError):
-            raise
-        raise SchemaError(f"{dataset}: its tables cannot be read ({str(error).splitlines()[0]})") from None
+    raise DatasetError(f"{dataset} is not a Clipmill dataset: it has neither job.yaml nor sources/ nor clips/")
 
 
 def check_name(name: str) -> str:
@@ -145,24 +70,48 @@ def names(dataset: Dataset) -> list[str]:
 
 
 def read_decision(dataset: Dataset, name: str) -> dict[str, Any]:
-    """What was decided: rules, resolved values, counts. Raises DatasetError, naming the decisions there are or what is
-    wrong with this one."""
-    if not dataset.storage.exists(f"decisions/{check_name(name)}.parquet"):
-        if not dataset.storage.exists():
-            raise DatasetError(f"{dataset} does not exist")
+    """A decision's record: rules, resolved values, counts. Raises what `open_decision` does."""
+    with open_decision(dataset, name) as (record, _):
+        return record
+
+
+def read_rows(dataset: Dataset, name: str, columns: list[str] | None = None) -> pa.Table:
+    """A decision's rows, one for each clip that it was made on. Raises what `open_decision` does."""
+    with open_decision(dataset, name) as (_, file):
+        return file.read(columns)
+
+
+def rows_in_sql(con: duckdb.DuckDBPyConnection, dataset: Dataset, name: str) -> str:
+    """What a query on this connection writes after FROM to read a decision's rows."""
+    if dataset.storage.is_local:
+        return f"read_parquet({text(dataset.storage.path(f'decisions/{name}.parquet'))})"
+    view = f"decision_{name.encode().hex()}"  # SQL ignores case, and names do not
+    con.register(view, read_rows(dataset, name))
+    return view
+
+
+@contextmanager
+def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any], pq.ParquetFile]]:
+    """A decision's record and its rows, which belong together even if it is replaced meanwhile.
+
+    Raises:
+        DatasetError: naming the decisions there are, or what is wrong with this one.
+    """
+    storage, path = dataset.storage, f"decisions/{check_name(name)}.parquet"
+    if not storage.exists(path):
         check_is_dataset(dataset)
         there = ", ".join(names(dataset)) or "none yet; make one with `clipmill decide`"
         raise DatasetError(f"{dataset} has no decision called {name!r}; there are: {there}")
-    try:
-        data = read_yaml(_record(dataset, name))
-        well = all("rule" in entry and "resolved" in entry for entry in data["rules"].values())
-    except (ValueError, AttributeError, KeyError, TypeError):  # Arrow's faults are ValueErrors
-        well = False
-    if not well:
-        raise DatasetError(
-            f"{dataset}: decisions/{name}.parquet is not a decision of this version: decide {name!r} again"
-        )
-    return {**data, "name": name}  # the file may have been copied under another name
+    with storage.fs.open(storage.path(path), "rb") as stream:
+        try:
+            file = pq.ParquetFile(stream)
+            record = read_yaml(file.schema_arrow.metadata[_RECORD])
+            well = all("rule" in entry and "resolved" in entry for entry in record["rules"].values())
+        except (ValueError, AttributeError, KeyError, TypeError):  # Arrow's faults are ValueErrors
+            well = False
+        if not well:
+            raise DatasetError(f"{dataset}: {path} is not a decision of this version: decide {name!r} again")
+        yield {**record, "name": name}, file  # the file may have been copied under another name
 
 
 def _record(dataset: Dataset, name: str) -> bytes:
@@ -193,65 +142,65 @@ def outdated(scores: ScoreTable, bounds: Sequence[Bound], decision: dict[str, An
     return decision.get("digest") not in (None, decisions.digest(scores, bounds))  # None: of an older clipmill
 
 
-def decide(dataset: str | Dataset, rules: Any, name: str) -> dict[str, Any]:
-    """Apply rules to every clip and record the decision. Returns what decisions/NAME.yaml says.
+def locked(dataset: Dataset) -> AbstractContextManager[None]:
+    """Keep other threads and processes from changing any decision. Raises DatasetError if there is no dataset."""
+    check_is_dataset(dataset)
+    return exclusive(dataset.storage)
 
-    `rules`: `curation.decisions.rules.Rules`, or their YAML data, `{rules: ..., on_error: ...}` or the mapping of
-    scores itself.
+
+def with_choices(dataset: Dataset, rules: Rules, name: str, seen: Rules | None = None) -> Rules:
+    """The rules as they would be saved under this name: with the manual choices of the decision that they replace.
+
+    `seen`: that decision's rules when these were copied from them.
+    """
+    try:
+        entry = read_decision(dataset, name)["rules"].get(BY_HAND.name)
+    except DatasetError:  # there is none, or it is replaced because it cannot be read
+        entry = None
+    saved = Rules((parse_rule(BY_HAND.name, entry["rule"]),)) if entry else Rules()
+    return merged(rules, choices_of(saved), choices_of(seen or Rules()))
+
+
+def write_decision(
+    dataset: Dataset, scores: ScoreTable, rules: Rules, name: str, seen: Rules | None = None
+) -> dict[str, Any]:
+    """Apply rules to every clip and save the decision, `with_choices`. Returns its record.
 
     Raises:
         RulesError: the rules are wrong, or ask for a score that this dataset does not have.
         DatasetError: there is no such dataset, or the name is no file name.
-        SchemaError: the dataset is of another schema version.
     """
-    where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
-    scores = open_scores(where)
-    return write_decision(where, scores, parse_rules(rules, scores=scores.filterable), name)
-
-
-def with_choices(dataset: Dataset, rules: Rules, name: str) -> Rules:
-    """Rules with the choices by hand of the decision that they are to replace, unless they say `by_hand` themselves:
-    thresholds are soon set again, hundreds of clips are not soon looked at again."""
-    if name not in names(dataset) or any(rule.score == BY_HAND.name for rule in rules.rules):
-        return rules
-    try:
-        old = read_decision(dataset, name)["rules"].get(BY_HAND.name)
-    except DatasetError:  # it is to be replaced because it cannot be read
-        return rules
-    return Rules((*rules.rules, parse_rule(BY_HAND.name, old["rule"])), rules.crop) if old else rules
-
-
-def write_decision(dataset: Dataset, scores: ScoreTable, rules: Rules, name: str) -> dict[str, Any]:
-    """`decide` on scores that are open already."""
     check_name(name)
     # Those of a page's controls have never been read, and must be readable later.
     rules = parse_rules(rules.as_data(), scores=scores.filterable)
-    bounds = decisions.resolve(scores, rules)
-    summary = {"name": name} | decisions.summary(scores, bounds)
-    text = yaml.safe_dump(summary, sort_keys=False, allow_unicode=True).encode()
-    table = decisions.TABLE.with_metadata({**decisions.TABLE.metadata, _RECORD: text})
-    fraction = next((rule.fraction for rule in rules.rules if rule.fraction is not None), None)
-    if fraction is None:
-        made = decisions.decided(scores, bounds)
-    else:
-        table, made = table.append(COLUMN), with_split(decisions.decided(scores, bounds, extra=["source_id"]), fraction)
-    write_parquet(
-        dataset, f"decisions/{name}.parquet", table, made,
-        ready=lambda: dataset.storage.remove(f"decisions/{name}.yaml"),
-    )  # fmt: skip
-    _copy_record(dataset, name)
-    return summary
+    with locked(dataset):
+        bounds = decisions.resolve(scores, with_choices(dataset, rules, name, seen))
+        record = {"name": name} | decisions.summary(scores, bounds)
+        fraction = next((rule.fraction for rule in rules.rules if rule.fraction is not None), None)
+        if fraction is None:
+            store(dataset, record, decisions.TABLE, decisions.decided(scores, bounds))
+        else:
+            rows = with_split(decisions.decided(scores, bounds, extra=["source_id"]), fraction)
+            store(dataset, record, decisions.TABLE.append(COLUMN), rows)
+    return record
 
 
-def _copy_record(dataset: Dataset, name: str) -> None:
-    """Write the YAML file from the Parquet file; again, if another process has replaced that one meanwhile.
+def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Iterable[pa.RecordBatch]) -> None:
+    """Replace a decision's files. The caller holds `locked`, and has since before it read the decision."""
+    name = record["name"]
+    written = yaml.safe_dump(record, sort_keys=False, allow_unicode=True).encode()
+    schema = schema.with_metadata({**schema.metadata, _RECORD: written})
+    remove_copy = partial(dataset.storage.remove, f"decisions/{name}.yaml")
+    write_parquet(dataset, f"decisions/{name}.parquet", schema, rows, ready=remove_copy)
+    copy_record(dataset, name)
 
-    Whoever writes the YAML file last looks at the Parquet file after that, so the two agree when all are done.
-    """
+
+def copy_record(dataset: Dataset, name: str) -> None:
+    """Write the YAML file from the Parquet file; again, if an earlier release, which takes no lock, replaced that."""
     written = None
-    while (text := _record(dataset, name)) != written:
-        dataset.storage.write(f"decisions/{name}.yaml", text)
-        written = text
+    while (record := _record(dataset, name)) != written:
+        dataset.storage.write(f"decisions/{name}.yaml", record)
+        written = record
 
 
 def write_parquet(

@@ -12,7 +12,7 @@ from curation.dataset.schema import BY_HAND
 from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.score_table import connect, text
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision
+from pipelines.catalog.decide import read_decision, rows_in_sql
 
 UNSAVED = "unsaved rules"
 """Stands for a decision that nobody has saved; no decision can have this name."""
@@ -50,11 +50,7 @@ def diff(
             continue
         by_hand = read_decision(where, name)["rules"].get(BY_HAND.name, {"rule": {}})["rule"].get("keep", [])
         con.register(f"by_hand_{i}", pa.table({"clip_id": pa.array(by_hand, pa.string())}))
-        if where.storage.is_local:
-            relations.append(f"read_parquet({text(where.storage.path(f'decisions/{name}.parquet'))})")
-        else:
-            con.register(f"decision_{i}", where.read_table(f"decisions/{name}.parquet"))
-            relations.append(f"decision_{i}")
+        relations.append(rows_in_sql(con, where, name))
     con.execute(
         "CREATE VIEW pairs AS SELECT coalesce(a.clip_id, b.clip_id) AS clip_id, coalesce(a.keep, false) AS first, "
         "coalesce(b.keep, false) AS second, CASE WHEN a.keep THEN coalesce(b.reasons, ['not there yet']) "

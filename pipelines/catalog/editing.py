@@ -1,25 +1,21 @@
 """Manual changes to clips: captions, tags, and keeping or dropping. The dashboard, commands and Python share these."""
 
-import fcntl
 import re
-import threading
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from curation.dataset.schema import BY_HAND, clip_caption
-from curation.decisions.rules import DECISION_NAME, Rule, Rules, parse_rules
+from curation.dataset.schema import clip_caption
+from curation.decisions.choices import choices_of, with_changes
+from curation.decisions.rules import DECISION_NAME, Rules, parse_rules
 from curation.decisions.score_table import ScoreTable
 from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, bounds_of, names, outdated, read_decision, write_decision
+from pipelines.catalog.decide import DatasetError, bounds_of, locked, names, outdated, read_decision, write_decision
 from pipelines.catalog.edits import CAPTION, TAG, Change, Edits, Values, counted
 
 _LONGEST_CAPTION = 20_000
 _MOST_CHOICES = 20_000  # they are listed in the decision's YAML, which is parsed whenever the decision is used
-_CHOOSING = threading.Lock()
 
 Originals = Mapping[str, str | None]
 """By clip id, the caption that a clip has without an edit."""
@@ -131,18 +127,14 @@ def choice_words(choices: Mapping[str, str]) -> str:
 
 def with_manual(rules: Rules, choices: Mapping[str, str]) -> tuple[Rules, dict[str, str]]:
     """Rules with clips to `keep`, `drop` or leave to the rules (""), and what the choices for these clips were."""
-    old = next((rule for rule in rules.rules if rule.score == BY_HAND.name), Rule(BY_HAND.name))
-    before = dict.fromkeys(old.keep, "keep") | dict.fromkeys(old.drop, "drop")
-    after = before | dict(choices)
-    keep, drop = (tuple(key for key, choice in after.items() if choice == which) for which in ("keep", "drop"))
-    if len(keep) + len(drop) > max(_MOST_CHOICES, len(before)):
+    before, changed = choices_of(rules), with_changes(rules, choices)
+    had, has = (sum(map(bool, each.values())) for each in (before, choices_of(changed)))
+    if has > max(_MOST_CHOICES, had):
         raise DatasetError(
-            f"a decision holds up to {_MOST_CHOICES} manual choices, not {len(keep) + len(drop)}: use a filter, or tag "
+            f"a decision holds up to {_MOST_CHOICES} manual choices, not {has}: use a filter, or tag "
             "the clips and add the rule `found: {not_in: [TAG]}`"
         )
-    manual = [Rule(BY_HAND.name, keep=keep, drop=drop)] * bool(keep or drop)
-    others = (rule for rule in rules.rules if rule is not old)
-    return replace(rules, rules=(*others, *manual)), {key: before.get(key, "") for key in choices}
+    return changed, {key: before.get(key, "") for key in choices}
 
 
 class Chosen(NamedTuple):
@@ -155,7 +147,7 @@ class Chosen(NamedTuple):
 
 def choose(dataset: Dataset, scores: ScoreTable, name: str, choices: Mapping[str, str]) -> Chosen:
     """Save manual choices into a decision, beside those that it has. A dataset's first decision is created."""
-    with _alone(dataset):
+    with locked(dataset):
         rules, warning = Rules(), ""
         if names(dataset):
             record = read_decision(dataset, name)
@@ -164,16 +156,3 @@ def choose(dataset: Dataset, scores: ScoreTable, name: str, choices: Mapping[str
                 warning = f"the dataset has changed since {name} was saved; its rules now apply to the current clips"
         rules, before = with_manual(rules, choices)
         return Chosen(write_decision(dataset, scores, rules, name), before, warning)
-
-
-@contextmanager
-def _alone(dataset: Dataset) -> Iterator[None]:
-    """Exclude other threads, and on a local dataset other processes, between reading a decision and saving it."""
-    with _CHOOSING:
-        if not dataset.storage.is_local:
-            yield
-            return
-        dataset.storage.local("edits").mkdir(exist_ok=True)
-        with dataset.storage.local("edits/.choices.lock").open("a") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            yield

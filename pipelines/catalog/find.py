@@ -1,6 +1,6 @@
 """Finding clips by what they show: by words, by a clip or a picture that they are like, and by what they are not.
 
-    finder = Finder(dataset, open_clip_table(dataset))
+    finder = finder_of(open_clips(dataset).catalog.now())
     found = finder.find(Question(words="a dog runs on a beach", without=["text overlay"]), most=20)
 
 Pictures are asked through the clips' embeddings, with both towers of the model that made them. Where there are none, or
@@ -21,19 +21,21 @@ import numpy as np
 from PIL import Image, ImageOps, UnidentifiedImageError
 
 from curation.data_files import read_yaml
-from curation.dataset.schema import CAPTIONS, FOUND
-from curation.decisions.rules import parse_rules
-from curation.decisions.score_table import ScoreTable, text
+from curation.dataset.schema import CAPTIONS
+from curation.decisions.score_table import text
 from curation.errors import CannotScore
+from curation.moved import former
 from curation.scorers.captions.merge import content_words
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, formerly, load, load_texts, name_of
 from pipelines.catalog._cutoff import CAPTION_CUTOFF, cutoff
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, check_name, write_decision
+from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Edits
-from pipelines.catalog.sets import write_set
+from pipelines.catalog.snapshot import Snapshot
 from pipelines.catalog.vectors import Clips, Nearest, model_of, nearest
+
+__getattr__ = former(__name__, "pipelines._released.opening")
 
 _MOST_WORDS = 60  # each has a bit of a whole number
 _WITHOUT = 0.5  # how much what is not wanted counts against what is
@@ -193,6 +195,11 @@ class Finder:
         return Found(rows["place"][best].tolist(), likeness[best].round(4).tolist(), cutoff=CAPTION_CUTOFF)
 
 
+def finder_of(snapshot: Snapshot, say: Callable[[str], None] = lambda line: None) -> Finder:
+    """The snapshot's one finder, which keeps its model loaded. `say` counts if this call makes it."""
+    return snapshot.once("finder", lambda: Finder(snapshot.dataset, snapshot.table, say))
+
+
 def read_picture(file: str | BinaryIO, name: str) -> np.ndarray:
     """The RGB frame (H, W, 3) of a picture, upright, not much larger than the models look at it. Raises DatasetError,
     which calls the file `name`."""
@@ -253,11 +260,3 @@ def read_columns(clips: Clips, places: Sequence[int], columns: Sequence[str]) ->
         for row, *values in result.fetchall():
             found[start + row] = dict.fromkeys(columns) | dict(zip(names, values, strict=True), place=start + row)
     return [found[place] for place in places]
-
-
-def save_found(dataset: Dataset, scores: ScoreTable, found: Found, name: str) -> dict[str, Any]:
-    """Keep what was found as a set of clips (`pipelines.catalog.sets`), and as a decision that keeps this set alone.
-    Returns what `write_decision` does, and raises what it raises."""
-    check_name(name)
-    write_set(dataset, name, [row["clip_id"] for row in told(scores, found.places)], found.likeness)
-    return write_decision(dataset, scores, parse_rules({FOUND.name: {"in": [name]}}), name)

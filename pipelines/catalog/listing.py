@@ -1,6 +1,5 @@
 """Clips filtered and sorted by any column, source, verdict or search, as places in a `ScoreTable`."""
 
-import operator
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -11,16 +10,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
-from curation.decisions.columns import BOOLEAN, precision
+from curation.decisions.columns import BOOLEAN, Column, precision
 from curation.decisions.decide import marked, outcome
-from curation.decisions.reasons import DROPPED_BY_HAND, KEPT_BY_HAND, Bound
+from curation.decisions.reasons import DROPPED_BY_HAND, KEPT_BY_HAND, Bound, judged_score, passes_and_breaks
+from curation.decisions.rules import Rule
 from curation.decisions.score_table import ScoreTable, high_column
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Edits
 from pipelines.catalog.find import Found, Question, read_columns
 
 _CONDITION = re.compile(r"\s*([\w.\-]+)\s*(>=|<=|!=|!~|==|=|>|<|~)\s*(.*?)\s*", re.S)
-_COMPARE = {">=": operator.ge, "<=": operator.le, ">": operator.gt, "<": operator.lt, "=": operator.eq}
 _CAPTIONS = [f"caption_{kind}" for kind in CAPTIONS]
 _FEW = 1000  # clips whose rows are picked out of the files; for more, whole columns are faster
 MANUAL = ("caption", "edited", "tag")
@@ -54,37 +53,47 @@ class Listing:
     similarity: np.ndarray | None = None  # of a search, by place
     notes: list[str] = field(default_factory=list)
     cutoff: float | None = None
+    crop: bool = False  # whether values were those after `crop: auto`
 
 
 def listed(
-    scores: ScoreTable, edits: Edits, bounds: Sequence[Bound], query: Query, find: Callable[[Question, int], Found]
+    scores: ScoreTable,
+    edits: Edits,
+    bounds: Sequence[Bound],
+    query: Query,
+    find: Callable[[Question, int], Found],
+    crop: bool = False,
 ) -> Listing:
-    """Answer a query; `bounds` give the verdicts. Raises DatasetError."""
+    """Answer a query; `bounds` give the verdicts. Raises DatasetError.
+
+    With `crop`, or bounds of a decision with `crop: auto`, conditions and order are on the cropped clips, as rules are.
+    """
+    crop = crop or any(bound.crop for bound in bounds)
     wanted = np.ones(scores.clips, bool)
     for condition in query.where:
-        wanted &= _holds(scores, edits, condition)
+        wanted &= _holds(scores, edits, condition, crop)
     if query.source:
         wanted &= of_source(scores, source_id(scores, query.source))
     if query.verdict:
         wanted &= _with_verdict(scores, bounds, query.verdict)
-    result = Listing(np.flatnonzero(wanted))
+    result = Listing(np.flatnonzero(wanted), crop=crop)
     if query.search.strip():
         matches = find(Question(query.search), max(1, scores.clips)).matching(query.min_similarity)
         places = np.asarray(matches.places, np.int64)
         similarity = np.full(scores.clips, np.nan, np.float32)
         similarity[places] = matches.likeness
-        result = Listing(places[wanted[places]], similarity, matches.notes, matches.cutoff)
+        result = Listing(places[wanted[places]], similarity, matches.notes, matches.cutoff, crop)
     if query.sort:
-        result.places = ordered(scores, edits, result.places, query.sort)
+        result.places = ordered(scores, edits, result.places, query.sort, crop)
     return result
 
 
-def ordered(scores: ScoreTable, edits: Edits, places: np.ndarray, sort: str) -> np.ndarray:
+def ordered(scores: ScoreTable, edits: Edits, places: np.ndarray, sort: str, crop: bool = False) -> np.ndarray:
     """The places in the order of a column, descending with `-` before it. Equal values keep their order."""
     descending, name = sort.startswith("-"), sort.removeprefix("-")
     if name in ("edited", "tag"):
         raise DatasetError(f"clips cannot be sorted by {name}, only filtered")
-    values = None if name == "caption" else values_of(scores, name)
+    values = None if name == "caption" else values_of(scores, name, crop)
     if values is None:
         texts = captions(scores, edits) if name == "caption" else _texts(scores, column_of(scores, name))
         order = pc.array_sort_indices(texts.take(places), "descending" if descending else "ascending")
@@ -97,7 +106,7 @@ def sort_values(scores: ScoreTable, result: Listing, sort: str) -> tuple[np.ndar
     name = sort.removeprefix("-")
     if name in ("", "caption"):
         return result.similarity, []
-    numbers = values_of(scores, name)
+    numbers = values_of(scores, name, result.crop)
     return numbers, [column_of(scores, name).column] * (numbers is None)
 
 
@@ -112,10 +121,12 @@ def column_of(scores: ScoreTable, name: str) -> Score:
     raise DatasetError(f"no column is called {name!r}; {hint}")
 
 
-def values_of(scores: ScoreTable, name: str) -> np.ndarray | None:
+def values_of(scores: ScoreTable, name: str, crop: bool = False) -> np.ndarray | None:
     """A numeric column by place, NaN without a value; of a per-frame score its maximum. None for text."""
     column = column_of(scores, name)
-    return None if column.kind == "label" else scores.column(high_column(scores.score(column.name), "any"))
+    if column.kind == "label":
+        return None
+    return scores.column(high_column(judged_score(scores, column.name, crop), "any"))
 
 
 def _texts(scores: ScoreTable, column: Score) -> pa.ChunkedArray:
@@ -160,33 +171,58 @@ def _among(scores: ScoreTable, ids: pa.Array | pa.ChunkedArray) -> np.ndarray:
     return np.asarray(pc.is_in(_texts(scores, column_of(scores, "clip_id")), ids.cast(pa.large_string())), bool)
 
 
-def _holds(scores: ScoreTable, edits: Edits, condition: str) -> np.ndarray:
+def _holds(scores: ScoreTable, edits: Edits, condition: str, crop: bool) -> np.ndarray:
     """Which clips satisfy a condition. A clip without a value satisfies only `!=` and `!~`."""
     match = _CONDITION.fullmatch(condition)
     if match is None:
         raise DatasetError(f"{condition!r} is not a condition; write e.g. height>=720, camera=static or caption~dog")
     name, sign, value = match.groups()
     negated, sign = sign.startswith("!"), {"==": "="}.get(sign, sign).removeprefix("!")
-    numbers = None if name in MANUAL else values_of(scores, name)
-    allowed = ("=",) if name in ("tag", "edited") else ("=", "~") if numbers is None else tuple(_COMPARE)
+    column = None if name in MANUAL else column_of(scores, name)
+    is_text = column is None or column.kind == "label"
+    allowed = ("=",) if name in ("tag", "edited") else ("=", "~") if is_text else (">=", "<=", ">", "<", "=")
     if sign not in allowed:
         signs = [*allowed, *(f"!{each}" for each in allowed if each in ("=", "~"))]
         raise DatasetError(f"{condition}: {name} takes {', '.join(signs)}")
-    if numbers is not None:
-        found = _COMPARE[sign](numbers, _number(value, precision(column_of(scores, name)), condition))
-    elif name == "tag":
-        _check(value, list(edits.tags()), condition)
-        found = _among(scores, edits.tagged(value))
-    elif name == "edited":
-        _check(value, BOOLEAN, condition)
-        found = _among(scores, edits.captions()["clip_id"]) == (value == "true")
+    if column is None:
+        found = _holds_manual(scores, edits, name, sign, value, condition)
+    elif is_text and (sign == "~" or not (value or column.labels)):  # no rule says "contains", or "has no text"
+        found = _has_text(_texts(scores, column), sign, value)
+        if sign == "~" and not isinstance(column, Column):  # a label beside an error is no value
+            found &= passes_and_breaks(scores, Rule(column.name), crop)[0]
     else:
-        if name != "caption" and sign == "=" and (labels := column_of(scores, name).labels):
-            _check(value, labels, condition)
-        texts = captions(scores, edits) if name == "caption" else _texts(scores, column_of(scores, name))
-        texts = texts.fill_null("")
-        found = pc.equal(texts, value) if sign == "=" else pc.match_substring(texts, value, ignore_case=True)
-    return np.asarray(found, bool) != negated
+        passes, breaks = passes_and_breaks(scores, _rule(column, sign, value, condition), crop)
+        found = breaks if sign in ("<", ">") else passes
+    return np.asarray(found != negated)
+
+
+def _rule(column: Score, sign: str, value: str, condition: str) -> Rule:
+    """The rule that a condition stands for: `=`, `>=` and `<=` select the clips that pass it, `<` and `>` those that
+    break it."""
+    if column.kind == "label":
+        if column.labels:
+            _check(value, column.labels, condition)
+        return Rule(column.name, labels=(value,))
+    number = float(_number(value, precision(column), condition))
+    low = number if sign in ("=", ">=", "<") else None
+    high = number if sign in ("=", "<=", ">") else None
+    return Rule(column.name, min=low, max=high)
+
+
+def _holds_manual(scores: ScoreTable, edits: Edits, name: str, sign: str, value: str, condition: str) -> np.ndarray:
+    if name == "tag":
+        _check(value, list(edits.tags()), condition)
+        return _among(scores, edits.tagged(value))
+    if name == "edited":
+        _check(value, BOOLEAN, condition)
+        return np.asarray(_among(scores, edits.captions()["clip_id"]) == (value == "true"))
+    return _has_text(captions(scores, edits), sign, value)
+
+
+def _has_text(texts: pa.ChunkedArray, sign: str, value: str) -> np.ndarray:
+    texts = texts.fill_null("")
+    found = pc.equal(texts, value) if sign == "=" else pc.match_substring(texts, value, ignore_case=True)
+    return np.array(found, bool)
 
 
 def _number(text: str, kind: type[np.floating], condition: str) -> np.floating:

@@ -4,14 +4,14 @@ import shlex
 
 from curation.decisions import presets
 from curation.decisions.decide import resolve, summary
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import open_scores
 from pipelines.catalog.formatting import clip_count, count, repair_words
 
 
 def clean_preview(dataset: Dataset) -> list[str]:
     """Lines for a terminal; none where the preset's scores are not measured. Nothing is written."""
-    scores = open_scores(dataset, only=presets.read("clean")["rules"])
+    scores = open_clips(dataset).catalog.now().scores
     rules, _ = presets.fitted("clean", scores)
     if not rules.rules:
         return []

@@ -8,9 +8,11 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
+from curation.dataset.schema import FOUND
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.rules import DECISION_NAME, RulesError
+from curation.decisions.rules import DECISION_NAME, Rule, Rules, RulesError
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import check_name
 from pipelines.catalog.edits import Edits
 
 SET: pa.Schema = pa.schema(
@@ -28,9 +30,15 @@ def write_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Se
     dataset.storage.write(f"sets/{name}.parquet", parquet_bytes(pa.table([clip_ids, likeness], SET)))
 
 
-def read_set(dataset: Dataset, name: str) -> pa.Array:
+def save_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Sequence[float]) -> Rules:
+    """Write a set that is to become the decision of the same name. Returns that one's rules. Raises DatasetError."""
+    write_set(dataset, check_name(name), clip_ids, likeness)
+    return Rules((Rule(FOUND.name, labels=(name,)),))
+
+
+def read_set(dataset: Dataset, name: str, edits: Edits | None = None) -> pa.Array:
     """The clip ids of a set, and those with a tag of that name. Raises RulesError, naming the sets there are."""
-    edits = Edits(dataset).refresh()
+    edits = (edits or Edits(dataset)).refresh()
     try:
         listed = dataset.read_table(f"sets/{name}.parquet", ["clip_id"])["clip_id"].combine_chunks()
         return pa.concat_arrays([listed, edits.tagged(name)])

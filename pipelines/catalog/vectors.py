@@ -24,7 +24,7 @@ import numpy as np
 from curation.decisions.score_table import ScoreTable, connect, view_clips
 from curation.scorers.duplicates.groups import clip_vectors
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import ClipTable
+from pipelines.catalog.snapshot import ClipTable
 
 _TAKES_LONG = 100_000  # clips from which a person is told that vectors are being read
 _READ = 1 << 14  # clips at once, each with an embedding of some 5 KB

@@ -13,11 +13,13 @@ from curation.decisions.reasons import Bound, choices, reasons, why
 from curation.decisions.score_table import ScoreTable
 from curation.fetch.member import file_name
 from pipelines.catalog import editing, listing
+from pipelines.catalog.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, bounds_of, names, open_clip_table, open_scores, read_decision
+from pipelines.catalog.decide import DatasetError, bounds_of, read_decision
 from pipelines.catalog.edits import TAGS, Change, Edits, counted
-from pipelines.catalog.find import Finder, read_columns
+from pipelines.catalog.find import finder_of, read_columns
 from pipelines.catalog.formatting import clock, score
+from pipelines.catalog.selection import Where
 from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.find import _MIN_SIMILARITY
 
@@ -55,18 +57,18 @@ class _Selection(NamedTuple):
 
 
 def _select(path: str, decision: str | None = None, **asked: Any) -> _Selection:
-    dataset = Dataset(path)
-    scores, edits, name = open_scores(dataset, only=()), Edits(dataset).refresh(), decision or "default"
-    needed = decision or name in names(dataset) or asked.get("verdict")
-    bounds = bounds_of(scores, read_decision(dataset, name)) if needed else []
-
-    def find(question: Any, most: int) -> Any:
-        return Finder(dataset, scores, say=lambda line: click.echo(line, err=True)).find(question, most)
-
-    found = listing.listed(scores, edits, bounds, listing.Query(**asked), find)
+    everything, name = open_clips(path), decision or "default"
+    if asked.get("search"):
+        finder_of(everything.catalog.now(), say=lambda line: click.echo(line, err=True))
+    is_judged = bool(decision or name in everything.decisions or asked.get("verdict"))
+    clips = Clips(everything.catalog, [Where(listing.Query(**asked), name if is_judged else None)])
+    with clips.current() as (snapshot, selected):
+        scores, found = snapshot.scores, selected.answer
+    assert found is not None
+    bounds = bounds_of(scores, read_decision(clips.dataset, name)) if is_judged else []
     for note in [*found.notes, *[f"search cut-off: {found.cutoff}"] * (found.cutoff is not None)]:
         click.echo(note, err=True)
-    return _Selection(dataset, scores, edits, name, bounds, found)
+    return _Selection(clips.dataset, scores, snapshot.edits, name, bounds, found)
 
 
 def _query_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -107,7 +109,7 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
             if text or numbers is not None:
                 clip[sort if sort not in ("", "caption") else "similarity"] = value
             lead = f"{score(value):>8}  " if text or numbers is not None else ""
-            click.echo(json.dumps(clip) if as_json else lead + _line(clip, row["clip_id"] in manual))
+            click.echo(json.dumps(clip, allow_nan=False) if as_json else lead + _line(clip, row["clip_id"] in manual))
     more = f"; the first {len(shown)} are shown (-n 0 shows all)" * (len(shown) < len(places))
     click.echo(f"{counted(len(places))}, {clock(scores.columns.us[places].sum() / 1e6)}{more}", err=True)
 
@@ -235,15 +237,14 @@ def _restore(chosen: _Selection) -> None:
 @plainly
 def _caption(dataset: str, clip_id: str, text: str) -> None:
     """Set the caption of one clip."""
-    where = Dataset(dataset)
-    scores = open_scores(where, only=())
+    snapshot = open_clips(dataset).catalog.now()
+    scores = snapshot.scores
     originals = listing.originals(scores, listing.places_of(scores, [clip_id]))
-    _report(editing.set_captions(Edits(where), {clip_id: text}, originals))
+    _report(editing.set_captions(snapshot.edits, {clip_id: text}, originals))
 
 
 def _journal(path: str) -> Edits:
-    open_clip_table(Dataset(path)).con.close()  # says so if this is no dataset
-    return Edits(Dataset(path)).refresh()
+    return open_clips(path).catalog.edits.refresh()
 
 
 @edit.command("undo")

@@ -9,14 +9,16 @@ from typing import Any
 
 import click
 
+from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.rules import Rules, parse_rules
 from curation.fetch.path_option import LocalPath
 from pipelines.ablation import page, raters
 from pipelines.ablation.page import FEW_FILMS
 from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare, run
 from pipelines.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import check_name, open_scores, read_decision, write_decision
+from pipelines.catalog.decide import check_name, read_decision
 from pipelines.catalog.formatting import clock, count
 from pipelines.commands.decide import ablate_command, as_table, plainly
 from pipelines.commands.film_bar import FilmBar
@@ -173,13 +175,14 @@ def _told(outcome: Outcome, seeds: int) -> str:
 
 def _saved(study: Study, outcomes: list[Outcome], name: str) -> str:
     """Save what the comparisons recommend as one decision."""
-    dataset = Dataset(study.asked.dataset)
     chosen = [each.comparison.subsets[each.best] for each in outcomes if each.best is not None]
     if not chosen:
         return f"decision {name} is not saved: there is nothing to recommend"
-    scores = open_scores(dataset)
-    saved = [parse_rules(read_decision(dataset, each), scores=scores.filterable) for each in chosen]
+    clips = open_clips(study.asked.dataset)
+    known = clips.catalog.now().scores.filterable
+    saved = [parse_rules(read_decision(clips.dataset, each), scores=known) for each in chosen]
     rules = {rule.score: rule for each in saved for rule in each.rules}
-    return as_table(
-        write_decision(dataset, scores, Rules(tuple(rules.values()), any(each.crop for each in saved)), name)
-    )
+    combined = Rules(tuple(rules.values()), any(each.crop for each in saved))
+    for each in saved:  # each may have manual choices
+        combined = with_changes(combined, choices_of(each))
+    return as_table(clips.decide(combined, name))

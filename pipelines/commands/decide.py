@@ -18,18 +18,15 @@ from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
 from curation.fetch.path_option import LocalPath
 from pipelines.ablation.subsets import ablate
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import (
     DatasetError,
     bounds_of,
     check_name,
-    open_scores,
     outdated,
     read_decision,
-    with_choices,
-    write_decision,
 )
-from pipelines.catalog.decide import names as decision_names
 from pipelines.catalog.diff import diff
 from pipelines.catalog.formatting import by_hand_words, clock, count, percent, repair_words, rule_words, value
 from pipelines.catalog.formatting import size as file_size
@@ -97,15 +94,16 @@ def decide_command(dataset: str, path: str | None, preset: str | None, name: str
     A saved decision, DATASET/decisions/NAME.yaml, is a rules file too.
 
     by_hand: {keep: [CLIP_ID], drop: [CLIP_ID]} overrides all other rules; the dashboard writes it. Saving a decision
-    again keeps these manual choices, unless the rules say `by_hand: {}`.
+    again keeps its manual choices: `by_hand: {reset: [CLIP_ID]}` takes some back, `by_hand: {}` all.
 
     --budget, --per-source, --balance-content and --validation set the rules `balance` and `validation_split`. Without
     --rules and --preset, they change the decision --name and keep its other rules.
     """
     if (path is not None) + (preset is not None) != 1 and (path or not _sampling.given(sampling)):
         raise click.UsageError("give either --rules FILE or --preset NAME")
-    where, name = Dataset(dataset), check_name(name or preset or "default")
-    scores = open_scores(where)
+    name = check_name(name or preset or "default")
+    clips = open_clips(dataset)
+    scores, seen = clips.catalog.now().scores, None
     if not scores.clips:
         raise DatasetError(f"{dataset} holds no clips, so there is nothing to decide")
     if preset is not None:
@@ -115,11 +113,9 @@ def decide_command(dataset: str, path: str | None, preset: str | None, name: str
     elif path is not None:
         rules = parse_rules(_read_rules(path), scores=scores.filterable)
     else:
-        rules = parse_rules(
-            read_decision(where, name) if name in decision_names(where) else None, scores=scores.filterable
-        )
-    rules = _sampling.applied(rules, sampling)
-    click.echo(as_table(write_decision(where, scores, with_choices(where, rules, name), name)))
+        saved = read_decision(clips.dataset, name) if name in clips.decisions else None
+        rules = seen = parse_rules(saved, scores=scores.filterable)
+    click.echo(as_table(clips.decide(_sampling.applied(rules, sampling), name, seen=seen)))
 
 
 def as_table(summary: dict[str, Any]) -> str:
@@ -153,7 +149,7 @@ def as_table(summary: dict[str, Any]) -> str:
 
 def _is_outdated(dataset: Dataset, name: str) -> bool:
     decision = read_decision(dataset, name)
-    scores = open_scores(dataset, only=decision["rules"].keys())
+    scores = open_clips(dataset).catalog.now().scores
     return outdated(scores, bounds_of(scores, decision), decision)
 
 

@@ -9,9 +9,11 @@ import click
 
 from curation.fetch.member import file_name
 from curation.fetch.path_option import LocalPath
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, check_name, open_clip_table, open_scores
+from pipelines.catalog.clips import open_clips
+from pipelines.catalog.decide import DatasetError, check_name
+from pipelines.catalog.find import Question, finder_of, told
 from pipelines.catalog.formatting import clock
+from pipelines.catalog.sets import save_set
 from pipelines.commands.decide import as_table, plainly
 
 _CLIP_ID = re.compile(r"[0-9a-f]{16,64}")
@@ -60,19 +62,17 @@ def command(
 
     What --save keeps can be part of any rules, too: `found: {in: [beaches]}`.
     """
-    from pipelines.catalog.find import Finder, Question, save_found, told
-
-    where = Dataset(dataset)
     if name is not None:
         check_name(name)
-    table = open_clip_table(where)
-    finder = Finder(where, table, say=lambda line: click.echo(line, err=True))
+    opened = open_clips(dataset)
+    snapshot = opened.catalog.now()
+    finder = finder_of(snapshot, say=lambda line: click.echo(line, err=True))
     clips = [each for each in like if _CLIP_ID.fullmatch(each) and not Path(each).exists()]
     pictures = [each for each in like if each not in clips]
     found = finder.find(Question(words, clips, pictures, without, captions), most)
     for note in found.notes:
         click.echo(note, err=True)
-    rows, matches = told(table, found.places), found.matching(min_similarity)
+    rows, matches = told(snapshot.table, found.places), found.matching(min_similarity)
     if not rows:
         click.echo("nothing found", err=True)
         return
@@ -90,7 +90,8 @@ def command(
     if name is not None:
         if not count:
             raise DatasetError(f"no clip reaches the cut-off, so {name} was not saved; lower it with --min-similarity")
-        click.echo(as_table(save_found(where, open_scores(where, only=()), matches, name)), err=as_json)
+        rules = save_set(opened.dataset, name, [row["clip_id"] for row in rows[:count]], matches.likeness)
+        click.echo(as_table(opened.decide(rules, name)), err=as_json)
 
 
 def _line(clip: dict[str, Any]) -> str:

@@ -17,7 +17,7 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, dressed, html, may_change
 from pipelines.dashboard.save_dialog import SaveDialog
-from pipelines.dashboard.view import View
+from pipelines.dashboard.view import View, view_of
 from pipelines.report import figures
 
 _CLUSTERS = 12  # shown at first
@@ -41,7 +41,7 @@ def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
     """Raises RulesError or DatasetError."""
     balance = (view.rule(BALANCE) or Rule(BALANCE)).balance or Balance()
     fraction = (view.rule(SPLIT) or Rule(SPLIT)).fraction
-    with dataset._lock:
+    with dataset.lock:
         scores, bounds = dataset.scores, dataset.bounds(view.rules, view.recorded)
         with marked(scores, bounds) as marks:
             after, before = marks.keeps, marks.keeps.copy()
@@ -77,6 +77,7 @@ class BalancePage:
     def __init__(self, dataset: OpenDataset, view: View, base: str) -> None:
         self.data, self.view, self.link = dataset, view, f"{base}/d/{dataset.name}"
         self.name, self.shown = view.saved or "", _CLUSTERS
+        self._began = view.recorded
         self.asked = (view.rule(BALANCE) or Rule(BALANCE)).as_data()
         fraction = (view.rule(SPLIT) or Rule(SPLIT)).fraction
         with ui.element("div").classes("top"):
@@ -142,11 +143,11 @@ class BalancePage:
         if not may_change():
             return False
         try:
-            made = await background(self.data.save, self.view.rules, name)
+            made = await background(self.data.save, self.view.rules, name, self._began)
         except (DatasetError, SchemaError, RulesError, OSError) as error:
             ui.notify(str(error), type="negative", multi_line=True)
             return False
-        self.name, self.view = name, View(self.view.rules, made, self.view.show)
+        self.name, self._began, self.view = name, made, view_of(self.data, made, self.view.show)
         ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
         await self.refresh()
         return True

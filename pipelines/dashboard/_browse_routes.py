@@ -55,7 +55,7 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
         if data is None:
             raise HTTPException(404, f"there is no dataset called {name} here")
         try:
-            if latest or not _is_readable(data):
+            if latest or not data.snapshot.is_readable():
                 data.reopen()
             yield data
         except Expired as error:
@@ -86,7 +86,7 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
         with opened(name, latest=not key) as data:
             if query.search and not key:
                 data.prepare_finding(Question(query.search))  # outside the lock: it may load a model
-            with data._lock:
+            with data.lock:
                 browser, first = Browser(data, read_view(data, asked)), not key
                 key = key or browser.start(query)
                 shown = browser.summary(key) | {"clips": browser.tiles(key, offset, query.sort, details=not first)}
@@ -105,21 +105,13 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
             raise HTTPException(403, "this token is read-only: editing needs the role submit")
         if (origin := request.headers.get("origin")) and urlsplit(origin).netloc != request.headers.get("host"):
             raise HTTPException(403, "edits must come from the dashboard's own page")
-        with opened(name) as data, data._lock:
+        with opened(name) as data, data.lock:
             try:
                 return JSONResponse(_apply(Browser(data, read_view(data, request.query_params)), change))
             except editing.Conflict as conflict:
                 return JSONResponse({"detail": str(conflict), "caption": conflict.caption}, 409)
 
     return router
-
-
-def _is_readable(data: OpenDataset) -> bool:
-    try:
-        data._check_files()
-    except DatasetError:
-        return False
-    return True
 
 
 def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:

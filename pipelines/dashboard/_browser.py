@@ -45,7 +45,7 @@ class Browser:
     """One request's access to a dataset. The caller holds the dataset's lock."""
 
     def __init__(self, data: OpenDataset, view: View) -> None:
-        self.data, self.view, self.scores, self.edits = data, view, data.scores, data._edits.refresh()
+        self.data, self.view, self.scores, self.edits = data, view, data.scores, data.snapshot.edits.refresh()
         self.bounds: list[Bound] = data.bounds(view.rules, view.recorded)
         self._listings: dict[str, listing.Listing] = self.scores.once("listings", dict)
 
@@ -66,14 +66,14 @@ class Browser:
         return self._listings[key]
 
     def places(self, clip_ids: Sequence[str]) -> np.ndarray:
-        tiles = self.data._tiles
+        tiles = self.data.tiles
         if all(each in tiles for each in clip_ids):
             return np.array([tiles[each]["place"] for each in clip_ids], np.int64)
         return listing.places_of(self.scores, clip_ids)
 
     def rows(self, places: Sequence[int], columns: Sequence[str] = ()) -> list[dict[str, Any]]:
         """The tile's columns of these clips and `columns`, read once."""
-        tiles, wanted = self.data._tiles, {*_TILE, *columns}
+        tiles, wanted = self.data.tiles, {*_TILE, *columns}
         if len(tiles) > _TILES:
             tiles.clear()
         known = {row["place"]: row for row in tiles.values()}

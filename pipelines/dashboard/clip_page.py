@@ -61,7 +61,7 @@ def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View)
     length = dataset.ask("SELECT max(duration_s) FROM sources WHERE source_id = ?", [row["source_id"]])[0][0]
     end = max(each["start_s"] + each["duration_s"] for each in around)
     reasons = dataset.reasons_of(bounds, [row])[0]
-    row = dressed(dataset, bounds, [row], view.query())[0] | dataset._edits.refresh().overlay([row])[0]
+    row = dressed(dataset, bounds, [row], view.query())[0] | dataset.snapshot.edits.refresh().overlay([row])[0]
     row["_media"] = shown_as_delivered(row, crop_limit(bounds))["_media"]
     return Found(row, reasons, around, max(length or 0.0, end), _scores(dataset, row, bounds, reasons), _captions(row))
 

@@ -1,7 +1,7 @@
 """The datasets that a dashboard shows. Nothing else on the machine can be named by a request.
 
-Each is opened once and kept: its scores in DuckDB, as `pipelines.catalog.decide.open_scores` gives them. A dataset that
-is still being written is opened again when its list of files has changed.
+Each is a `pipelines.catalog.clips.Clips`. Pages name clips by their places, so they stay on one snapshot of it until
+`reopen`: under a running job, every request would have another.
 """
 
 import threading
@@ -18,14 +18,17 @@ from curation.decisions import decide as decisions
 from curation.decisions import distributions, reasons, statistics
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import Bound, judged_score
-from curation.decisions.rules import Rules
+from curation.decisions.rules import Rules, parse_rules
 from curation.decisions.score_columns import over_blocks, spread
 from curation.decisions.score_table import ScoreTable, high_column, low_column
 from pipelines.catalog import formatting
+from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, bounds_of, names, open_scores, outdated, write_decision
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.find import Finder, Found, Question, save_found, told
+from pipelines.catalog.decide import DatasetError, bounds_of, outdated
+from pipelines.catalog.find import Finder, Found, Question, finder_of, told
+from pipelines.catalog.sets import save_set
+from pipelines.catalog.snapshot import Snapshot, table_files
 from pipelines.report.page import sources_of
 
 _MOST_OPEN = 8  # datasets whose scores are held in memory
@@ -59,67 +62,71 @@ class OpenDataset:
     def __init__(self, name: str, dataset: Dataset) -> None:
         self.name = name
         self.dataset = dataset
-        self._lock = threading.RLock()
-        self._table: ScoreTable | None = None
-        self._files: dict[str, tuple[Any, ...]] = {}
-        self._intake: list[dict[str, Any]] = []
-        self._finder: Finder | None = None
-        self._rows: dict[int, dict[str, Any]] = {}  # by place: a page's pictures ask for what the page has read
-        self._tiles: dict[str, dict[str, Any]] = {}  # by clip id: the few columns that the Browse page has read
-        self._edits = Edits(dataset)
+        self.clips = Clips(open_catalog(dataset))
+        self.lock = self.clips.catalog.lock
+        self._snapshot: Snapshot | None = None
 
     @property
     def is_open(self) -> bool:
         """Whether its scores are in memory."""
-        return self._table is not None
+        return self._snapshot is not None
 
     def close(self) -> None:
         """Let go of the memory; the next question opens it again."""
-        with self._lock:
-            if self._table is not None:
-                self._table.con.close()
-            self._table, self._files, self._finder, self._rows, self._tiles = None, {}, None, {}, {}
+        with self.lock:
+            self._snapshot = None
+            self.clips.catalog.close()
 
     def decisions(self) -> list[str]:
         """Names of the decisions there are."""
-        return names(self.dataset)
+        return self.clips.decisions
 
     def files(self) -> dict[str, tuple[Any, ...]]:
         """The Parquet files there are now, each with what is different once it is replaced; they change while a job
         runs."""
-        found: dict[str, tuple[Any, ...]] = {}
-        for folder in ("clips", "sources"):
-            stamps = self.dataset.storage.stamps(folder)
-            found |= {f"{folder}/{part}": stamps.get(part, ()) for part in self.dataset.part_files(folder)}
-        return found
+        return table_files(self.dataset)
+
+    @property
+    def snapshot(self) -> Snapshot:
+        """The one that pages show, opened on first use. Raises DatasetError or SchemaError."""
+        return self._snapshot or self._advance()
 
     @property
     def scores(self) -> ScoreTable:
-        """The scores, opened on first use. Raises DatasetError or SchemaError."""
-        table = self._table
-        return table if table is not None else self.reopen()
+        """The snapshot's scores. Raises DatasetError or SchemaError."""
+        return self.snapshot.all_scores
 
     def reopen(self) -> ScoreTable:
-        """Open the scores anew if the dataset has changed. Raises DatasetError or SchemaError."""
-        with self._lock:
-            files = self.files()
-            if self._table is None or files != self._files:
-                table = open_scores(self.dataset)
-                table.prepare()
-                if self._table is not None:
-                    self._table.con.close()
-                self._table, self._files, self._finder, self._rows, self._tiles = table, files, None, {}, {}
-                self._intake = statistics.intake(table.con)
-            return self._table
+        """Go on to the dataset as it is now. Raises DatasetError or SchemaError."""
+        return self._advance().all_scores
+
+    def _advance(self) -> Snapshot:
+        with self.lock:
+            snapshot = self.clips.catalog.now()
+            if snapshot is not self._snapshot:
+                snapshot.all_scores.prepare()
+                self._intake(snapshot)  # now, while its files are there
+                self._snapshot = snapshot
+            return snapshot
+
+    @staticmethod
+    def _intake(snapshot: Snapshot) -> list[dict[str, Any]]:
+        return snapshot.once("intake", lambda: statistics.intake(snapshot.all_scores.con))
+
+    @property
+    def tiles(self) -> dict[str, dict[str, Any]]:
+        """By clip id, the few columns that the Browse page has read."""
+        return self.snapshot.once("tiles", dict)
 
     def what_if(self, rules: Rules, recorded: dict[str, Any] | None = None) -> WhatIf:
         """What these rules would do, or a recorded decision does. Raises RulesError."""
-        with self._lock:
+        with self.lock:
             bounds = self.bounds(rules, recorded)
             result = decisions.outcome(self.scores, bounds)
             shares = {bound.rule.score: self._shares(bound) for bound in bounds}
             old = recorded is not None and outdated(self.scores, bounds, recorded)
-        found = statistics.funnel(self._intake, result)
+            intake = self._intake(self.snapshot)
+        found = statistics.funnel(intake, result)
         filters, joint = statistics.filters(result, bounds), statistics.joint(result)
         return WhatIf(bounds, result, found, filters, joint, old, shares)
 
@@ -140,7 +147,7 @@ class OpenDataset:
 
         Raises RulesError; where clips are chosen by hand also DatasetError, see `_check_files`.
         """
-        with self._lock:
+        with self.lock:
             found = bounds_of(self.scores, recorded) if recorded else decisions.resolve(self.scores, rules)
             if any(bound.rule.score == BY_HAND.name for bound in found):
                 self._check_files()  # which say where the chosen clips are
@@ -149,7 +156,7 @@ class OpenDataset:
     def score_summaries(self, bounds: Sequence[Bound], more: Sequence[str] = ()) -> dict[str, dict[str, Any]]:
         """`curation.decisions.distributions.score_summary` of every score, on axes that do not move with the bounds;
         also of the plain columns that have a bound or are in `more`."""
-        with self._lock, decisions.marked(self.scores, bounds) as marks:
+        with self.lock, decisions.marked(self.scores, bounds) as marks:
             return {
                 score.name: distributions.score_summary(self.scores, score, bounds, marks, fixed_axis=True)
                 for score in distributions.described_scores(self.scores, bounds, more)
@@ -157,44 +164,44 @@ class OpenDataset:
 
     def statistics(self, bounds: Sequence[Bound]) -> dict[str, Any]:
         """Everything that a report would say."""
-        with self._lock:
+        with self.lock:
             return statistics.statistics(self.scores, bounds)
 
     def sources(self, bounds: Sequence[Bound], most: int) -> list[dict[str, Any]]:
         """The first sources, failed ones first, with what the bounds keep of each."""
-        with self._lock:
+        with self.lock:
             return sources_of(self.scores, bounds, most)
 
     def rows(self, places: Iterable[int]) -> list[dict[str, Any]]:
         """`ScoreTable.rows`. Raises DatasetError, see `_check_files`."""
-        with self._lock:
+        with self.lock:
             self._check_files()
             wanted = list(places)
-            if new := set(wanted) - self._rows.keys():
+            known: dict[int, dict[str, Any]] = self.snapshot.once("rows", dict)  # a page's images ask for them again
+            if new := set(wanted) - known.keys():
                 found = self.scores.rows(sorted(new), embeddings=False)
-                if len(self._rows) + len(found) > _MOST_ROWS:
-                    self._rows = {place: self._rows[place] for place in wanted if place in self._rows}
-                self._rows |= {row["place"]: row for row in found}
-            return [dict(self._rows[place]) for place in wanted if place in self._rows]
+                if len(known) + len(found) > _MOST_ROWS:
+                    for place in known.keys() - wanted:
+                        del known[place]
+                known |= {row["place"]: row for row in found}
+            return [dict(known[place]) for place in wanted if place in known]
 
     def _check_files(self) -> None:
         """Whole rows are read from the files when they are asked for. Raises DatasetError where the files are no longer
         those whose scores are in memory: their rows would stand beside other clips' scores."""
-        if self.scores.files:  # none where the rows are in memory too
-            now = self.files()
-            if any(now.get(name) != stamp for name, stamp in self._files.items()):
-                there = self.dataset.storage.exists()
-                what = "has changed since this page was opened; load the page again" if there else "does not exist"
-                raise DatasetError(f"{self.dataset} {what}")
+        if not self.snapshot.is_readable():
+            there = self.dataset.storage.exists()
+            what = "has changed since this page was opened; load the page again" if there else "does not exist"
+            raise DatasetError(f"{self.dataset} {what}")
 
     def reasons_of(self, bounds: Sequence[Bound], rows: Sequence[dict[str, Any]]) -> list[list[str]]:
         """Why each of these rows (of `rows`) would be dropped; an empty list for one that is kept."""
-        with self._lock:
+        with self.lock:
             return reasons.why(self.scores, reasons.reasons(self.scores, bounds), [row["place"] for row in rows])
 
     def some(self, bounds: Sequence[Bound], which: str, most: int) -> list[dict[str, Any]]:
         """Up to `most` rows, scattered over the dataset: `all`, `kept`, or those with the reason of that name."""
-        with self._lock, decisions.marked(self.scores, bounds) as marks:
+        with self.lock, decisions.marked(self.scores, bounds) as marks:
             if which == "all":
                 where = np.ones(self.scores.clips, bool)
             elif which == "kept":
@@ -224,56 +231,62 @@ class OpenDataset:
     def write_decided(self, bounds: Sequence[Bound], extra: Sequence[str], writer: Any) -> None:
         """Give the decision's rows (`curation.decisions.decide.decided`) to a writer, and close it."""
         try:
-            with self._lock:
+            with self.lock:
                 for batch in decisions.decided(self.scores, bounds, extra=extra):
                     writer.write_batch(batch)
         finally:
             writer.close()
 
-    def save(self, rules: Rules, name: str) -> dict[str, Any]:
-        """Record a decision on the clips of now. Raises RulesError, DatasetError or SchemaError."""
-        with self._lock:
-            return write_decision(self.dataset, self.reopen(), rules, name)
+    def save(self, rules: Rules, name: str, began: dict[str, Any] | None = None) -> dict[str, Any]:
+        """Record a decision on the clips of now. Raises RulesError, DatasetError or SchemaError.
+
+        `began`: the saved decision that the page started from. Manual choices made elsewhere since then stay.
+        """
+        with self.lock:
+            known = self.reopen().filterable
+            seen = parse_rules(began, scores=known) if began and began["name"] == name else None
+            return self.clips.decide(rules, name, seen=seen)
 
     def prepare_finding(self, question: Question | None = None) -> None:
         """Open what searches need, or such a question: a while with a million clips, in which others are answered."""
         finder = self._opened_finder()
-        with nullcontext() if self.scores.files else self._lock:  # rows in memory have one connection
+        with nullcontext() if self.scores.files else self.lock:  # rows in memory have one connection
             finder.prepare(question)
 
     def _opened_finder(self) -> Finder:
-        with self._lock:
+        with self.lock:
             self._check_files()
-            self._finder = self._finder or Finder(self.dataset, self.scores)
-            return self._finder
+            return finder_of(self.snapshot)
 
     def find(self, question: Question, most: int) -> Found:
         """The clips that answer a question, the likest first. Raises DatasetError."""
         self.prepare_finding(question)
-        with self._lock:
+        with self.lock:
             return self._opened_finder().find(question, most)
 
     def told(self, found: Found) -> list[dict[str, Any]]:
         """What is said of the clips that were found, see `pipelines.catalog.find.told`. Raises DatasetError."""
-        with self._lock:
+        with self.lock:
             self._check_files()
-            return self._edits.refresh().overlay(told(self.scores, found.places))
+            return self.snapshot.edits.refresh().overlay(told(self.scores, found.places))
 
-    def save_found(self, found: Found, name: str) -> dict[str, Any]:
-        """Keep what was found, see `pipelines.catalog.find.save_found`."""
-        with self._lock:
-            self._check_files()
-            return save_found(self.dataset, self.scores, found, name)
+    def save_found(self, found: Found, name: str, clip_ids: Sequence[str] | None = None) -> dict[str, Any]:
+        """Save what was found as a set of clips and a decision. Returns the decision's record.
+
+        `clip_ids`: of those clips, as they were shown. After `reopen`, their places are other clips'.
+        """
+        ids = [row["clip_id"] for row in self.told(found)] if clip_ids is None else clip_ids
+        return self.save(save_set(self.dataset, name, ids, found.likeness), name)
 
     def ask(self, sql: str, parameters: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         """Rows of a query over `scores`, `clips` and `sources`."""
-        with self._lock:
+        with self.lock:
             found: list[tuple[Any, ...]] = self.scores.con.execute(sql, list(parameters)).fetchall()
             return found
 
-    def _stored(self, clip_id: str, place: int | None) -> dict[str, Any] | None:
+    def stored(self, clip_id: str, place: int | None) -> dict[str, Any] | None:
         """Enough of a clip's row to serve its media. For the Browse page's tiles it waits for no other request."""
-        if tile := self._tiles.get(clip_id):
+        if tile := self.tiles.get(clip_id):
             self._check_files()
         return tile or self.clip(clip_id, place)
 

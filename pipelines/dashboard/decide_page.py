@@ -24,7 +24,7 @@ from pipelines.dashboard.page import background, dressed, figure, html, may_chan
 from pipelines.dashboard.save_dialog import SaveDialog
 from pipelines.dashboard.score_card import ScoreCard
 from pipelines.dashboard.trainer_dialog import TrainerDialog
-from pipelines.dashboard.view import View, read_view
+from pipelines.dashboard.view import View, read_view, view_of
 from pipelines.report import figures
 
 _CLIPS = 24
@@ -40,6 +40,7 @@ class DecidePage:
         self.data, self.view, self.base = dataset, view, base
         self.link = f"{base}/d/{dataset.name}"
         self.name = view.saved or ""  # of the decision that the rules began with
+        self._began = view.recorded
         self.what: WhatIf | None = None
         self.shown = _CLIPS
         self._waiting = self._working = False
@@ -219,7 +220,7 @@ class DecidePage:
         self.note.text = self._note(clips, self.what.outdated)
         if self.saved.value != self.view.saved:
             self.saved.set_value(self.view.saved)
-        self.name = self.view.saved or self.name
+        self.name, self._began = self.view.saved or self.name, self.view.recorded or self._began
         self.crop.value = self.view.rules.crop
         self.anew.set_visibility(False)
         self.export.set_enabled(self.view.saved is not None)
@@ -375,13 +376,13 @@ class DecidePage:
             return False
         working = ui.notification(f"saving {name} …", spinner=True, timeout=None)
         try:
-            made = await background(self.data.save, self.view.rules, name)
+            made = await background(self.data.save, self.view.rules, name, self._began)
         except (DatasetError, SchemaError, RulesError, OSError) as error:
             ui.notify(str(error), type="negative", multi_line=True)
             return False
         finally:
             working.dismiss()
-        self.view = View(self.view.rules, made, self.view.show)
+        self.view = view_of(self.data, made, self.view.show)
         self.saved.set_options({each: each for each in self.data.decisions()}, value=name)
         ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
         await self.refresh()

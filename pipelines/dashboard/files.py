@@ -54,7 +54,7 @@ def routes(registry: Registry) -> APIRouter:
         try:
             if anew:
                 where.reopen()
-            found = where._stored(clip_id, place)
+            found = where.stored(clip_id, place)
         except (DatasetError, SchemaError) as error:
             raise HTTPException(404, str(error)) from None
         if found is None:

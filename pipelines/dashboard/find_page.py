@@ -36,6 +36,7 @@ class FindPage:
         self.data, self.link = dataset, f"{base}/d/{dataset.name}"
         self.like, self.shown = query.get("like", ""), _CLIPS
         self.found: Found | None = None
+        self._found_ids: list[str] = []
         self.picture: np.ndarray | None = None
         with ui.element("div").classes("top"):
             self.words = ui.input("What the clip shows", value=query.get("words", ""))
@@ -112,7 +113,7 @@ class FindPage:
             cut = f"{len(found.places)} of these {len(rows)} reach the cut-off {found.cutoff:g}; Save as keeps those."
             self._show(rows, like + "; ".join([*found.notes, cut if rows else "Nothing found."]))
             self.keep.set_enabled(bool(found.places))
-            self.found = found
+            self.found, self._found_ids = found, [row["clip_id"] for row in rows[: len(found.places)]]
         ui.navigate.history.replace(f"{self.link}/find?{urlencode(asked, quote_via=quote)}")
 
     def _refuse(self, why: str) -> None:
@@ -147,7 +148,7 @@ class FindPage:
         if self.found is None or not may_change():
             return False
         try:
-            made = await background(self.data.save_found, self.found, name)
+            made = await background(self.data.save_found, self.found, name, self._found_ids)
         except (DatasetError, SchemaError, RulesError, OSError) as error:
             ui.notify(str(error), type="negative", multi_line=True)
             return False

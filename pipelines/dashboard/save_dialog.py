@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable
 
 from nicegui import ui
 
+from curation.dataset.schema import BY_HAND
 from pipelines.catalog import formatting
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, names, read_decision
@@ -47,6 +48,8 @@ def replaced(dataset: Dataset, name: str) -> str:
     except DatasetError as error:
         return f"This replaces {name}, which cannot be read ({error})."
     clips = old["clips"]
-    rules = "; ".join(f"{score} {formatting.rule_words(each['rule'])}" for score, each in old["rules"].items())
+    replaced = {score: each["rule"] for score, each in old["rules"].items() if score != BY_HAND.name}
+    rules = "; ".join(f"{score} {formatting.rule_words(rule)}" for score, rule in replaced.items())
     kept = f"{formatting.count(clips['kept'])} of {formatting.count(clips['candidates'])} clips"
-    return f"This replaces {name}, which keeps {kept}: {rules or 'it has no rules'}."
+    manual = " Its manual choices stay." if BY_HAND.name in old["rules"] else ""
+    return f"This replaces {name}, which keeps {kept}: {rules or 'it has no rules'}.{manual}"

@@ -13,6 +13,7 @@ from urllib.parse import quote, urlencode
 
 from curation.data_files import read_json
 from curation.dataset.schema import BY_HAND, Score
+from curation.decisions.choices import with_changes
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from pipelines.catalog.decide import read_decision
 from pipelines.dashboard.datasets import OpenDataset
@@ -50,10 +51,8 @@ class View:
 
     def with_choice(self, clip_id: str, choice: str) -> "View":
         """The same view with one clip to `keep` or `drop` by hand; any other choice leaves it to the rules."""
-        rest = {key: [each for each in getattr(self.by_hand, key) if each != clip_id] for key in ("keep", "drop")}
-        if choice in rest:
-            rest[choice].append(clip_id)
-        return self.with_rule(Rule(BY_HAND.name, keep=tuple(rest["keep"]), drop=tuple(rest["drop"])))
+        changes = {clip_id: choice if choice in ("keep", "drop") else ""}
+        return replace(self, rules=with_changes(self.rules, changes), recorded=None)
 
     def with_rule(self, rule: Rule) -> "View":
         """The same view with another rule for one score; a rule that restricts nothing goes."""
@@ -71,7 +70,8 @@ def restricts(rule: Rule) -> bool:
     sides = (rule.min, rule.max, rule.drop_lowest, rule.drop_highest, rule.labels, rule.not_labels, rule.fraction)
     if rule.balance and (rule.balance.budget or rule.balance.per_source):
         return True
-    return any(side is not None for side in sides) or bool(rule.keep or rule.drop or rule.matches or rule.not_matches)
+    lists = (rule.keep, rule.drop, rule.reset, rule.matches, rule.not_matches)
+    return any(side is not None for side in sides) or any(lists)
 
 
 def write_rules(rules: Rules) -> str:
@@ -104,5 +104,9 @@ def read_view(dataset: OpenDataset, query: Mapping[str, str]) -> View:
     name = query.get("decision") or ("default" if "default" in there else there[0] if there else None)
     if name is None:
         return View(Rules(), show=show)
-    data = read_decision(dataset.dataset, name)
-    return View(parse_rules(data, scores=dataset.scores.filterable), data, show)
+    return view_of(dataset, read_decision(dataset.dataset, name), show)
+
+
+def view_of(dataset: OpenDataset, record: dict[str, Any], show: str) -> View:
+    """The view of a saved decision."""
+    return View(parse_rules(record, scores=dataset.scores.filterable), record, show)

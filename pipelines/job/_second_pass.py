@@ -16,8 +16,9 @@ from curation.decisions.sampling_rules import BALANCE
 from curation.decisions.score_table import ScoreTable
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import expensive_columns, given_by, only
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import open_scores, with_choices
+from pipelines.catalog.decide import with_choices
 from pipelines.job._stored_clips import unscored_clips
 from pipelines.job.spec import Spec
 from pipelines.job.store.unscored import Unscored
@@ -41,17 +42,18 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
         gated = custom.intersection(spec.gates)  # a clip that passes its gate now lacks the later scores
         yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)
     if later:
-        scores = open_scores(dataset)
+        scores = open_clips(dataset).catalog.now().scores
         cheap = {name: rule for name, rule in spec.decision.rules.items() if not _is_in(name, later)}
         cheap.pop(BALANCE, None)  # it draws from what all other rules keep, the expensive ones too
-        kept = pa.Table.from_batches(decided(scores, resolve(scores, job_rules(spec, dataset, scores, cheap))), TABLE)
+        rules = with_choices(dataset, job_rules(spec, scores, cheap), spec.decision.name)
+        kept = pa.Table.from_batches(decided(scores, resolve(scores, rules)), TABLE)
         yield unscored_clips(spec, dataset, only(tasks, later), kept)
     elif resumed and spec.scores.expensive == "all":
         yield unscored_clips(spec, dataset, only(tasks, expensive_columns(tasks)), None)
 
 
-def job_rules(spec: Spec, dataset: Dataset, scores: ScoreTable, rules: Mapping[str, Any] | None = None) -> Rules:
-    """The rules of the job's decision, or these instead, with the clips that a person has kept or dropped.
+def job_rules(spec: Spec, scores: ScoreTable, rules: Mapping[str, Any] | None = None) -> Rules:
+    """The rules of the job's decision, or these instead.
 
     Those on deferred scores come last, so that a clip is charged to the rule that dropped it, not to a missing score.
     """
@@ -62,8 +64,7 @@ def job_rules(spec: Spec, dataset: Dataset, scores: ScoreTable, rules: Mapping[s
         name: asked[name] for name in sorted(asked, key=lambda name: _is_in(name, later)) if name not in unwritten
     }
     data = {"rules": ordered, "on_error": spec.on_error, "crop": spec.decision.crop}  # a `crop` among the rules wins
-    parsed = parse_rules(data, scores=scores.filterable)
-    return with_choices(dataset, parsed, spec.decision.name)
+    return parse_rules(data, scores=scores.filterable)
 
 
 def _is_in(name: str, columns: set[str]) -> bool:

@@ -172,15 +172,15 @@ def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: 
 
     `rules`: of the decision, where they are not to be the spec's.
     """
-    from pipelines.catalog.decide import open_scores, write_decision
+    from pipelines.catalog.clips import open_clips
     from pipelines.export.shards.write import export
     from pipelines.report.page import write_report
 
     name = spec.decision.name
     progress.stage = "deciding"
     show(progress)
-    scores = open_scores(dataset)
-    write_decision(dataset, scores, job_rules(spec, dataset, scores, rules), name)
+    clips = open_clips(dataset)  # while it is open, shards and report use the scores that it has read
+    clips.decide(job_rules(spec, clips.catalog.now().all_scores, rules), name)
     if spec.shards.write:
         progress.stage = "writing shards"
         show(progress)
@@ -189,7 +189,7 @@ def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: 
         progress.warnings += made.get("warnings", [])
     progress.stage = "reporting"
     show(progress)
-    write_report(dataset, name, scores)
+    write_report(dataset, name)
 
 
 def _curate_sources(

@@ -22,7 +22,7 @@ from curation.scorers.built_in import SCORERS
 from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import by_stage
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision
+from pipelines.catalog.decide import read_decision, read_rows
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, steps
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.execution.balance import Load, targets
@@ -162,7 +162,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
     number, kept_s = _sum(sources["clips"]), _sum(sources["kept_s"])
     if decision is not None:
         rules = read_decision(dataset, decision)["rules"]
-        decided = dataset.read_table(f"decisions/{decision}.parquet", ["clip_id", "keep"])
+        decided = read_rows(dataset, decision, ["clip_id", "keep"])
         kept = clips.filter(pc.is_in(clips["clip_id"], decided.filter(decided["keep"])["clip_id"].combine_chunks()))
         for stage in _SCORED_BY.keys() - _asked_for(rules):
             if scored := _scored(clips, stage):

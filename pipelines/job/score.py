@@ -11,9 +11,10 @@ from typing import Any
 import pyarrow as pa
 
 from curation.clips.delivery import BOX_COLUMNS
+from curation.dataset.schema import BY_HAND
 from curation.decisions.crop import limit_of
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, read_decision
+from pipelines.catalog.decide import DatasetError, read_decision, read_rows
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._stored_clips import score_clips, unscored_or_stale
 from pipelines.job.curate import Show, _compact, finish, written
@@ -79,10 +80,9 @@ def score(
 def _decided(dataset: Dataset, decision: str) -> pa.Table:
     """`clip_id` and `keep` of a decision."""
     try:
-        read_decision(dataset, decision)
+        return read_rows(dataset, decision, ["clip_id", "keep"])
     except DatasetError as error:
         raise Refused(str(error)) from None
-    return dataset.read_table(f"decisions/{decision}.parquet", ["clip_id", "keep"])
 
 
 def _crop_limit(spec: Spec, dataset: Dataset, decision: str | None) -> float | None:
@@ -120,4 +120,6 @@ def _rules(dataset: Dataset, name: str) -> dict[str, object] | None:
         saved = read_decision(dataset, name)
     except DatasetError:
         return None
-    return {score: entry["rule"] for score, entry in saved["rules"].items()} | {"crop": saved.get("crop", "off")}
+    # Saving adds the manual choices as they are by then.
+    rules = {score: entry["rule"] for score, entry in saved["rules"].items() if score != BY_HAND.name}
+    return rules | {"crop": saved.get("crop", "off")}

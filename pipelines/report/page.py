@@ -23,8 +23,9 @@ from curation.decisions.score_columns import spread
 from curation.decisions.score_table import ScoreTable
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
 from pipelines.catalog import display
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import bounds_of, check_name, open_scores, outdated, read_decision, write_parquet
+from pipelines.catalog.decide import bounds_of, outdated, read_decision, write_parquet
 from pipelines.report import figures
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
@@ -37,20 +38,22 @@ SHOWN_SOURCES = 200
 def write_report(dataset: str | Dataset, name: str, scores: ScoreTable | None = None) -> str:
     """Write statistics/NAME.json and report.html for a decision. Returns where the report is.
 
-    `scores`: those of the dataset as it is, where they are open already.
+    `scores`: by default those of the dataset as it is now.
 
     Raises:
         DatasetError: there is no such dataset or decision.
         SchemaError: the dataset is of another schema version.
     """
-    where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
-    decision = read_decision(where, check_name(name))
-    scores = open_scores(where) if scores is None else scores
-    bounds = bounds_of(scores, decision)
-    found = {"decision": name} | statistics(scores, bounds)
-    where.storage.write(f"statistics/{name}.json", as_json(found).encode())
-    write_parquet(where, f"statistics/{name}.sources.parquet", PER_SOURCE, per_source(scores, bounds))
-    page = render(where, name, found, scores, bounds, decision)
+    catalog = open_clips(dataset).catalog
+    where = catalog.dataset
+    decision = read_decision(where, name)
+    with catalog.lock:
+        scores = catalog.now().all_scores if scores is None else scores
+        bounds = bounds_of(scores, decision)
+        found = {"decision": name} | statistics(scores, bounds)
+        where.storage.write(f"statistics/{name}.json", as_json(found).encode())
+        write_parquet(where, f"statistics/{name}.sources.parquet", PER_SOURCE, per_source(scores, bounds))
+        page = render(where, name, found, scores, bounds, decision)
     where.storage.write("report.html", page.encode())
     return where.storage.url("report.html")
 

@@ -82,7 +82,7 @@ def test_a_users_score_survives_compaction_and_reaches_report_shards_and_ablatio
     assert all(f"<h3>{text}" in page for text in ("my.noise<", "height<", "height below"))
     with tarfile.open(open_clips(root).write_shards()[0]) as tar:
         noise = [json.load(tar.extractfile(each))["my_noise"] for each in tar if each.name.endswith(".json")]  # type: ignore[arg-type]
-    assert np.nansum(noise) == pytest.approx(6.6)
+    assert sum(each for each in noise if each is not None) == pytest.approx(6.6)
     assert ablate(str(root), "my.noise")[-1]["rules"]["my.noise"]["resolved"] == {"max": 0.5}
     with pytest.raises(RulesError, match="write height:high or height:low"):
         ablate(str(root), "height")

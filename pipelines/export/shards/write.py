@@ -47,10 +47,10 @@ from curation.clips.delivery import AS_STORED, TONE_MAPPED
 from curation.dataset import schema
 from curation.dataset.storage import Storage
 from curation.decisions.crop import limit_of
-from curation.decisions.score_table import text
 from curation.decisions.split import SPLITS
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, check_name, open_clips, read_decision
+from pipelines.catalog.decide import DatasetError, check_name, read_decision, rows_in_sql
 from pipelines.catalog.media import MediaChanged as MediaChanged
 from pipelines.catalog.media import clip_media as clip_media
 from pipelines.catalog.splits import splits_of
@@ -255,11 +255,8 @@ class _Errors:
 
 def kept_clips(dataset: Dataset, name: str) -> tuple[duckdb.DuckDBPyConnection, str]:
     """A connection with the relation `clips`, and the relation of the decision's rows."""
-    con = open_clips(dataset)
-    if dataset.storage.is_local:
-        return con, f"read_parquet({text(dataset.storage.path(f'decisions/{name}.parquet'))})"
-    con.register("decision", dataset.read_table(f"decisions/{name}.parquet"))
-    return con, "decision"
+    con = open_clips(dataset).connect()
+    return con, rows_in_sql(con, dataset, name)
 
 
 def count_kept(dataset: Dataset, name: str, con: duckdb.DuckDBPyConnection, kept: str) -> int:

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, read_decision
+from pipelines.catalog.decide import DatasetError, read_rows
 from pipelines.job.removal.decisions import readable
 from pipelines.job.removal.media import Show, moved_out
 from pipelines.job.removal.plan import Deletion, totals
@@ -37,7 +37,6 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
         clips = dataset.clips(["clip_id", "duration_s", "media_file", "media_size", "thumbnail_size"])
         doomed = clips = clips.filter(pc.field("media_file") != PRUNED)
         for name in names:  # a clip that came after a decision has no row in it, and stays
-            read_decision(dataset, name)
             doomed = doomed.filter(pc.is_in(doomed["clip_id"], _decided(dataset, name, keep=False)))
         if doomed.num_rows and doomed.num_rows == clips.num_rows:
             raise DatasetError(
@@ -55,7 +54,7 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
 
 
 def _decided(dataset: Dataset, name: str, keep: bool) -> pa.ChunkedArray:
-    table = dataset.read_table(f"decisions/{name}.parquet", ["clip_id", "keep"])
+    table = read_rows(dataset, name, ["clip_id", "keep"])
     return table["clip_id"].filter(pc.equal(table["keep"], keep))
 
 

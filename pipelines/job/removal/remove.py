@@ -14,8 +14,9 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import SCORED, Dataset
-from pipelines.catalog.decide import DatasetError, check_is_dataset, open_clips
+from pipelines.catalog.decide import DatasetError, check_is_dataset
 from pipelines.catalog.edits import forget
 from pipelines.catalog.vectors import delete_cached
 from pipelines.export.shards.card import write_card
@@ -38,8 +39,6 @@ Confirm = Callable[[Deletion], bool]
 def opened(path: str | Path, dry_run: bool, show: Show) -> Iterator[Dataset]:
     """The dataset; unless `dry_run`, locked, and with an interrupted removal finished. Raises DatasetError."""
     dataset = Dataset(path)
-    if not dataset.storage.exists():
-        raise DatasetError(f"{dataset} does not exist")
     check_is_dataset(dataset)
     try:
         if dry_run:
@@ -82,7 +81,7 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     show("updating tables")
     _drop_videos(dataset, videos, journal["media"], show)
     delete_cached(dataset)
-    with open_clips(dataset) as con:
+    with open_clips(dataset).connect() as con:
         for name in journal["exports"]:
             write_card(storage, con, name, None)
     decisions.refresh(dataset, journal["report"], show)

@@ -1,0 +1,44 @@
+"""Released functions that open a dataset or save a decision on their own. `pipelines.catalog.clips` does both now."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+import duckdb
+
+from curation.decisions.rules import parse_rules
+from curation.decisions.score_table import ScoreTable
+from pipelines.catalog import clips
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.find import Found, told
+from pipelines.catalog.sets import save_set
+from pipelines.catalog.snapshot import ClipTable as ClipTable
+from pipelines.catalog.snapshot import Snapshot
+
+
+def open_scores(dataset: Dataset, only: Collection[str] | None = None) -> ScoreTable:
+    """The scores and sources of a dataset as of now, for the caller alone. `only`: the scores to read at once."""
+    return Snapshot(dataset).read_scores(only)
+
+
+def open_clip_table(dataset: Dataset) -> ClipTable:
+    """The clips of a dataset as of now, without their scores."""
+    return Snapshot(dataset).read_table()
+
+
+def open_clips(dataset: Dataset) -> duckdb.DuckDBPyConnection:
+    """A connection with the relation `clips`."""
+    return clips.open_clips(dataset).connect()
+
+
+def decide(dataset: str | Dataset, rules: Any, name: str) -> dict[str, Any]:
+    """Apply rules, or their YAML data, to every clip and save the decision. Returns its record."""
+    opened = clips.open_clips(dataset)
+    return opened.decide(parse_rules(rules, scores=opened.catalog.now().scores.filterable), name)
+
+
+def save_found(dataset: Dataset, scores: ScoreTable, found: Found, name: str) -> dict[str, Any]:
+    """Save what was found as a set of clips, and as a decision that keeps this set. Returns its record."""
+    ids = [row["clip_id"] for row in told(scores, found.places)]
+    return clips.open_clips(dataset).decide(save_set(dataset, name, ids, found.likeness), name)

@@ -1,0 +1,376 @@
+"""`Clips`: the clips of a dataset, or a selection of them. Python, commands, jobs and pages all open a dataset here.
+
+A selection is a recipe (`pipelines.catalog.selection`). It is evaluated again when the clips, decisions or edits that
+it reads have changed, in this process or another one.
+"""
+
+from __future__ import annotations
+
+import operator
+import warnings
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
+
+import numpy as np
+import pyarrow as pa
+
+from curation.decisions.crop import limit_of
+from curation.decisions.decide import resolve
+from curation.decisions.reasons import crop_limit
+from curation.decisions.rules import Rules
+from pipelines.catalog import _columns, _saving, editing, formatting, listing, selection
+from pipelines.catalog.cache import Catalog, open_catalog
+from pipelines.catalog.clip import Clip
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import check_name, locked, names, write_decision
+from pipelines.catalog.edits import Change
+from pipelines.catalog.given_rules import GivenRules, read_rules
+from pipelines.catalog.selection import Selected, Step
+from pipelines.catalog.snapshot import Snapshot, Stamps
+
+if TYPE_CHECKING:
+    import duckdb
+    import pandas as pd
+
+_CLIPS_AT_ONCE = 1024  # whole rows, of about 10 kB each
+
+
+def open_clips(dataset: str | Path | Dataset, decision: str | None = None) -> Clips:
+    """Open the dataset at a path or URL: all its clips, or those that a saved decision keeps.
+
+    Raises:
+        DatasetError: there is no such dataset or decision.
+        SchemaError: its tables cannot be read, or are of another schema version.
+    """
+    clips = Clips(open_catalog(dataset))
+    clips.catalog.now()
+    return clips if decision is None else clips.decision(decision)
+
+
+class _State(NamedTuple):
+    """The files that a recipe was evaluated on."""
+
+    tables: Stamps
+    folders: dict[str, Stamps]
+
+
+class _Edited(NamedTuple):
+    """The clips that a selection's last edit went to, and those that it had right after."""
+
+    tables: Stamps
+    places: np.ndarray
+    places_after: np.ndarray
+
+
+class Clips:
+    """Clips of a dataset: `len`, iteration, and indexing by position, slice or clip id. Made by `clipmill.open`."""
+
+    def __init__(self, table: Catalog, select: Sequence[Step] = (), saved: str | None = None) -> None:
+        """`select`: the recipe. `saved`: the decision that it starts from, which manual choices go to."""
+        self.catalog, self._steps, self._saved = table, tuple(select), saved
+        self._evaluated: tuple[_State, Selected] | None = None
+        self._edited: _Edited | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.catalog, self._steps, self._saved)
+
+    @contextmanager
+    def current(self) -> Iterator[tuple[Snapshot, Selected]]:
+        """The dataset as it is now, and the selection's rows in it. Other threads' queries wait meanwhile."""
+        with self.catalog.lock:
+            snapshot = self.catalog.now()
+            state = _State(snapshot.files, self._stamps(self._steps))
+            if self._evaluated is None or self._evaluated[0] != state:
+                selected = selection.everything(snapshot)
+                for step in self._steps:
+                    selected = step.apply(snapshot, selected)
+                self._evaluated = state, selected
+            yield snapshot, self._evaluated[1]
+
+    def _stamps(self, steps: Sequence[Step]) -> dict[str, Stamps]:
+        folders = {folder for step in steps for folder in step.reads}
+        return {folder: self.dataset.storage.stamps(folder) for folder in folders}
+
+    def _then(self, step: Step, saved: str | None = None) -> Self:
+        """This selection with one more step, evaluated now so that a mistake in it is raised where it was made."""
+        made = type(self)(self.catalog, (*self._steps, step), saved or self._saved)
+        folders = self._stamps(made._steps)  # before anything is read: a change meanwhile is noticed next time
+        with self.current() as (snapshot, selected):
+            made._evaluated = _State(snapshot.files, folders), step.apply(snapshot, selected)
+        return made
+
+    # --- what it is ---
+
+    @property
+    def dataset(self) -> Dataset:
+        """The dataset's files."""
+        return self.catalog.dataset
+
+    @property
+    def path(self) -> str:
+        """Where the dataset is."""
+        return self.dataset.storage.url()
+
+    @property
+    def columns(self) -> list[str]:
+        """Names of the stored and derived columns."""
+        return _columns.names(self.catalog.now())
+
+    @property
+    def decisions(self) -> list[str]:
+        """Names of the dataset's saved decisions."""
+        return names(self.dataset)
+
+    @property
+    def record(self) -> dict[str, Any] | None:
+        """Name, rules and counts of the saved decision whose clips these are; None for any other selection."""
+        with self.current() as (_, selected):
+            return selected.record
+
+    @property
+    def crop_limit(self) -> float | None:
+        """The largest `crop_loss` with which its clips are cropped; None without `crop: auto`."""
+        with self.current() as (snapshot, selected):
+            return _crop_limit(snapshot, selected)
+
+    def __len__(self) -> int:
+        with self.current() as (_, selected):
+            return len(selected.places)
+
+    def __repr__(self) -> str:
+        with self.current() as (snapshot, selected):
+            scores, places = snapshot.scores, selected.places
+        seconds = scores.columns.us[places].sum() / 1e6
+        return f"<Clips of {self.path}: {len(places)} of {scores.clips}, {formatting.clock(seconds)}>"
+
+    # --- reading ---
+
+    def __iter__(self) -> Iterator[Clip]:
+        """The clips that it has at the start, so that a loop may drop or tag them."""
+        with self.current() as (snapshot, selected):
+            limit = _crop_limit(snapshot, selected)
+        for start in range(0, len(selected.places), _CLIPS_AT_ONCE):
+            if self.catalog.now().files != snapshot.files:
+                raise RuntimeError(f"{self.path} changed during iteration")
+            yield from self._clips(snapshot, selected.places[start : start + _CLIPS_AT_ONCE], limit)
+
+    def _clips(self, snapshot: Snapshot, places: np.ndarray, limit: float | None) -> list[Clip]:
+        return [Clip(self.dataset, row, limit) for row in _columns.rows(snapshot, places)]
+
+    @overload
+    def __getitem__(self, key: int | str) -> Clip: ...
+    @overload
+    def __getitem__(self, key: slice) -> Self: ...
+    def __getitem__(self, key: int | str | slice) -> Clip | Self:
+        with self.current() as (snapshot, selected):
+            places = selected.places
+            if isinstance(key, slice):  # by id: after a clip before it is dropped, a position means another clip
+                return self._then(selection.Only(_ids(snapshot, places[key])))
+            if isinstance(key, str):
+                found = places[snapshot.scores.among([key])[places]]
+            else:
+                found = places[[operator.index(key)]]
+            if not len(found):
+                advice = "for a column, use to_pandas() or to_arrow()"
+                raise KeyError(f"no clip of this selection has the id {key!r}; {advice}")
+            return self._clips(snapshot, found, _crop_limit(snapshot, selected))[0]
+
+    def parts(self, columns: Sequence[str] | None = None) -> Iterator[pa.Table]:
+        """The rows of `to_arrow`, one table after the other, for selections that do not fit in memory."""
+        with self.current() as (snapshot, selected):
+            wanted = _columns.checked(snapshot, columns)
+        return (_columns.table(snapshot, places, wanted) for places in _columns.by_part(snapshot, selected.places))
+
+    def to_arrow(self, columns: Sequence[str] | None = None) -> pa.Table:
+        """One row per clip, with these columns; by default all but the embeddings and fingerprints."""
+        with self.current() as (snapshot, selected):
+            wanted = _columns.checked(snapshot, columns)
+        return _columns.table(snapshot, selected.places, wanted)
+
+    def to_pandas(self, columns: Sequence[str] | None = None) -> pd.DataFrame:
+        """`to_arrow` as a pandas DataFrame."""
+        return self.to_arrow(columns).to_pandas()
+
+    def connect(self) -> duckdb.DuckDBPyConnection:
+        """A new DuckDB connection whose view `clips` has the stored columns of these clips, in no order."""
+        if not self._steps:
+            return self.catalog.now().connect()
+        with self.current() as (snapshot, selected):
+            return snapshot.connect(selected.places)
+
+    # --- selecting ---
+
+    def filter(self, rules: GivenRules) -> Self:
+        """The clips of this selection that pass the rules. Nothing is written.
+
+        Args:
+            rules: a mapping such as `{"height": {"min": 720}}`, the name of a preset, or a YAML file of rules.
+                Percentages and `balance` refer to the clips of this selection.
+
+        Raises:
+            ValueError: the rules are wrong, or name a score that the dataset does not have.
+        """
+        with self.catalog.lock:
+            return self._then(selection.Filter(read_rules(rules, self.catalog.now(), _warn)))
+
+    def decision(self, name: str = "default") -> Self:
+        """The clips of this selection that a saved decision keeps."""
+        return self._then(selection.Decision(name), name)
+
+    def split(self, name: str) -> Self:
+        """The `train` or the `validation` clips of a selection or decision that has the rule `validation_split`."""
+        return self._then(selection.Split(name))
+
+    def where(self, *conditions: str, source: str = "", verdict: str = "", decision: str | None = None) -> Self:
+        """The clips of this selection that satisfy conditions such as `height>=720`, `caption~dog` or `tag=blurry`.
+
+        Args:
+            source: a source's id, URI or file name.
+            verdict: `kept`, `dropped`, or a reason such as `text_area above`.
+            decision: whose verdict; by default the one that this selection comes from, else `default`.
+        """
+        name = self._decision_name(decision) if verdict else decision
+        return self._then(selection.Where(listing.Query(conditions, source, verdict), name), name)
+
+    def search(self, text: str, min_similarity: float | None = None) -> Self:
+        """The clips of this selection that match the text, as in `clipmill find`; the most similar first."""
+        return self._then(selection.Where(listing.Query(search=text, min_similarity=min_similarity)))
+
+    def sort(self, column: str, descending: bool = False) -> Self:
+        """This selection in the order of a column. Clips without a value come last."""
+        return self._then(selection.Sort(f"-{column}" if descending else column))
+
+    # --- decisions ---
+
+    def decide(self, rules: GivenRules, name: str = "default", *, seen: Rules | None = None) -> dict[str, Any]:
+        """Apply rules to all clips and save the decision, as `clipmill decide` does. Returns its `record`.
+
+        The manual choices of a decision with that name stay.
+
+        Args:
+            rules: as for `filter`.
+            seen: that decision's rules, if these are an edited copy of them; see `curation.decisions.choices.merged`.
+        """
+        if self._steps:
+            raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")
+        with self.catalog.lock, locked(self.dataset):
+            snapshot = self.catalog.now()
+            return write_decision(self.dataset, snapshot.scores, read_rules(rules, snapshot, _warn), name, seen)
+
+    def save(self, name: str) -> Self:
+        """Save the selection as a decision, replacing the rules of one with that name. Returns the decision's clips.
+
+        That decision's manual choices stay. Clips that a gate stopped are left out, as in every decision. A selection
+        that no single set of rules describes, such as a slice, is saved as a list of clip ids.
+        """
+        check_name(name)
+        with self.catalog.lock, locked(self.dataset), self.current() as (snapshot, selected):
+            write_decision(self.dataset, snapshot.scores, _saving.rules_for(snapshot, selected), name)
+            saved = type(self)(self.catalog).decision(name)
+            if _columns.is_ascending(selected.places):
+                return saved
+            return saved._then(selection.First(_ids(snapshot, selected.places)))
+
+    def as_decision(self) -> Self:
+        """These clips as a saved decision, with a `record`. If they are none, `selection-HASH` is saved now."""
+        with self.current() as (snapshot, selected):
+            if selected.record and selected.record["clips"]["kept"] == len(selected.places):
+                return self
+            return self.save(_saving.name_for(snapshot, selected))
+
+    # --- editing ---
+
+    def keep(self, decision: str | None = None) -> None:
+        """Keep these clips in a saved decision, whatever its rules say: by default in the one that this selection
+        comes from, else in `default`."""
+        self._choose(decision, "keep")
+
+    def drop(self, decision: str | None = None) -> None:
+        """Drop these clips from a saved decision, as for `keep`. No clip is deleted."""
+        self._choose(decision, "drop")
+
+    def reset(self, decision: str | None = None) -> None:
+        """Leave these clips to a saved decision's rules again, as for `keep`."""
+        self._choose(decision, "")
+
+    def _decision_name(self, given: str | None) -> str:
+        return given or self._saved or "default"
+
+    def _choose(self, decision: str | None, choice: str) -> None:
+        with self._editing() as (snapshot, places):
+            choices = dict.fromkeys(_ids(snapshot, places).sort().to_pylist(), choice)
+            chosen = editing.choose(self.dataset, snapshot.scores, self._decision_name(decision), choices)
+        if chosen.warning:
+            warnings.warn(chosen.warning, stacklevel=3)
+
+    def tag(self, name: str) -> int:
+        """Add a tag to these clips. Returns how many did not have it."""
+        with self._editing() as (snapshot, places):
+            return _changed(editing.set_tag(snapshot.edits, _ids(snapshot, places).to_pylist(), name))
+
+    def untag(self, name: str) -> int:
+        """Remove a tag from these clips. Returns how many had it."""
+        with self._editing() as (snapshot, places):
+            return _changed(editing.set_tag(snapshot.edits, _ids(snapshot, places).to_pylist(), name, on=False))
+
+    def replace_captions(self, old: str, new: str, *, regex: bool = False, ignore_case: bool = False) -> int:
+        """Search and replace in the captions of these clips. Returns how many changed."""
+        replacement = editing.Replacement(old, new, regex, ignore_case)
+        self._fix_searches()
+        with self._editing() as (snapshot, places):
+            return _changed(replacement.apply(snapshot.edits, listing.originals(snapshot.scores, places)))
+
+    def _fix_searches(self) -> None:
+        """Replace each search by the clips that it finds now: correcting their captions must not lose them."""
+        steps = list(self._steps)
+        for number, step in enumerate(steps):
+            if isinstance(step, selection.Where) and step.query.search:
+                with Clips(self.catalog, steps[: number + 1]).current() as (snapshot, found):
+                    steps[number] = selection.Only(_ids(snapshot, found.places))
+        self._steps = tuple(steps)
+
+    def set_captions(self, captions: Mapping[str, str | None]) -> int:
+        """Edit captions by clip id; None restores the original. Returns how many changed."""
+        with self.catalog.lock:
+            scores = self.catalog.now().scores
+            originals = listing.originals(scores, listing.places_of(scores, list(captions)))
+        return _changed(editing.set_captions(self.catalog.edits, captions, originals))
+
+    def undo_edit(self, change: int | None = None) -> str:
+        """Undo the dataset's last caption or tag change, or the one with that number. Returns what was undone."""
+        return editing.undo(self.catalog.edits, change)
+
+    @contextmanager
+    def _editing(self) -> Iterator[tuple[Snapshot, np.ndarray]]:
+        """The clips that an edit goes to. An edit can take them out of the selection, or bring others in; the next
+        one still goes to the same clips, so that `bad.drop(); bad.tag("bad")` tags those that were dropped."""
+        with self.current() as (snapshot, selected):
+            places, last = selected.places, self._edited
+            if last and last.tables == snapshot.files and np.array_equal(last.places_after, places):
+                places = last.places
+            yield snapshot, places
+            with self.current() as (_, after):
+                self._edited = _Edited(snapshot.files, places, after.places)
+
+
+def _ids(snapshot: Snapshot, places: np.ndarray) -> pa.ChunkedArray:
+    return snapshot.take(places, ["clip_id"])["clip_id"]
+
+
+def _crop_limit(snapshot: Snapshot, selected: Selected) -> float | None:
+    if selected.record:
+        return limit_of(selected.record)
+    if not selected.rules.crop:
+        return None
+    rule = next(rule for rule in selected.rules.rules if rule.score == "crop_loss")
+    return crop_limit(resolve(snapshot.scores, Rules((rule,), crop=True)))
+
+
+def _changed(change: Change | None) -> int:
+    return change.clips if change else 0
+
+
+def _warn(message: str) -> None:
+    warnings.warn(message, stacklevel=4)  # the caller of the method that called `read_rules`

@@ -1,0 +1,191 @@
+"""A dataset's tables at one moment. Nothing else opens them for queries.
+
+A clip's *place* is its row number in a snapshot. It means nothing in another one.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import threading
+import weakref
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from curation.dataset.schema import SCORES
+from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
+from curation.decisions.statistics import open_sources
+from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
+from pipelines.catalog.decide import DatasetError, check_is_dataset
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.sets import read_set
+
+_T = TypeVar("_T")
+_COMPACTED = re.compile(r"part-\d{5}\.parquet")
+
+Stamps = dict[str, tuple[Any, ...]]
+"""Files by name, each with what is different once it is replaced."""
+
+
+@dataclass
+class ClipTable:
+    """The clips of a dataset without their scores in memory: a part of what a `ScoreTable` is, there much sooner.
+
+    Attributes:
+        con: has the relation `clips` of `curation.decisions.score_table`.
+        files: the Parquet files; empty where the rows are in memory.
+        starts: the first row of each file, and the number of rows.
+    """
+
+    con: duckdb.DuckDBPyConnection
+    files: list[str]
+    starts: np.ndarray
+
+
+def table_files(dataset: Dataset) -> Stamps:
+    """The files that say which clips and sources a dataset has now."""
+    listed = {
+        f"{folder}/{name}": stamp
+        for folder in ("clips", "sources")
+        for name, stamp in dataset.storage.stamps(folder).items()
+    }
+    tables = ("clips/part-", "sources/part-", f"clips/{NEXT}", COMPACTION)
+    return {name: stamp for name, stamp in listed.items() if name.startswith(tables)}
+
+
+class Snapshot:
+    """The clips and sources as of its creation; each view of them is read on first use and kept.
+
+    Whoever runs a query on `scores` or `table` holds `lock`: they have one DuckDB connection each.
+    """
+
+    def __init__(self, dataset: Dataset, edits: Edits | None = None, lock: threading.RLock | None = None) -> None:
+        """Raises DatasetError if there is no such dataset, SchemaError if its tables cannot be read."""
+        self.dataset = dataset
+        self.edits = edits or Edits(dataset)
+        self.lock = lock or threading.RLock()
+        self.files = table_files(dataset)
+        self._clips, self._sources = _tables(dataset)
+        self._identities = [] if isinstance(self._clips, pa.Table) else list(map(_identity, self._clips))
+        self._kept: dict[str, Any] = {}
+        weakref.finalize(self, self._kept.clear)  # also at exit, where DuckDB reports a live connection as leaked
+
+    def once(self, key: str, make: Callable[[], _T]) -> _T:
+        """Something that depends on these tables alone: made at the first call."""
+        if key not in self._kept:
+            with self.lock:
+                if key not in self._kept:
+                    self._kept[key] = make()
+        kept: _T = self._kept[key]
+        return kept
+
+    @property
+    def scores(self) -> ScoreTable:
+        """The scores, each read when a rule or query first names it."""
+        return self.once("scores", partial(self.read_scores, only=()))
+
+    @property
+    def all_scores(self) -> ScoreTable:
+        """The same with every score read, for statistics. That takes a minute with ten million clips."""
+        self._kept["scores"] = scores = self.once("all scores", self.read_scores)
+        return scores
+
+    @property
+    def table(self) -> ClipTable | ScoreTable:
+        """The clips for a search, which needs no score."""
+        return self.scores if "scores" in self._kept else self.once("table", self.read_table)
+
+    def read_scores(self, only: Collection[str] | None = None) -> ScoreTable:
+        """A table that is not kept, with the built-in scores named in `only` read, by default with all scores."""
+        with _readable(self.dataset):
+            table = ScoreTable(self._clips, scores=None if only is None else [s for s in SCORES if s.name in only])
+            table.sets = partial(read_set, self.dataset, edits=self.edits)
+            open_sources(table.con, self._sources)
+        return table
+
+    def read_table(self) -> ClipTable:
+        """A table with a connection of its own."""
+        con = connect()
+        with _readable(self.dataset):
+            view_clips(con, self._clips)
+            files = [] if isinstance(self._clips, pa.Table) else self._clips
+            rows = [pq.read_metadata(path).num_rows for path in files] if files else [len(self._clips)]
+        return ClipTable(con, files, np.cumsum([0, *rows]))
+
+    def connect(self, places: np.ndarray | None = None) -> duckdb.DuckDBPyConnection:
+        """A new connection whose relation `clips` has these rows, by default all. Where captions were edited, it has
+        the column `caption_edited`."""
+        con, query = self.read_table().con, "SELECT * FROM stored"
+        if len(edited := self.edits.refresh().captions()):
+            con.register("edited", edited)
+            query += " LEFT JOIN edited USING (clip_id)"
+        if places is not None:
+            con.register("selected", pa.table({"place": pa.array(places, pa.int64())}))
+            query += " WHERE place IN (SELECT place FROM selected)"
+        con.execute("ALTER VIEW clips RENAME TO stored")
+        con.execute(f"CREATE VIEW clips AS {query}")
+        return con
+
+    def take(self, places: np.ndarray, columns: Sequence[str]) -> pa.Table:
+        """Stored columns of these rows, in their order. Only the parts that hold them are read, one at a time.
+
+        Raises DatasetError if such a part has been replaced: its rows would be other clips.
+        """
+        scores, ordered = self.scores, np.sort(places)
+        schema = pa.schema(map(scores.clip_schema.field, columns))
+        edges = np.searchsorted(ordered, scores.starts)
+        pieces = [schema.empty_table()]
+        for number in np.flatnonzero(np.diff(edges)).tolist():
+            try:
+                part = scores.part(number, columns)
+            finally:
+                self._check_part(number)
+            pieces.append(part.take(ordered[edges[number] : edges[number + 1]] - scores.starts[number]).cast(schema))
+        table = pa.concat_tables(pieces)
+        return table if np.array_equal(places, ordered) else table.take(np.searchsorted(ordered, places))
+
+    def _check_part(self, number: int) -> None:
+        if self._identities and self._identities[number] != _identity(self._clips[number]):
+            raise DatasetError(f"{self.dataset} changed while its clips were being read; try again")
+
+    def is_readable(self) -> bool:
+        """Whether its rows can still be read: they are in memory, or no file of them was replaced or deleted."""
+        return not self._identities or self.files.items() <= table_files(self.dataset).items()
+
+
+def _identity(path: str) -> tuple[int, ...]:
+    try:
+        found = os.stat(path)
+    except FileNotFoundError:
+        return ()
+    return found.st_ino, found.st_size, found.st_mtime_ns
+
+
+def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Table]:
+    """The clips and the sources: as files where nobody is going to change those, else as they are now."""
+    check_is_dataset(dataset)
+    parts, source_parts = dataset.part_files("clips"), dataset.part_files("sources")
+    if dataset.storage.is_local and all(_COMPACTED.fullmatch(name) for name in [*parts, *source_parts]):
+        clips = [dataset.storage.path(f"clips/{name}") for name in parts]
+        return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
+    with _readable(dataset):
+        return dataset.clips(), dataset.sources()
+
+
+@contextmanager
+def _readable(dataset: Dataset) -> Iterator[None]:
+    """Say in a sentence that tables cannot be read."""
+    try:
+        yield
+    except (pa.ArrowInvalid, pa.ArrowKeyError, KeyError, ValueError, duckdb.Error) as error:
+        if isinstance(error, SchemaError):
+            raise
+        raise SchemaError(f"{dataset}: its tables cannot be read ({str(error).splitlines()[0]})") from None
