@@ -107,7 +107,8 @@ class Headers:
         sps = self._h264_sps[self._h264_sps_ids[bits.ue()]]
         bits.u(2 * sps.separate_planes)
         frame_num = Counter(bits.u(sps.frame_num_bits), sps.frame_num_bits)
-        if not sps.frames_only and bits.u(1):
+        is_field = not sps.frames_only and bits.u(1) == 1
+        if is_field:
             bits.u(1)  # bottom_field_flag
         if is_idr:
             bits.ue()  # idr_pic_id
@@ -115,7 +116,8 @@ class Headers:
 
         messages = bitstream.sei_messages("h264", nals)
         refresh = 0 if is_intra else None
-        if _RECOVERY_POINT in messages and not all(_h264_slice(each)[0] for each in slices):
+        deciding = slices[:1] if is_field else slices  # a keyframe's second field may be predicted from its first
+        if _RECOVERY_POINT in messages and not all(_h264_slice(each)[0] for each in deciding):
             refresh = Bits(messages[_RECOVERY_POINT]).ue()
         return Header(order, 0 if is_idr else refresh, frame_num if is_reference else None, messages)
 

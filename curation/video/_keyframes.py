@@ -1,4 +1,4 @@
-"""What the packets of H.264 and HEVC that are flagged as keyframes really are.
+"""What the packets of H.264, HEVC and MPEG-4 that are flagged as keyframes really are.
 
 With intra refresh, an encoder spreads each keyframe over a run of frames, a strip in each, and flags the first of them:
 a recovery point (ITU-T H.264, D.2.8). Decoding may start there, but gives nothing until the run has ended.
@@ -10,6 +10,7 @@ import av
 from av.video.codeccontext import VideoCodecContext
 
 from curation.video._headers import Counter, Headers
+from curation.video.packed import _INTRA, _kind
 from curation.video.stereo import layout_of_messages
 
 
@@ -40,6 +41,8 @@ class Keyframes:
         """Take note of the next packet; whether it is a keyframe that decodes alone."""
         if not packet.is_keyframe and not self._refreshing:
             return False
+        if self._codec == "mpeg4":  # unpacking with ffmpeg leaves the flags of empty frames on B-frames
+            return _kind(packet) == _INTRA
         if packet.has_sidedata("new_extradata"):
             self._headers = Headers(self._codec, bytes(packet.get_sidedata("new_extradata")))
         header = self._headers.read(bytes(packet))

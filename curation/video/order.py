@@ -61,8 +61,13 @@ class OrderCheck:
             self._confirmed += goes_back
 
 
-def corrected_times(context: VideoCodecContext, packets: Iterable[av.Packet]) -> NDArray[np.int64] | None:
-    """The pts that each packet with data should have, or None if they have them. Decodes and uses up all of them."""
+def corrected_times(
+    context: VideoCodecContext, packets: Iterable[av.Packet], *, only_dts: bool = False
+) -> NDArray[np.int64] | None:
+    """The pts that each packet with data should have, or None if they have them. Decodes and uses up all of them.
+
+    `only_dts`: the container stores decoding times alone, so any other time is the demuxer's guess.
+    """
     context.thread_count = 1
     context.options = {**context.options, **DECODER_LIMIT, "skip_loop_filter": "all"}
     times, decoding_times, shown = list[int](), list[int](), list[int]()
@@ -81,7 +86,7 @@ def corrected_times(context: VideoCodecContext, packets: Iterable[av.Packet]) ->
     timed = np.flatnonzero(stored != NO_TIME)
     # Times that a demuxer guessed may collide, where the decoding times do not.
     candidates = stored[timed], np.array(decoding_times, dtype=np.int64)[timed]
-    slots = max(candidates, key=lambda each: len(np.unique(each[each != NO_TIME])))
+    slots = max(candidates[::-1] if only_dts else candidates, key=lambda each: len(np.unique(each[each != NO_TIME])))
     stored[timed[np.argsort(_places(shown, len(stored))[timed], kind="stable")]] = np.sort(slots)
     return stored
 

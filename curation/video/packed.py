@@ -6,11 +6,12 @@
 
 Two frames in one chunk are two packets here, and the empty ones none. Each frame is shown in the chunk that it belongs
 to: B-frames one packet earlier than they are stored, the frame that they refer to in place of the last of them.
-A remux into Matroska or MP4 keeps the chunks as they are.
+A remux into another container keeps the chunks as they are.
 """
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
 
 import av
 from av.bitstream import BitStreamFilterContext
@@ -79,12 +80,18 @@ def _kind(packet: av.Packet) -> int | None:
     return None if at < 0 or len(data) <= _EMPTY_BYTES else data[at + 4] >> 6
 
 
+def _chunk_times(group: list[av.Packet]) -> list[int | None]:
+    """In increasing order. AVI states them; a remux has guessed presentation times, and may have shuffled them."""
+    guessed = [packet.pts for packet in group if packet.pts is not None]
+    if not group or len(guessed) < len(group) or group[0].stream.container.format.name == "avi":
+        return [packet.dts for packet in group]
+    step = group[0].duration or 1  # MPEG-TS splits a chunk itself, and gives its two frames one time
+    return list(accumulate(sorted(guessed), lambda before, at: at if at > before else before + step))
+
+
 def _timed(group: list[av.Packet]) -> list[av.Packet]:
     """The same packets, with the times at which they are shown."""
-    times = [packet.dts for packet in group]
-    if group and group[0].stream.container.format.name != "avi":  # a remux has guessed the chunks' presentation times
-        stated = [packet.pts if packet.pts is not None else packet.dts for packet in group]
-        times = [*sorted(stated, key=lambda at: at or 0)]
+    times = _chunk_times(group)
     for packet, at in zip(group, times[-1:] + times[:-1], strict=True):
         packet.pts = at
     return group

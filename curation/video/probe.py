@@ -144,7 +144,7 @@ def probe(path: str | Path) -> VideoInfo:
         return info
     container, stream = open_video(path, index=info.stream)
     with container:
-        times = corrected_times(stream.codec_context, packets_of(container, stream))
+        times = corrected_times(stream.codec_context, packets_of(container, stream), only_dts=info.container == "avi")
     return info if times is None else _indexed(path, times)[0]
 
 
@@ -188,6 +188,8 @@ def _indexed(path: str | Path, times: np.ndarray | None) -> tuple[VideoInfo, Ord
         rank = np.argsort(np.argsort(order))
         pts, sizes, keys, durations, is_b = pts[order], sizes[order], keys[order], durations[order], is_b[order]
         nominal = _nominal_rate(stream, pts)
+        if times is not None and round(nominal * usual_step(pts) * stream.time_base) == 2:
+            nominal, durations = nominal / 2, durations * 2  # copied into AVI, every other chunk is empty
         last = int(durations[-1]) or (
             int(np.median(np.diff(pts))) if len(pts) > 1 else round(1 / nominal / stream.time_base)
         )

@@ -53,6 +53,8 @@ _UNTIMED = {
     "hevc.mp4": (f"{_X265} -tag:v HEVC", ""),
     "mpeg4.mp4": ("-c:v mpeg4 -q:v 2 -bf 2", ""),
     "xvid.mkv": (f"{_XVID} -bf 2", "-fflags +genpts"),
+    "unpacked.mp4": (f"{_XVID} -bf 2", ""),
+    "xvid.ts": (f"{_XVID} -bf 2", "-fflags +genpts"),
     "xvid.mp4": (f"{_XVID} -bf 2", ""),
 }
 """Options of the encoder, and those with which its AVI is read for a remux."""
@@ -62,8 +64,8 @@ def untimed(name: str, source: Path, folder: Path) -> Path:
     encoder, remux = _UNTIMED[name]
     first = folder / (name if remux is None else "first.avi")
     ffmpeg(f"-i {source} -f lavfi -i sine=d=3.2 {encoder} -c:a ac3", first)
-    tag = "-tag:v hev1" if name == "hevc.mp4" else ""
-    return first if remux is None else ffmpeg(f"{remux} -i {first} -c copy {tag}", folder / name)
+    extra = {"hevc.mp4": "-tag:v hev1", "unpacked.mp4": "-bsf:v mpeg4_unpack_bframes"}.get(name, "")
+    return first if remux is None else ffmpeg(f"{remux} -i {first} -c copy {extra}", folder / name)
 
 
 @pytest.mark.parametrize("name", _UNTIMED)
@@ -82,6 +84,12 @@ def test_b_frames_without_times_are_cut_in_display_order(two_shots: Path, tmp_pa
             assert_shows(clip, frames[start:end])
         if mode != "keyframe":
             assert [clip.row["frames"] for clip in clips] == [_CUT, len(frames) - _CUT]
+
+
+def test_h264_that_was_copied_into_avi_has_its_own_rate(two_shots: Path, tmp_path: Path) -> None:
+    first = ffmpeg(f"-i {two_shots} {_X264}", tmp_path / "a.mp4")
+    info = probe(ffmpeg(f"-i {first} -c copy", tmp_path / "a.avi"))
+    assert (info.nominal_rate, info.is_vfr, info.start_s, info.duration_s) == (25, False, 0, _FRAMES / 25)
 
 
 def test_only_the_part_of_a_joined_video_that_lacks_times_gets_new_ones(two_shots: Path, tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from curation.video.bitstream import HEVC_SEI_PREFIX, HEVC_VPS, join, nal_type, split
 from tests.curation.footage.footage_videos import X264, curated, ffmpeg, joined
 
 _PATTERN = "-f lavfi -i testsrc2=s=128x64:r=25:d=0.4"
@@ -44,6 +45,18 @@ def test_a_tag_that_a_conversion_carried_over(tmp_path: Path, name: str, options
     tagged = "-x264-params frame-packing=3" if name == "mpeg2.ts" else "-metadata:s:v stereo_mode=left_right"
     first = ffmpeg(f"{_PATTERN} {X264} {tagged}", tmp_path / "a.mkv")
     assert "side by side" in assert_refused(ffmpeg(f"-i {first} {options}", tmp_path / name))
+
+
+def test_a_tag_in_hevc(tmp_path: Path) -> None:
+    """No encoder here writes one, so the message of x264 is put before the first slice."""
+    h264 = ffmpeg(f"{_PATTERN} {X264} -x264-params frame-packing=4", tmp_path / "a.h264").read_bytes()
+    (message,) = (nal[1:] for nal in split(h264, None) if nal.startswith(b"\x06\x2d"))
+    raw = ffmpeg(f"{_PATTERN} -c:v libx265 -preset ultrafast -x265-params log-level=none", tmp_path / "a.hevc")
+    nals = split(raw.read_bytes(), None)
+    first_slice = next(number for number, nal in enumerate(nals) if nal_type("hevc", nal) < HEVC_VPS)
+    nals.insert(first_slice, bytes([HEVC_SEI_PREFIX << 1, 1]) + message)
+    raw.write_bytes(join(nals, None))
+    assert "top and bottom" in assert_refused(ffmpeg(f"-i {raw} -c copy", tmp_path / "a.mp4"))
 
 
 def test_a_tag_that_starts_later_in_a_recording(tmp_path: Path) -> None:
