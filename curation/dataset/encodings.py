@@ -46,7 +46,7 @@ _WESTERN_WORDS = re.compile(
 )
 """Frequent short words. They tell Western text from Central European or Baltic text with the same bytes."""
 _RARE_PAGES = ("cp850", "mac-roman", "iso8859-2", "cp866")
-"""They count only for text that no code page of Windows can read."""
+"""They cast no doubt on text that reads as Western: most of it would fit one of them too."""
 
 
 def unicode_encoding(head: bytes) -> str | None:
@@ -78,7 +78,8 @@ def code_page(data: bytes) -> str | None:
         return local
     if WESTERN in readings and _WESTERN_WORDS.search(readings[WESTERN]):
         return WESTERN
-    readings = {page: text for page, text in readings.items() if page not in _RARE_PAGES} or readings
+    if WESTERN in readings:
+        readings = {page: text for page, text in readings.items() if page not in _RARE_PAGES}
     return next(iter(readings)) if len(set(readings.values())) == 1 else None
 
 
@@ -166,6 +167,12 @@ def _is_east_asian(text: str, encoding: str, common: range, symbols: range) -> b
     return bool(has_words) and 10 * frequent >= 9 * len(codes)
 
 
+def _is_euc_jp(text: str) -> bool:
+    """Without kana it is far more likely to be Chinese, whose frequent characters have the same codes."""
+    has_kana = bool(re.search("[\u3041-\u30ff]", text))
+    return has_kana and _is_east_asian(text, "euc-jp", common=range(0xB0A1, 0xCFD4), symbols=range(0xA1A1, 0xA5F7))
+
+
 def _is_vietnamese(text: str) -> bool:
     has_tones = unicodedata.normalize("NFC", text) != text
     return has_tones and _is_latin(text, "àáâăèéêíóôơùúưđ\u0300\u0301\u0303\u0309\u0323")
@@ -194,5 +201,5 @@ _SPELLINGS: dict[str, Callable[[str], bool]] = {
     "cp950": partial(_is_east_asian, encoding="big5", common=range(0xA440, 0xC67F), symbols=range(0xA140, 0xA344)),
     "cp949": partial(_is_east_asian, encoding="euc-kr", common=range(0xB0A1, 0xC8FF), symbols=range(0xA1A1, 0xA3FF)),
     "cp932": partial(_is_east_asian, encoding="shift-jis", common=range(0x889F, 0x9873), symbols=range(0x8140, 0x8397)),
-    "euc-jp": partial(_is_east_asian, encoding="euc-jp", common=range(0xB0A1, 0xCFD4), symbols=range(0xA1A1, 0xA5F7)),
+    "euc-jp": _is_euc_jp,
 }

@@ -115,7 +115,7 @@ class _Part:
                 raise self._discard("the server does not have the rest of the file")
             _check_status(answer)
             if answer.status == 206 or "Content-Range" in answer.headers:
-                end = self._place_range(answer, resumes)
+                end: int | None = self._place_range(answer, resumes)
             else:
                 end = self._place_whole(answer, resumes)
             async for chunk in answer.content.iter_chunked(_CHUNK_BYTES):

@@ -11,6 +11,7 @@ from tests.pipelines.job.described import described
 
 CAPTIONS = [
     ("gbk", "高速公路上的汽车，远处是雪山"),
+    ("gbk", "高速公路上的汽车"),
     ("cp950", "高速公路上的汽車"),
     ("cp932", "高速道路の車"),
     ("cp1251", "машины на шоссе"),
