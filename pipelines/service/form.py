@@ -12,7 +12,7 @@ from pipelines.job.spec import json_schema, parse_spec
 from pipelines.job.spec.spec_template import sentences
 
 Kind = Literal["text", "number", "switch", "choice", "lines", "data"]
-_LEFT_OUT = ("version",)
+_LEFT_OUT = ("version", "input.add", "input.retry_failed")  # a new job has nothing to add to or to retry
 _FIRST = ("input.uris", "output", "clips.min", "clips.max", "clips.mode", "models.profile")
 _HERE = {
     "output": "a name for the job; the service makes a folder of it",
@@ -91,9 +91,9 @@ def fields() -> list[Field]:
 def _of(schema: Mapping[str, Any], root: Mapping[str, Any], defaults: Any, path: str, required: bool) -> list[Field]:
     found: list[Field] = []
     for name, part in schema["properties"].items():
-        if not path and name in _LEFT_OUT:
-            continue
         here = f"{path}.{name}".lstrip(".")
+        if here in _LEFT_OUT:
+            continue
         optional = {"type": "null"} in part.get("anyOf", ())  # with keys that count only where there is one of them
         part = resolved(part, root)
         default = defaults.get(name) if isinstance(defaults, dict) else None
