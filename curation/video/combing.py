@@ -38,7 +38,7 @@ _NOISE_SIGMAS = 3  # by which the far weave must exceed the near one, so that gr
 _AROUND = 30  # frames on either side of a combed one, among which it needs support
 _SUPPORT, _MAJORITY = 5, 4  # combed frames of its field order there, and their least ratio to those of the other
 _COLUMNS = 160  # of a frame that are examined, at most
-_LEAST_ROWS = 6
+_LEAST_ROWS = 8
 
 
 class CombWatch:
@@ -104,15 +104,19 @@ def _sampled_fields(frame: VideoFrame) -> tuple[_Luma, _Luma]:
 
 
 def _combed(top: _Luma, bottom: _Luma) -> _Luma:
-    """Mask of the pixels where three rows of one field are all brighter than the three of the other between them."""
-    top_brighter = cv2.subtract(_of_three_rows(np.minimum, top), _of_three_rows(np.maximum, bottom))
-    bottom_brighter = cv2.subtract(_of_three_rows(np.minimum, bottom), _of_three_rows(np.maximum, top))
+    """Mask of the pixels where four rows of the top field are all brighter, or all darker, than the three between them.
+
+    The seven rows are symmetric about the middle one. Else a slow tilt over fine texture would favor one weave.
+    """
+    top_brighter = cv2.subtract(_of_rows(np.minimum, top, 4), _of_rows(np.maximum, bottom[:-1], 3))
+    bottom_brighter = cv2.subtract(_of_rows(np.minimum, bottom[:-1], 3), _of_rows(np.maximum, top, 4))
     return _is_large(cv2.max(top_brighter, bottom_brighter))
 
 
-def _of_three_rows(extreme: np.ufunc, field: _Luma) -> _Luma:
-    """Of each row but the first and the last, with its neighbors."""
-    result: _Luma = extreme(extreme(field[:-2], field[1:-1]), field[2:])
+def _of_rows(extreme: np.ufunc, field: _Luma, count: int) -> _Luma:
+    """Of every run of three or four rows."""
+    pairs = extreme(field[:-1], field[1:])
+    result: _Luma = extreme(pairs[: 2 - count], pairs[count - 2 :])
     return result
 
 
@@ -122,7 +126,7 @@ def _is_large(difference: cv2.typing.MatLike) -> _Luma:
 
 def _first_field(top: _Luma, bottom: _Luma, next_top: _Luma, next_bottom: _Luma) -> Field | None:
     """The field that was taken first, if the frame is combed by motion."""
-    changing = _is_large(cv2.max(cv2.absdiff(top, next_top), cv2.absdiff(bottom, next_bottom)))[1:-1]
+    changing = _is_large(cv2.max(cv2.absdiff(top, next_top), cv2.absdiff(bottom, next_bottom)))[1:-2]
     weaves = _combed(top, bottom), _combed(next_top, bottom), _combed(top, next_bottom)
     own, top_first, bottom_first = (cv2.countNonZero(weave & changing) for weave in weaves)
     if own < _LEAST_CHANGING * cv2.countNonZero(weaves[0]):

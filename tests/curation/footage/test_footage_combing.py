@@ -83,6 +83,7 @@ def test_telecine_is_undone(two_shots: Path, tmp_path: Path, first: str) -> None
         "40+160*mod(Y+N,2)",  # stripes that scroll by a row
         "128+90*sin(2.9*Y+X/30+N/3)",  # blinds, slightly tilted, in a tilt
         "if(lt(abs(X-3*N),25),30,40+160*mod(Y,2))",  # something passes in front of stripes
+        "128+50*sin(X*X/7+2.6*(Y+0.6*N))+50*sin(X*X/5+2.1*(Y+0.6*N))",  # a slow tilt over fine texture
         "lum(X,Y)/2+100*random(0)",  # heavy grain
     ],
 )
