@@ -4,11 +4,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-import cv2
 import numpy as np
 
 from curation.clips.delivery import Delivery, OutputFormat, plan_delivery
-from curation.video.frames import jpeg
 
 _PLAYER_PX = 720  # shorter side: somebody waits while it is encoded
 
@@ -33,7 +31,13 @@ def shown_with_outline(row: Mapping[str, Any], crop_limit: float | None, *, expo
 
 def delivered_thumbnail(stored: bytes, delivery: Delivery) -> bytes:
     """The delivered part of a stored JPEG, which shows the whole frame. One that cannot be decoded stays as it is."""
-    image = cv2.imdecode(np.frombuffer(stored, np.uint8), cv2.IMREAD_COLOR) if delivery.is_cropped else None
+    if not delivery.is_cropped:
+        return stored
+    import cv2  # deciding imports the report, and needs no codec
+
+    from curation.video.frames import jpeg
+
+    image = cv2.imdecode(np.frombuffer(stored, np.uint8), cv2.IMREAD_COLOR)
     if image is None:
         return stored
     inside = delivery.box.cut(image, (delivery.stored.width, delivery.stored.height))

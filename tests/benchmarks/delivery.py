@@ -2,9 +2,10 @@
 
     python -m tests.benchmarks.delivery VIDEOS WORK CHECKOUT
 
-The earlier checkout curates the videos, once. Both then export the clips that `crop: auto` crops; CPU time is that of
-the whole command. PSNR is in RGB, of four frames of each clip's first file against the stored frame that they show.
-That is cropped as each side crops, and scaled with whichever of two filters suits the side better.
+The earlier checkout curates the videos, unless WORK/dataset exists. Both then export up to 20 clips that `crop: auto`
+crops; CPU time is that of the whole command. PSNR is in RGB, of two frames of each clip's first file against the stored
+frame that they show. That is cropped as each side crops, and scaled with whichever of two filters suits the side
+better.
 """
 
 import io
@@ -23,9 +24,10 @@ import clipmill
 from curation.clips.delivery import Box
 from curation.video.color import interpreted
 
+CLIPS = 20  # the first by id, which is a hash
 FPS = 16
-SAMPLED = (0, 9, 18, 27)  # of a file; the shortest has 33 frames
-NEARBY_S = 0.1
+SAMPLED = (4, 28)  # of a file; the shortest has 33 frames
+NEARBY_S = 0.07
 
 
 def command(checkout: Path, *words: object) -> float:
@@ -78,8 +80,9 @@ def main(videos: Path, work: Path, earlier: Path) -> None:
     if not dataset.exists():
         command(earlier, "curate", videos, "-o", dataset, "--set", "shards.write=false")
     repaired = clipmill.open(dataset).filter({"crop": "auto"})
-    whole = [clip.clip_id for clip in repaired if not clip.delivery.is_cropped]
-    clips = clipmill.open(dataset).filter({"crop": "auto", "by_hand": {"drop": whole}}).save("cropped")
+    chosen = [clip.clip_id for clip in repaired if clip.delivery.is_cropped and clip.duration_s > 2.2][:CLIPS]
+    others = [clip.clip_id for clip in repaired if clip.clip_id not in chosen]
+    clips = clipmill.open(dataset).filter({"crop": "auto", "by_hand": {"drop": others}}).save("cropped")
     options = ("--decision", "cropped", "--for", "musubi-tuner", "--caption", "none", "--trigger", "word")
     cpu_s, psnr = {}, {side: [] for side in sides}
     for side, checkout in sides.items():

@@ -2,7 +2,6 @@
 
 from collections.abc import Generator, Iterator
 
-from curation.clips.render import render
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.media import BLOCK, checked_member
@@ -40,7 +39,11 @@ def _pieces(dataset: Dataset, samples: list[Sample]) -> Iterator[tuple[Sample, b
 
 def _delivered(sample: Sample, piece: bytes | Exception) -> bytes | Exception:
     data = piece if isinstance(piece, Exception) else checked_member(sample.row, bytes(piece))
+    if isinstance(data, Exception) or sample.delivery.is_stored:
+        return data
+    from curation.clips.render import render  # the codecs, which copying does not need
+
     try:
-        return data if isinstance(data, Exception) else render(data, sample.delivery)
+        return render(data, sample.delivery)
     except CannotDecode as error:
         return error

@@ -14,7 +14,7 @@ import pyarrow as pa
 from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
 from curation.dataset import schema
 from curation.decisions.crop import limit_of
-from curation.decisions.score_table import quote, text
+from curation.decisions.score_table import quote
 from pipelines.catalog.media import BLOCK
 from pipelines.export.shards.video_format import as_json
 
@@ -47,19 +47,19 @@ class Sample:
 
 def samples(
     con: duckdb.DuckDBPyConnection,
-    kept: str,
     decision: dict[str, Any],
     video: OutputFormat,
+    texts: Collection[str],
     blank: Collection[str] = (),
-    split: str = "",
 ) -> Iterator[Sample]:
-    """The kept clips in the order of the shards: those in the relation `placed` first. `blank` columns are null."""
-    texts, limit = _text_columns(con, kept), limit_of(decision)
-    side = f"AND d.split = {text(split)}" if split else ""
+    """The relation `clips` in the order of the shards: those in the relation `placed` first.
+
+    `texts`: columns that are "" where they have no value. `blank`: columns that are always null.
+    """
+    limit = limit_of(decision)
     reader = con.sql(
-        f"SELECT c.* EXCLUDE (place, embedding, fingerprint), p.shard AS _shard "
-        f"FROM clips c JOIN {kept} d USING (clip_id) "
-        f"LEFT JOIN placed p USING (clip_id) WHERE d.keep {side} ORDER BY p.shard NULLS LAST, c.clip_id"
+        "SELECT c.* EXCLUDE (place, embedding, fingerprint), p.shard AS _shard "
+        "FROM clips c LEFT JOIN placed p USING (clip_id) ORDER BY p.shard NULLS LAST, c.clip_id"
     ).to_arrow_reader(4096)
     for batch in reader:
         for row in batch.to_pylist():
@@ -79,12 +79,12 @@ def samples(
             yield Sample(row, data.encode(), (schema.clip_caption(row) or "").encode(), delivery, shard)
 
 
-def _text_columns(con: duckdb.DuckDBPyConnection, kept: str) -> set[str]:
-    """The text columns in which some kept clip has a value."""
+def text_columns(con: duckdb.DuckDBPyConnection) -> set[str]:
+    """The text columns in which some row of `clips` has a value."""
     clips = con.table("clips")
     names = [name for name, kind in zip(clips.columns, clips.types, strict=True) if str(kind) == "VARCHAR"]
     counts = ", ".join(f"count(c.{quote(name)})" for name in names)
-    (found,) = con.execute(f"SELECT {counts} FROM clips c JOIN {kept} d USING (clip_id) WHERE d.keep").fetchall()
+    (found,) = con.execute(f"SELECT {counts} FROM clips c").fetchall()
     return {name for name, number in zip(names, found, strict=True) if number}
 
 

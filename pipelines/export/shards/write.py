@@ -38,7 +38,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-import duckdb
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
@@ -48,22 +47,22 @@ from curation.dataset import schema
 from curation.dataset.storage import Storage
 from curation.decisions.crop import limit_of
 from curation.decisions.split import SPLITS
-from pipelines.catalog.clips import open_clips
+from curation.moved import former
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, check_name, read_decision, rows_in_sql
 from pipelines.catalog.media import MediaChanged as MediaChanged
 from pipelines.catalog.media import clip_media as clip_media
-from pipelines.catalog.splits import splits_of
+from pipelines.export.kept import open_kept
 from pipelines.export.shards._loader_config import OVERRIDE
-from pipelines.export.shards._samples import Sample, samples
+from pipelines.export.shards._samples import Sample, samples, text_columns
 from pipelines.export.shards._shard import INDEX as INDEX
 from pipelines.export.shards._shard import write_shard
 from pipelines.export.shards.card import NAMES as CARDS
 from pipelines.export.shards.card import write_card
 from pipelines.export.shards.layout import MARKER, RELATIVE, appends, placed, plan
 from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
-from pipelines.export.stale_scores import stale_score_warnings
 from workers.tasks import each
+
+__getattr__ = former(__name__, "pipelines._released.kept_clips")
 
 ERRORS: pa.Schema = pa.schema(
     [
@@ -118,17 +117,19 @@ def export(
         OSError: the shards cannot be written; those already complete stay and are not written again.
     """
     where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
-    decision = read_decision(where, check_name(name))
+    rows = where.storage.stamps("clips")
+    kept = open_kept(where, name)
+    decision, total, splits = kept.record, len(kept.clips), kept.splits()
     by_hand = decision["rules"].get(schema.BY_HAND.name, {}).get("clips", {})
-    top, splits = f"shards/{name}", splits_of(decision)
+    top = f"shards/{name}"
     storage = where.storage
     append = appends(storage, name, layout)
     video = chosen_format(
         storage, top, codec=codec, size=size, fps=fps, even_motion=even_motion, header_crop=header_crop
     )
-    rows = storage.stamps("clips")
-    con, kept = kept_clips(where, name)
-    total = count_kept(where, name, con, kept)
+    stale, con = kept.warnings(), kept.clips.connect()
+    connections = {split: clips.connect() for split, clips in splits.items()} or {"": con}  # of the same moment
+    texts = text_columns(con)
     folders = {split: f"{top}/{split}" for split in splits} or {"": top}
     for folder in (top, *(f"{top}/{split}" for split in SPLITS)):
         storage.remove(f"{folder}/index.json")
@@ -156,9 +157,9 @@ def export(
     hdr = con.sql(f"SELECT 1 FROM clips WHERE tone_mapping IN {TONE_MAPPED} LIMIT 1").fetchall()
     copies = limit_of(decision) is None and video == AS_STORED and not hdr
     for split, folder in folders.items():
-        con.register("placed", there := placed(storage, folder, append))
+        connections[split].register("placed", there := placed(storage, folder, append))
         first = pc.max(there["shard"]).as_py() + 1 if len(there) else 0
-        chosen = map(counted, samples(con, kept, decision, video, RELATIVE * append, split))
+        chosen = map(counted, samples(connections[split], decision, video, texts, RELATIVE * append))
         planned = plan(chosen, shard_bytes, shard_clips, first)
         calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned)
         about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
@@ -185,7 +186,6 @@ def export(
         wanted = {shard[key] for shard in shards[split] for key in ("url", "index")}
         _remove_others(storage, folder, wanted | ({"errors.parquet"} if lost[split] else set()))
     with con:
-        stale = stale_score_warnings(where, name, con, kept)
         write_card(storage, con, name, decision)
 
     def summary(listed: list[dict[str, Any]], failures: int) -> dict[str, Any]:
@@ -251,21 +251,3 @@ class _Errors:
         if self._held and failure[0] is None:
             self._flush()
         self._open.__exit__(*failure)
-
-
-def kept_clips(dataset: Dataset, name: str) -> tuple[duckdb.DuckDBPyConnection, str]:
-    """A connection with the relation `clips`, and the relation of the decision's rows."""
-    con = open_clips(dataset).connect()
-    return con, rows_in_sql(con, dataset, name)
-
-
-def count_kept(dataset: Dataset, name: str, con: duckdb.DuckDBPyConnection, kept: str) -> int:
-    """How many clips the decision keeps. Raises DatasetError when some of them are gone."""
-    known, found = con.execute(
-        f"SELECT count(*), count(c.clip_id) FROM {kept} d LEFT JOIN clips c USING (clip_id) WHERE d.keep"
-    ).fetchall()[0]
-    if known != found:
-        raise DatasetError(
-            f"{dataset}: decision {name!r} keeps {known - found} clips that the dataset no longer has: decide again"
-        )
-    return int(known)

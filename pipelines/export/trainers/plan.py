@@ -11,11 +11,9 @@ from typing import Any, NamedTuple
 from curation.clips.clip import Stretch
 from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
 from curation.dataset.schema import CAPTIONS
-from curation.decisions.crop import limit_of
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, check_name, read_decision
-from pipelines.catalog.splits import splits_of
-from pipelines.export.shards.write import count_kept, kept_clips
+from pipelines.catalog.decide import DatasetError
+from pipelines.export.kept import Kept, open_kept
 from pipelines.export.trainers import sizes
 from pipelines.export.trainers.captions import Captioner
 from pipelines.export.trainers.lengths import MOST, Lengths, choose, extend, kept, pack
@@ -143,8 +141,9 @@ def plan(
     Raises:
         DatasetError: there is no such decision, or no clip of it can be exported: which, and what to do.
     """
-    rows = _rows(dataset, decision, split)
-    found = Plan(model)
+    exported = open_kept(dataset, decision)
+    rows = _rows(exported, split)
+    found = Plan(model, notes=exported.warnings())
     captioned = []
     for row in rows:
         if row["_split"] != split:
@@ -166,27 +165,21 @@ def plan(
     return found
 
 
-def _rows(dataset: Dataset, decision: str, split: str) -> list[dict[str, Any]]:
-    """The kept clips as they are delivered: in the size and rate that their `_delivery` gives."""
-    record = read_decision(dataset, check_name(decision))
-    limit, side = limit_of(record), "d.split" if splits_of(record) else "'train'"
-    con, kept = kept_clips(dataset, decision)
-    with con:
-        if not count_kept(dataset, decision, con, kept):
-            raise DatasetError(
-                f"decision {decision!r} keeps no clip: decide with wider rules (clipmill decide), or export another"
-            )
-        names = ", ".join(f"c.{name}" for name in con.table("clips").columns if name in _COLUMNS)
-        query = (
-            f"SELECT {names}, {side} AS _split FROM clips c JOIN {kept} d USING (clip_id) WHERE d.keep ORDER BY clip_id"
+def _rows(exported: Kept, split: str) -> list[dict[str, Any]]:
+    """The kept clips in order of their ids, in the size and rate that their `_delivery` gives."""
+    decision, limit = exported.record["name"], exported.clips.crop_limit
+    if not len(exported.clips):
+        raise DatasetError(
+            f"decision {decision!r} keeps no clip: decide with wider rules (clipmill decide), or export another"
         )
-        rows: list[dict[str, Any]] = con.sql(query).to_arrow_table().to_pylist()
+    rows = []
+    for side, clips in (exported.splits() or {"train": exported.clips}).items():
+        for row in clips.to_arrow(_COLUMNS).to_pylist():
+            delivery = plan_delivery(row, limit)
+            rows.append(row | delivery.columns() | {"_delivery": delivery, "_split": side})
     if not any(row["_split"] == split for row in rows):
         raise DatasetError(f"decision {decision!r} has no clip in the split {split!r}; see its rule validation_split")
-    for row in rows:
-        delivery = plan_delivery(row, limit)
-        row.update(delivery.columns(), _delivery=delivery)
-    return rows
+    return sorted(rows, key=lambda row: row["clip_id"])
 
 
 def _cut(

@@ -8,8 +8,6 @@ from pathlib import Path
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, check_name
-from pipelines.export.shards.write import kept_clips
-from pipelines.export.stale_scores import stale_score_warnings
 from pipelines.export.trainers._notes import notes
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.captions import captioner
@@ -67,9 +65,7 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         replace(clip, even_motion=order.even_motion, silent=trainer.needs_audio and not clip.row["has_audio"])
         for clip in found.clips
     ]
-    con, kept = kept_clips(dataset, order.decision)
-    with con:
-        found.notes = [*notes(found, trainer.batch_size), *stale_score_warnings(dataset, order.decision, con, kept)]
+    found.notes = [*notes(found, trainer.batch_size), *found.notes]
     return found
 
 

@@ -10,9 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.clips.render import render
 from pipelines.commands.main import main
-from pipelines.export.shards import _media
 from tests.curation.clips.deliveries import cropped
 from tests.pipelines.export.cropping import footage
 from tests.synthetic import make_dataset
@@ -58,9 +56,9 @@ def test_the_logo_is_not_in_the_file_unless_header_crops_are_asked_for(root: Pat
 def test_shards_that_a_release_cropped_in_the_header_are_resumed_verified_and_removed_from(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_media, "render", lambda data, delivery: cropped(data, delivery.box, header_crop=True))
-    exported(root)
-    monkeypatch.setattr(_media, "render", render)
+    with monkeypatch.context() as released:
+        released.setattr("curation.clips.render.render", lambda data, plan: cropped(data, plan.box, header_crop=True))
+        exported(root)
     (root / "shards/default/index.json").unlink()
     assert exported(root) == exported(root, "--verify") == [(224, 256)] * 4
     clipmill.remove(root, clipmill.open(root)[0].clip_id)

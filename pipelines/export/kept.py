@@ -1,0 +1,37 @@
+"""What both kinds of export start from: the clips that a saved decision keeps."""
+
+from typing import Any, NamedTuple
+
+from curation.decisions.stale import stale_warnings
+from pipelines.catalog.clips import Clips, open_clips
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, check_name
+from pipelines.catalog.splits import splits_of
+
+
+class Kept(NamedTuple):
+    """A decision's clips, and its record as it was when they were opened."""
+
+    clips: Clips
+    record: dict[str, Any]
+
+    def splits(self) -> dict[str, Clips]:
+        """The clips of each split; nothing for a decision without splits."""
+        return {name: self.clips.split(name) for name in splits_of(self.record)}
+
+    def warnings(self) -> list[str]:
+        """Of scores that saw another crop than the exported one."""
+        clips, dataset = self.clips, self.clips.dataset
+        return stale_warnings(clips.parts, dataset.clip_schema(), clips.crop_limit, str(dataset), self.record["name"])
+
+
+def open_kept(dataset: str | Dataset, name: str) -> Kept:
+    """Raises DatasetError if there is no such dataset or decision, or if some of its clips are gone."""
+    clips = open_clips(dataset, check_name(name))
+    record = clips.record
+    assert record is not None
+    if gone := record["clips"]["kept"] - len(clips):
+        raise DatasetError(
+            f"{dataset}: decision {name!r} keeps {gone} clips that the dataset no longer has: decide again"
+        )
+    return Kept(clips, record)
