@@ -8,7 +8,6 @@ datasets and contact sheets of the exported clips; a second run skips the finish
 """
 
 import argparse
-import functools
 import hashlib
 import json
 from collections import Counter
@@ -134,10 +133,10 @@ def main() -> None:
     print(f"{len(videos)} videos; datasets and contact sheets are in {work}", flush=True)
 
     judge = _hash(Path(clean_pixels.__file__).read_bytes())
-    is_hd = functools.cache(clean_run.is_hd)
-    exported, rows = {}, []
+    exported: dict[str, list[dict[str, Any]]] = {}
+    rows = []
     for name, hd in (("hd", True), ("low-resolution", False)):
-        if paths := [path for path in videos if is_hd(path) == hd]:
+        if paths := [path for path in videos if clean_run.is_hd(path) == hd]:
             cost = _cached(work / f"{name}-cost.json", clean_run.curate, checkout, paths, work / name)
             ratio = cost["job_s"] / cost["decode_s"]
             print(f"{name}: {len(paths)} videos, {cost['job_s']:.0f} s of CPU time, {ratio:.2f} times the decode")

@@ -58,7 +58,7 @@ class Delivered:
 def find_videos(folder: Path, part: str, split: str = "part") -> dict[str, Labels]:
     """The labels of a part's videos by their paths. Files are recognized by their hashes.
 
-    The split `half` divides the tuning part into `tuning` and `test` again, for the benchmarks of other scores.
+    The split `half` divides the tuning part again, into `tuning` and `test`, for the benchmarks of other scores.
     """
     listed = Path(__file__).with_name("clean_videos.json")
     wanted = {video["sha256"]: video for video in json.loads(listed.read_text()) if video.get(split) == part}

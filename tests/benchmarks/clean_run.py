@@ -21,13 +21,12 @@ import pyarrow.parquet as pq
 
 from tests.benchmarks import clean_pixels
 from tests.benchmarks.clean_labels import Delivered
-from tests.benchmarks.cost import measured
+from tests.benchmarks.cost import measured, of_command
 
 HD_PX = 720  # short side
 _CELL = (208, 156)
 _SHEET_ROWS = 6
-# Both programs use only released names, so that they run in any checkout.
-_CLIPMILL = "import sys; from pipelines.commands.main import main; sys.exit(main())"
+# Only released names, so that it runs in any checkout.
 _CUTS = """
 import json, sys
 from pathlib import Path
@@ -75,7 +74,7 @@ def curate(checkout: Path, paths: Sequence[str], dataset: Path) -> dict[str, flo
     shutil.rmtree(dataset, ignore_errors=True)  # a resumed job would cost less
     spec = dataset.with_suffix(".yaml")
     spec.write_text(json.dumps({"input": {"uris": list(paths)}}))
-    job = measured(lambda: _python(checkout, _CLIPMILL, "curate", spec, "-o", dataset, "--preset", "clean"))
+    job = of_command("curate", spec, "-o", dataset, "--preset", "clean", environment=_environment(checkout))
     ffmpeg = ["ffmpeg", "-nostdin", "-v", "quiet", "-threads", "1", "-i"]
     decode = measured(lambda: [subprocess.run([*ffmpeg, path, "-an", "-f", "null", "-"], check=True) for path in paths])
     return {"job_s": job.cpu_s, "decode_s": decode.cpu_s}
@@ -83,7 +82,8 @@ def curate(checkout: Path, paths: Sequence[str], dataset: Path) -> dict[str, flo
 
 def detect_cuts(checkout: Path, paths: Sequence[str]) -> Any:
     """The start and end of each transition that the default detector finds, by video."""
-    return json.loads(_python(checkout, _CUTS, *paths))
+    command = [sys.executable, "-c", _CUTS, *paths]
+    return json.loads(subprocess.check_output(command, cwd=checkout, env=_environment(checkout)))
 
 
 def stored_clips(dataset: Path) -> list[dict[str, Any]]:
@@ -119,10 +119,8 @@ def exported_clips(dataset: Path) -> dict[str, list[dict[str, Any]]]:
     return found
 
 
-def _python(checkout: Path, program: str, *arguments: object) -> str:
-    command = [sys.executable, "-c", program, *map(str, arguments)]
-    environment = os.environ | {"PYTHONPATH": str(checkout)}
-    return subprocess.run(command, cwd=checkout, env=environment, check=True, stdout=subprocess.PIPE, text=True).stdout
+def _environment(checkout: Path) -> dict[str, str]:
+    return os.environ | {"PYTHONPATH": str(checkout)}
 
 
 def _strip(data: bytes, title: str) -> np.ndarray:

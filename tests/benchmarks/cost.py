@@ -5,7 +5,7 @@ import resource
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -30,13 +30,13 @@ def measured(run: Callable[[], Any]) -> Cost:
     return Cost(time.monotonic() - began, _cpu_s() - before, peak_gib)
 
 
-def of_command(*arguments: object) -> Cost:
+def of_command(*arguments: object, environment: Mapping[str, str] | None = None) -> Cost:
     """The cost of a clipmill command. Its descendants are also polled, because Ray does not wait for its own."""
     polled: dict[int, float] = {}
 
     def run() -> None:
         command = [Path(sys.executable).with_name("clipmill"), *map(str, arguments)]
-        root = psutil.Popen(command, stdout=subprocess.DEVNULL)
+        root = psutil.Popen(command, stdout=subprocess.DEVNULL, env=environment)
         while root.poll() is None:
             with contextlib.suppress(psutil.Error):
                 for process in (root, *root.children(recursive=True)):
