@@ -84,6 +84,17 @@ def test_repeats_may_be_removed_and_are_a_flaw_except_in_animation(source):
     assert faults(whole, labelled("animation", true_fps=12.5)) == set()
 
 
+def test_tone_mapping_is_no_harm(source):
+    brighter = [(255 * (frame[:, 32:] / 255) ** 0.6).astype(np.uint8) for frame in source.frames[5:60]]
+    clip = locate(encoded(brighter), source)
+    assert (clip.start_s, clip.box, clip.deleted, clip.drift_s) == (
+        pytest.approx(0.2),
+        (10, 0, 100, 100),
+        0,
+        pytest.approx(0),
+    )
+
+
 def test_frames_of_another_video_are_refused(source):
     with pytest.raises(ValueError, match="not in its source"):
         locate(encoded([frame[::-1] for frame in source.frames[:10]]), source)

@@ -8,6 +8,7 @@ from typing import BinaryIO
 import av
 import cv2
 import numpy as np
+from av.video.reformatter import VideoReformatter
 
 from tests.benchmarks.clean_labels import Delivered
 
@@ -15,8 +16,9 @@ _SEARCH_PX = 128  # long side of the frames in which the rectangle is first soug
 _COMPARE_PX = 64  # side of the frames that are compared; coding noise averages out
 _CANDIDATES = 3  # source frames that are searched at full size
 _SKIP_COST = 0.02  # in squared gray levels; keeps the match of a motionless clip together
-_REPEAT_COST = 0.5
-_MISMATCH = 12.0  # gray levels (RMS); a copy differs by about 1
+_REPEAT_COST = 10.0  # coding can hold back a small change for a frame; that is no repeat
+_TONE_DEGREE = 3
+_MISMATCH = 20.0  # gray levels (RMS); a copy differs by about 1, and tone-mapped vivid colors by 15
 _NOISE = 1.0  # gray levels (RMS) by which a repeated frame can differ
 _NEW_FRACTION = 0.3  # of the change across a gap, which a missing frame must bring to be a real one
 _NEAR_S = 0.5
@@ -32,12 +34,12 @@ class Video:
 
 def decode(file: Path | BinaryIO) -> Video:
     """All frames, at full size and in memory."""
-    frames, times = [], []
+    frames, times, reformatter = [], [], VideoReformatter()
     with av.open(str(file) if isinstance(file, Path) else file, "r") as container:
         stream = container.streams.best("video")
         assert isinstance(stream, av.VideoStream)
         for frame in container.decode(stream):
-            gray = frame.to_ndarray(format="gray")
+            gray = reformatter.reformat(frame, format="gray").to_ndarray()
             if (aspect := stream.sample_aspect_ratio or 1) != 1:
                 gray = cv2.resize(gray, (2 * round(frame.width * aspect / 2), frame.height))
             frames.append(np.ascontiguousarray(np.rot90(gray, round(frame.rotation / 90))))
@@ -52,8 +54,8 @@ def locate(clip: Video, source: Video) -> Delivered:
     if height > full_height or width > full_width:
         raise ValueError(f"the clip is {width}x{height}, and its source only {full_width}x{full_height}")
     x, y = _corner(clip, source)
-    ours = _vectors(clip.frames)
     theirs = _vectors([frame[y : y + height, x : x + width] for frame in source.frames])
+    ours = _in_tones_of(_vectors(clip.frames), theirs)
     costs = ((ours**2).sum(1)[:, None] + (theirs**2).sum(1) - 2 * ours @ theirs.T) / ours.shape[1]
     path = _align(costs)
     if costs[np.arange(len(path)), path].mean() > _MISMATCH**2:
@@ -79,8 +81,8 @@ def _corner(clip: Video, source: Video) -> tuple[int, int]:
         return cv2.resize(frame, None, fx=scale, fy=scale, interpolation=cv2.INTER_AREA)
 
     def best(frame: np.ndarray, template: np.ndarray) -> tuple[float, tuple[int, int]]:
-        cost, _, (x, y), _ = cv2.minMaxLoc(cv2.matchTemplate(frame, template, cv2.TM_SQDIFF))
-        return cost, (x, y)
+        _, correlation, _, (x, y) = cv2.minMaxLoc(cv2.matchTemplate(frame, template, cv2.TM_CCOEFF_NORMED))
+        return -correlation, (x, y)
 
     probe = max(clip.frames[::5], key=lambda frame: float(frame[::8, ::8].std()))
     small = reduced(probe)
@@ -91,8 +93,21 @@ def _corner(clip: Video, source: Video) -> tuple[int, int]:
 
 
 def _vectors(frames: list[np.ndarray]) -> np.ndarray:
-    small = [cv2.resize(frame, (_COMPARE_PX, _COMPARE_PX), interpolation=cv2.INTER_AREA) for frame in frames]
+    size = (_COMPARE_PX, _COMPARE_PX)
+    # Averaging is fast only for a whole factor.
+    samples = (cv2.resize(frame, (4 * _COMPARE_PX, 4 * _COMPARE_PX)) for frame in frames)
+    small = [cv2.resize(frame, size, interpolation=cv2.INTER_AREA) for frame in samples]
     return np.array(small, np.float64).reshape(len(frames), -1)
+
+
+def _in_tones_of(clip: np.ndarray, source: np.ndarray) -> np.ndarray:
+    """Undoes the tone mapping of HDR, by a curve from some frames of the clip to their most similar source frames."""
+    some = clip[::5]
+    centered = source - source.mean(1, keepdims=True)
+    similar = source[(some @ centered.T / (np.linalg.norm(centered, axis=1) + 1)).argmax(1)]
+    curve = np.linalg.lstsq(np.vander(some.ravel() / 255, _TONE_DEGREE + 1), similar.ravel())[0]
+    mapped: np.ndarray = np.polyval(curve, clip / 255)
+    return mapped if np.mean((mapped[::5] - some) ** 2) > _NOISE**2 else clip
 
 
 def _align(costs: np.ndarray) -> np.ndarray:
