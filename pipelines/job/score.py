@@ -62,7 +62,7 @@ def score(
         progress = Progress(unit="clips")
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
             unscored = unscored_or_stale(spec, dataset, decided, crop_limit)
-            progress.warnings += _said(unscored)
+            progress.warnings += _said(unscored, decision or spec.decision.name)
             progress.warnings += not_run(spec)
             with Workplace(spec, address, dataset, progress) as place:
                 if unscored.parts:
@@ -104,10 +104,12 @@ _LEFT_OUT = {
 }
 
 
-def _said(unscored: Unscored) -> list[str]:
-    """What a person should know of the clips that are not scored."""
+def _said(unscored: Unscored, decision: str) -> list[str]:
+    """What a person should know of the clips that are not scored, or scored again."""
     numbers = unscored.left_out
     lines = [f"left out ({numbers[key]}): clips {which}" for key, which in _LEFT_OUT.items() if numbers[key]]
+    if unscored.stale:
+        lines.append(f"scored again ({unscored.stale}): clips whose scores saw another crop than {decision!r} delivers")
     if not unscored.parts:
         have = unscored.all - unscored.left_out["gate"] - unscored.left_out["media"]
         lines.append(f"nothing to score: {have} of {unscored.all} clips have all of these scores")

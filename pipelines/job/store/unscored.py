@@ -54,6 +54,7 @@ class Unscored:
         all: clips of the dataset, or those of them that the decision keeps.
         left_out: how many clips lack scores and cannot get them: because of a `gate`, without their `media`, or
             `undecided`, which came after the decision.
+        stale: how many of the clips in `parts` have a score that saw another crop.
     """
 
     def __init__(
@@ -78,17 +79,20 @@ class Unscored:
             with_stale: a score that saw another crop counts as lacking.
         """
         self._dataset, self._wanted, self._most_bytes = dataset, wanted, most_bytes
-        self.crop_limit, self._with_stale = crop_limit, with_stale
+        self.crop_limit = crop_limit
         self._schema = merged_schema([dataset.clip_schema(), schema])
+        self._checked = [score for score in recorded(self._schema) if with_stale and score in wanted]
         self._decision = None if decision is None else decision.combine_chunks()
         sources = dataset.sources()
         sources = sources.filter(pc.equal(sources["status"], "ok"))
         self._source_ids, self._film_frames = (sources[name].combine_chunks() for name in ("source_id", "frames"))
         self._media = set(dataset.storage.list("media"))
-        self.all = 0
+        self.all = self.stale = 0
         self.left_out: Counter[str] = Counter()
         parts: dict[int, Part] = {}
         for table, lacks, left_out in self._tables():
+            if stale := self._stale_scores(table):
+                self.stale += int((np.any(list(stale.values()), axis=0) & (lacks > 0)).sum())
             self.all += table.num_rows
             self.left_out.update(left_out)
             sizes = table["media_size"].to_numpy()
@@ -142,8 +146,7 @@ class Unscored:
     def _tables(self, more: tuple[str, ...] = ()) -> Iterator[tuple[pa.Table, np.ndarray, Counter[str]]]:
         """The clips that count; for each the columns that it lacks and can get, bit k for the k-th of `wanted`; and
         `left_out` of these clips."""
-        checked = [score for score in recorded(self._schema) if self._with_stale and score in self._wanted]
-        columns = [*_LOOKED_AT, *read_columns(self._wanted), *columns_to_read(checked), *more]
+        columns = [*_LOOKED_AT, *read_columns(self._wanted), *columns_to_read(self._checked), *more]
         for name in self._dataset.part_files("clips"):
             table = self._dataset.clip_part(name, list(dict.fromkeys(columns)), self._schema)
             table = table.filter(pc.is_in(table["source_id"], value_set=self._source_ids))
@@ -155,7 +158,7 @@ class Unscored:
                 table = table.filter(pc.fill_null(keep.take(places.combine_chunks()), False))
             lacks = np.zeros(table.num_rows, np.int64 if len(self._wanted) < 64 else object)
             gates, stopped = pc.replace_substring(table["gate"], ".", "_"), np.array(pc.is_valid(table["gate"]))
-            stale = stale_scores(table, checked, self.crop_limit)
+            stale = self._stale_scores(table)
             for place, (column, missing) in enumerate(lacking(table, self._wanted, stale).items()):
                 lacks |= missing.astype(lacks.dtype) << place
                 stopped &= ~(missing & np.asarray(pc.fill_null(pc.equal(gates, column), False)))  # by an outdated value
@@ -168,6 +171,9 @@ class Unscored:
                 left_out[reason] = int((cannot & (lacks > 0)).sum())
                 lacks[cannot] = 0
             yield table, lacks, left_out
+
+    def _stale_scores(self, table: pa.Table) -> dict[str, np.ndarray]:
+        return stale_scores(table, self._checked, self.crop_limit) if self._checked else {}
 
     def _columns(self, code: int) -> tuple[str, ...]:
         return tuple(column for place, column in enumerate(self._wanted) if code >> place & 1)
