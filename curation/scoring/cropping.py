@@ -1,6 +1,5 @@
 """The frames that travel with a cropped clip: as large as if the clip had never had anything outside its crop."""
 
-import math
 from contextlib import suppress
 
 import cv2
@@ -10,7 +9,7 @@ from curation.clips.delivery import Box
 from curation.errors import CannotDecode
 from curation.scoring.finished_clip import Cropped, FinishedClip
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
-from curation.video.clip_frames import reduced, sample_part
+from curation.video.clip_frames import sample_part
 
 
 def cropped_frames(clip: FinishedClip, box: Box, *, key_frames: bool) -> Cropped:
@@ -42,16 +41,18 @@ def _small_frames(clip: FinishedClip, box: Box) -> tuple[np.ndarray, np.ndarray]
         return np.stack([box.cut(frame, size) for frame in frames]), times
     if clip.luma is None or len(clip.luma.frames) != len(frames):  # of a long clip, luma has fewer frames
         return None
-    # One pixel more on each side, which the cut may round away.
-    scale = min(1.0, (SMALL_FRAMES.short_side + 2) / min(box.size))
-    larger = math.ceil(size[0] * scale), math.ceil(size[1] * scale)
+    scale = min(1.0, SMALL_FRAMES.short_side / min(box.size))
+    larger, part = _scaled(size, scale), _scaled(box.size, scale)
     enlarged = (_enlarged(frame, luma, larger) for frame, luma in zip(frames, clip.luma.frames, strict=True))
-    return np.stack([reduced(box.cut(frame, size), SMALL_FRAMES.short_side) for frame in enlarged]), times
+    return np.stack([cv2.resize(box.cut(frame, size), part) for frame in enlarged]), times  # the cut rounds inward
+
+
+def _scaled(size: tuple[int, int], scale: float) -> tuple[int, int]:
+    return round(size[0] * scale), round(size[1] * scale)
 
 
 def _enlarged(frame: np.ndarray, luma: np.ndarray, size: tuple[int, int]) -> np.ndarray:
     """A small RGB frame at a larger size, with the detail of its luma frame. Colour stays coarser, as in 4:2:0."""
     coarse = cv2.resize(cv2.resize(luma, frame.shape[1::-1], interpolation=cv2.INTER_AREA), size)
-    fine = cv2.resize(luma, size, interpolation=cv2.INTER_AREA)
-    detail = cv2.subtract(fine, coarse, dtype=cv2.CV_16S)
+    detail = cv2.subtract(cv2.resize(luma, size), coarse, dtype=cv2.CV_16S)
     return np.asarray(cv2.add(cv2.resize(frame, size), cv2.merge([detail] * 3), dtype=cv2.CV_8U))

@@ -1,5 +1,6 @@
 """Models see the delivered image; a score of another crop is stale until `score` is asked."""
 
+import base64
 import shutil
 import sys
 
@@ -9,11 +10,13 @@ import numpy as np
 import pytest
 
 import clipmill
-from clipmill import Frames, Scorer, scorer
+from clipmill import Frames, scorer
 from curation.scorers.overlays.scorer import Overlays
+from curation.video.clip_frames import sample_clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.shards.write import export
 from pipelines.export.trainers.run import Order, preview
+from tests.chat_server import MODEL, ChatServer, serving
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
 
@@ -53,14 +56,8 @@ def shape(name, frames=None):
     return scorer(name=name, kind="vector", timeout_s=None, frames=frames)(lambda frames: frames.shape[1:3])
 
 
-class VideoSize(Scorer):
-    columns = (clipmill.Column("video_size", "vector"),)
-    frames, timeout_s = Frames(), None
-
-    def score(self, clips):
-        from curation.video.clip_frames import sample_clip
-
-        return [sample_clip(clip.cropped_data(), None, 2000)[0].shape[1:3] for clip in clips]
+def image_size(jpeg):
+    return cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_COLOR).shape[:2]
 
 
 def rows(out):
@@ -73,19 +70,34 @@ def warnings_of(out, decision):
 
 
 def test_scorers_get_the_crop_at_the_size_that_it_has_without_bars(videos, tmp_path):
-    seen = [shape("keys"), shape("small", Frames(2, 128)), shape("other", Frames(5, 200)), VideoSize()]
+    seen = [shape("keys"), shape("small", Frames(2, 128)), shape("other", Frames(5, 200))]
     whole = shape("whole", Frames(whole=True))
     clipmill.curate(videos, tmp_path, scorers=[*seen, whole], **SMALL, **CROPS)
     bars, plain = rows(tmp_path)
     _, top, width, height = map(int, bars["keys_scored_on"].split(","))
     assert (top, width, height) == pytest.approx((BAR_PX, 640, 272), abs=8)
-    assert bars["keys"] == bars["video_size"] == [height, width]
+    assert bars["keys"] == [height, width]
     assert (bars["small"][0], bars["other"][0]) == (plain["small"][0], plain["other"][0]) == (128, 200)
     assert (bars["whole"], "whole_scored_on" in bars) == ([480, 600], False)
     assert bars["motion_coarse_scored_on"] == bars["keys_scored_on"]
     assert bars["motion_coarse"] == pytest.approx(plain["motion_coarse"], rel=0.1)
     assert plain["keys_scored_on"] is plain["motion_coarse_scored_on"] is None
     assert not warnings_of(tmp_path, "default")
+
+
+@pytest.mark.parametrize("video", [False, True])
+def test_a_captioner_is_not_shown_the_bars(videos, tmp_path, video):
+    with serving(ChatServer()) as server:
+        chat = {"base_url": server.url, "model": MODEL, "frames": 2, "video": video}
+        models = {"roles": {"caption_spatial": "chat", "caption_short": "chat"}, "chat": chat}
+        clipmill.curate(videos / "bars.mp4", tmp_path, models=models, **SMALL, **CROPS)
+    (row,) = rows(tmp_path)
+    assert row["caption_spatial_scored_on"] == row["caption_short_scored_on"] == row["motion_coarse_scored_on"]
+    for body in server.asked[-2:]:  # those before them tried the server out
+        part = body["messages"][0]["content"][0]
+        data = base64.b64decode(part[part["type"]]["url"].partition(",")[2])
+        height, width = sample_clip(data, None, 1000)[0].shape[1:3] if b"ftyp" in data[:12] else image_size(data)
+        assert width / height == pytest.approx(640 / 272, rel=0.04)
 
 
 def test_the_same_shot_with_and_without_bars_has_the_same_embedding(videos, tmp_path):
