@@ -8,7 +8,6 @@ bytes and in number, and frames are asked for a few clips at a time. Whatever is
 import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import takewhile
 from pathlib import Path
 from typing import Any, cast
 
@@ -37,7 +36,7 @@ from curation.scorers.overlays.overlays import SourceLayout, source_layout
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.plan import Task, only
 from curation.scoring.runner import in_this_process
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Context, LumaFrames, follows_crop
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Context, LumaFrames
 from curation.video.combing import CombWatch
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
@@ -309,8 +308,8 @@ class _SharedFrameScorers:
         ]
         tasks = tasks if settings.columns is None else only(tasks, settings.columns)
         runners = [in_this_process(task, Context(), {}) for task in tasks]
-        self._before_crop = list(takewhile(lambda runner: not follows_crop(runner.scorer.frames), runners))
-        self._after_crop = runners[len(self._before_crop) :]
+        self._before_crop = [runner for runner in runners if not runner.sees_crop]
+        self._after_crop = [runner for runner in runners if runner.sees_crop]
         self.need_frames = settings.motion or settings.small_frames
 
     def score(

@@ -19,11 +19,11 @@ from curation.scoring.dependencies import recording_crops
 SCORERS = recording_crops(
     Continuity(),
     Flaws(),
+    Motion(),
     Bars(),
     Fingerprint(),
     Overlays(),
     Quality(),
-    Motion(),
     Text(),
     LearnedFlow(),
     Captions(),
@@ -33,6 +33,7 @@ SCORERS = recording_crops(
     Aesthetic(),
     Similarity(),
 )
-"""In the order in which they run: by stage, and each after those whose columns it reads.
+"""By stage, and each after those whose columns it reads. Pages and tables list their scores in this order.
 
-Those that find the crop come before the first one that sees it."""
+It is also the order in which they run, except that in the source stage those that see the crop wait until it is found.
+"""

@@ -32,6 +32,11 @@ class Runner:
     threads: int = 1
     take_usage: Callable[[], Mapping[str, float]] = dict
 
+    @property
+    def sees_crop(self) -> bool:
+        """Whether its values depend on the clip's crop, through frames or through the columns that it reads."""
+        return any(column.scored_on for column in self.scorer.columns)
+
     def run(self, clips: Sequence[FinishedClip]) -> None:
         """Score the clips that no gate has stopped, a batch at a time. Never raises."""
         waiting = [clip for clip in clips if clip.row.get("gate") is None]
