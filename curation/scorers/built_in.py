@@ -17,9 +17,9 @@ from curation.scorers.text.scorer import Text
 from curation.scoring.dependencies import recording_crops
 
 SCORERS = recording_crops(
+    Motion(),
     Continuity(),
     Flaws(),
-    Motion(),
     Bars(),
     Fingerprint(),
     Overlays(),
