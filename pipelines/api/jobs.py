@@ -71,7 +71,7 @@ def curate(
     job = parse_spec(data, "curate")
     job = job.with_input(retry_failed=True) if retry_failed else job
     job = with_preset(job, preset, warnings.warn) if preset else job
-    return _run(curating.curate, with_scorers(job, objects), address, progress)
+    return _run(partial(curating.curate, add=add), with_scorers(job, objects), address, progress)
 
 
 def score(

@@ -4,6 +4,7 @@ import shlex
 import signal
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, NoReturn
@@ -99,7 +100,7 @@ def command(
             spec = with_preset(spec, preset, lambda line: click.echo(f"clipmill: {line}", err=True))
     except SpecError as error:
         refuse(str(error))
-    run(spec, address)
+    run(spec, address, add=add)
 
 
 def resolve(
@@ -127,8 +128,6 @@ def resolve(
     if isinstance(data, dict):
         if output is not None:
             data["output"] = output
-        if add:
-            changes = (*changes, "input.add=true")
         for change in changes:
             apply(data, change)
         if scorers and isinstance(named := data.get("scorers") or [], list):
@@ -136,7 +135,7 @@ def resolve(
     return parse_spec(data, where)
 
 
-def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" = None) -> None:
+def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" = None, *, add: bool = False) -> None:
     """Run a job with a display.
 
     Ends the program with 2 when it is refused, 69 when there is no Ray (any more), 1 (and `KEPT` in its last line) when
@@ -145,6 +144,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
 
     Args:
         work: what is done with spec, address and display; `pipelines.job.curate.curate` by default.
+        add: is passed to that default.
     """
     from pipelines.catalog.decide import read_decision
     from pipelines.catalog.preview import clean_preview
@@ -154,13 +154,14 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
     from pipelines.job.status.progress import Display, retry_advice, summary, total_failure
 
+    work = work or (partial(curate, add=True) if add else curate)
     log_if_asked()
     signal.signal(signal.SIGTERM, _interrupt)
     for note in spec.notes():
         click.echo(f"clipmill: {note}", err=True)
     try:
         with Display() as show:
-            dataset = (work or curate)(spec, address, show)
+            dataset = work(spec, address, show)
     except Refused as error:
         refuse(str(error))
     except ClusterError as error:

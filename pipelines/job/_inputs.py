@@ -25,7 +25,7 @@ _QUIET_S = 3.0
 
 
 def with_earlier_inputs(spec: Spec) -> tuple[Spec, list[str]]:
-    """For `input.add`: the spec with the dataset's inputs before its own, and what to tell the user. Raises Refused."""
+    """For `--add`: the spec with the dataset's inputs before its own, and what to tell the user. Raises Refused."""
     try:
         earlier = parse_spec(stored_job(spec.output), f"{spec.output}/job.yaml").input.uris
     except SpecError as error:

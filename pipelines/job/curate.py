@@ -55,7 +55,7 @@ Run = Callable[[list[str]], Iterator[Message]]
 """Takes sources through the stages; a source whose process died gives no report."""
 
 
-def prepare(spec: Spec, show: Show = lambda progress: None) -> tuple[Dataset, Named]:
+def prepare(spec: Spec, show: Show = lambda progress: None, add: bool = False) -> tuple[Dataset, Named]:
     """All of the preflight that needs no cluster, cheapest first.
 
     Raises:
@@ -73,11 +73,13 @@ def prepare(spec: Spec, show: Show = lambda progress: None) -> tuple[Dataset, Na
         raise Refused(f"input: no video files in {', '.join(spec.input.uris)}{why}{others}")
     with suppress(OSError):  # of an output that open_output will refuse
         check_weights(with_former_models(spec), fetch=True)
-    return Dataset(open_output(spec).root), named
+    return Dataset(open_output(spec, add).root), named
 
 
-def curate(spec: Spec, address: str | None = None, show: Show = lambda progress: None) -> Dataset:
+def curate(spec: Spec, address: str | None = None, show: Show = lambda progress: None, *, add: bool = False) -> Dataset:
     """Run a job, or carry it on. Returns the finished dataset.
+
+    `add`: the spec's inputs are added to those that its dataset has.
 
     Raises:
         Refused: something is wrong before work starts.
@@ -86,12 +88,12 @@ def curate(spec: Spec, address: str | None = None, show: Show = lambda progress:
     """
     spec = with_scorers(spec)
     with traceless(spec):
-        return _curate(spec, address, show)
+        return _curate(spec, address, show, add)
 
 
-def _curate(spec: Spec, address: str | None, show: Show) -> Dataset:
-    spec, remarks = with_earlier_inputs(spec) if spec.input.add else (spec, [])
-    dataset, named = prepare(spec, show)
+def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
+    spec, remarks = with_earlier_inputs(spec) if add else (spec, [])
+    dataset, named = prepare(spec, show, add)
     named.remarks += remarks
     spec = with_former_models(spec)
     with locked(dataset.storage):

@@ -12,7 +12,7 @@ from pipelines.job.spec import json_schema, parse_spec
 from pipelines.job.spec.spec_template import sentences
 
 Kind = Literal["text", "number", "switch", "choice", "lines", "data"]
-_LEFT_OUT = ("version", "input.add", "input.retry_failed")  # a new job has nothing to add to or to retry
+_LEFT_OUT = ("version", "input.retry_failed")  # a new job has nothing to retry
 _FIRST = ("input.uris", "output", "clips.min", "clips.max", "clips.mode", "models.profile")
 _HERE = {
     "output": "a name for the job; the service makes a folder of it",

@@ -50,8 +50,6 @@ class Input(_Section):
     """Frame rate of folders of numbered images. Without it, they are left out."""
     encoding: str | None = None
     """Encoding of the lists and sidecars that are not Unicode, e.g. gbk, cp932 or cp1251. null: detect it."""
-    add: bool = False
-    """Add these inputs to those that the dataset in `output` has (`--add`). It holds for one run only."""
     retry_failed: bool = False
     """Try every video that has failed again, whatever the reason (`--retry-failed`). It holds for one run only."""
 

@@ -19,7 +19,6 @@ input:
   sidecars: true          # read VIDEO.txt as the caption, and VIDEO.json and VIDEO.info.json as columns
   fps: null               # frame rate of folders of numbered images; null: they are left out
   encoding: null          # of lists and sidecars that are not Unicode, e.g. gbk or cp1251; null: detect it
-  add: false              # add these inputs to those that the dataset has; holds for one run only
   retry_failed: false     # try every video that has failed again, whatever the reason; holds for one run only
 output: clipmill-out      # folder or URL of the dataset
 

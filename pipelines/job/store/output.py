@@ -32,22 +32,21 @@ _FREE_KEYS = (
 )
 
 
-def open_output(spec: Spec) -> Storage:
-    """The output folder, made the job's own by its `job.yaml`.
+def open_output(spec: Spec, add: bool = False) -> Storage:
+    """The output folder, made the job's own by its `job.yaml`. `add`: its inputs may be others than before.
 
     Raises:
         Refused: the folder cannot be made or written to, holds another job, or holds something else.
     """
     storage = _output(spec)
     try:
-        adds = spec.input.add
-        spec = with_text_detector(spec).with_input(add=False, retry_failed=False)
+        spec = with_text_detector(spec).with_input(retry_failed=False)
         if storage.is_local:
             os.makedirs(storage.path(), exist_ok=True)
         if storage.exists("job.yaml"):
             theirs = read_yaml(storage.read("job.yaml"))
             differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
-            if adds and "input.uris" in differing:
+            if add and "input.uris" in differing:
                 differing.remove("input.uris")
             if "input.uris" in differing:
                 raise Refused(
