@@ -191,10 +191,10 @@ class Delivery:
     def key(self) -> str:
         """Eight hex digits that change with the rectangle and the frames. Exported files have them in their names."""
         frames = self.distinct or self.stored
-        told = (*self.box.even(), frames.frames, frames.rate_fps)
+        parts: tuple[float, ...] = (*self.box.even(), frames.frames, frames.rate_fps)
         if self.span:
-            told += (self.span.start, self.span.frames)
-        return f"{zlib.crc32(repr(told).encode()):08x}"
+            parts += (self.span.start, self.span.frames)
+        return f"{zlib.crc32(repr(parts).encode()):08x}"
 
     def columns(self) -> dict[str, Any]:
         """The columns in which the delivered clip differs from the stored one."""
