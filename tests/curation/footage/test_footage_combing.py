@@ -83,10 +83,19 @@ def test_telecine_is_undone(two_shots: Path, tmp_path: Path, first: str) -> None
         "40+160*mod(Y+N,2)",  # stripes that scroll by a row
         "128+90*sin(2.9*Y+X/30+N/3)",  # blinds, slightly tilted, in a tilt
         "if(lt(abs(X-3*N),25),30,40+160*mod(Y,2))",  # something passes in front of stripes
-        "128+50*sin(X*X/7+2.6*(Y+0.6*N))+50*sin(X*X/5+2.1*(Y+0.6*N))",  # a slow tilt over fine texture
         "lum(X,Y)/2+100*random(0)",  # heavy grain
     ],
 )
 def test_fine_patterns_are_not_combing(two_shots: Path, tmp_path: Path, luma: str) -> None:
     path = ffmpeg(f"-i {two_shots} -frames:v 50 -vf geq=lum='{luma}':cb=128:cr=128 {_X264}", tmp_path / "a.mp4")
+    assert {clip.row["scan"] for clip in curated(path)[0]} == {"progressive"}
+
+
+def test_a_slow_tilt_over_fine_texture_is_not_combing(tmp_path: Path) -> None:
+    """Texture as sharp as rows can hold, which moves by 0.8 rows a frame."""
+    texture = np.random.default_rng(0).integers(0, 255, (200, 160)).repeat(5, axis=0)
+    frames = [texture[4 * number :][: 5 * 128].reshape(128, 5, 160).mean(1) for number in range(50)]
+    (tmp_path / "a.gray").write_bytes(np.array(frames, np.uint8).tobytes())
+    raw = f"-f rawvideo -pix_fmt gray -s 160x128 -i {tmp_path / 'a.gray'}"
+    path = ffmpeg(f"{raw} -pix_fmt yuv420p {_X264}", tmp_path / "a.mp4")
     assert {clip.row["scan"] for clip in curated(path)[0]} == {"progressive"}
