@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from curation.clips.delivery import crop_loss, delivered_rate, even_span
 from curation.dataset import schema
-from curation.decisions.sampling_rules import BALANCE, SPLIT
+from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.scoring.column import SCORED_ON
 
 BOOLEAN = ("false", "true")
@@ -24,6 +24,8 @@ RESERVED = frozenset(
         "crop_box",
         BALANCE,
         SPLIT,
+        COPIES,
+        "extends",
         "keep",
         "reasons",
         "decision",
@@ -122,6 +124,7 @@ WITHOUT_COLUMN = {
     for each in (
         schema.FOUND,
         schema.BY_HAND,
+        schema.Score(COPIES, "label", "", "of the same footage in several videos, only the best clip is kept"),
         schema.Score(BALANCE, "label", "", "a budget, and a limit per source, for the clips that pass the other rules"),
         schema.Score(SPLIT, "label", "", "the fraction of the source videos that is held out for validation"),
     )

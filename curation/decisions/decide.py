@@ -24,8 +24,10 @@ from curation.dataset import schema
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.columns import Column, precision
+from curation.decisions.copies import was_compared
 from curation.decisions.reasons import Bound, Reason, judged_score, masks, reasons
 from curation.decisions.rules import Rules, RulesError
+from curation.decisions.sampling_rules import COPIES
 from curation.decisions.score_columns import Ranked, over_blocks
 from curation.decisions.score_table import ScoreTable, high_column, low_column
 
@@ -52,6 +54,8 @@ def resolve(scores: ScoreTable, rules: Rules, *, within: np.ndarray | None = Non
     for rule in rules.rules:
         score = judged_score(scores, rule.score, rules.crop)
         measured = scores.measured[score.name]
+        if rule.score == COPIES and scores.ungated and not was_compared(scores):
+            raise RulesError(f"rules.{COPIES}: no clip of this dataset was compared; `clipmill score DATASET` does it")
         if scores.ungated and not measured.scored and not _has_failed(scores, score):
             if rule.score == "crop_loss":
                 raise RulesError(

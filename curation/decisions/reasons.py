@@ -4,8 +4,8 @@ Reasons are `SCORE below`, `SCORE above`, `SCORE label`, `SCORE unscored`, `gate
 stopped by a gate has that one reason only: the later scores were never asked for. A clip that a person has chosen has
 that choice only, `kept by hand` being one that drops nothing.
 
-Three kinds come last, and hold only for clips that nothing before them drops: `validation_split duplicate`,
-`balance per_source` or `balance budget`, and `pruned`.
+Four kinds come last, and hold only for clips that nothing before them drops: `copies worse`,
+`validation_split duplicate`, `balance per_source` or `balance budget`, and `pruned`.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -21,13 +21,19 @@ from curation.dataset.segment import PRUNED
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, precision
+from curation.decisions.copies import worse_copies
 from curation.decisions.matching import refused
 from curation.decisions.rules import Rule
-from curation.decisions.sampling_rules import BALANCE, SPLIT
+from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.decisions.score_columns import _absent, over_blocks
 from curation.decisions.score_table import ScoreTable, high_column, low_column
 
 KEPT_BY_HAND, DROPPED_BY_HAND = "kept by hand", "dropped by hand"
+OCCASIONAL = (
+    *(KEPT_BY_HAND, DROPPED_BY_HAND, PRUNED),
+    *(f"{COPIES} worse", f"{SPLIT} duplicate", f"{BALANCE} per_source", f"{BALANCE} budget"),
+)
+"""Reasons that `reasons` lists only while a clip has them."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +46,7 @@ class Bound:
     scored: int
     unscored: int
     crop: bool = False  # of a decision with `crop: auto`
-    within: np.ndarray | None = field(default=None, compare=False, repr=False)  # places that `balance` draws from
+    within: np.ndarray | None = field(default=None, compare=False, repr=False)  # places that `balance` and `copies` see
 
     def resolved(self) -> dict[str, Any]:
         """The absolute rule, in the form in which it could be written by hand."""
@@ -152,16 +158,15 @@ def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) 
     of = {bound.rule.score: bound for bound in bounds}
     sql = f"SELECT place FROM clips WHERE media_file = '{PRUNED}'"
     pruned = scores.once(PRUNED, lambda: np.asarray(scores.con.execute(sql).fetchnumpy()["place"], np.int64))
-    if not (len(pruned) or BALANCE in of or SPLIT in of):
+    if not (len(pruned) or of.keys() & {COPIES, BALANCE, SPLIT}):
         return []
     memo = scores.once("last reasons", dict)  # one answer: a page asks several questions about the same bounds
     key = tuple(bounds)
-    within = of[BALANCE].within if BALANCE in of else None
+    within = bounds[0].within if bounds else None
     reusable = within is None and FOUND.name not in of  # a set of clips can change under its name
     if reusable and key in memo:
         return list(memo[key])
-    made = masks(scores, found)
-    passing = (made & made.dtype.type(sum(1 << reason.bit for reason in found if reason.drops))) == 0
+    passing = _passing(scores, found)
     manual = scores.among(of[BY_HAND.name].rule.keep if BY_HAND.name in of else ())
     last: list[tuple[str, str, np.ndarray]] = []
 
@@ -171,6 +176,11 @@ def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) 
             passing[hit] = False
 
     gone = _mask_of(scores, pruned) & ~manual
+    if COPIES in of:
+        # Without manual choices: to drop a clip manually must not bring its copy in.
+        competing = _passing(scores, [reason for reason in found if reason.filter != BY_HAND.name]) & ~gone
+        competing = competing if within is None else competing & _mask_of(scores, within)
+        drop(f"{COPIES} worse", COPIES, worse_copies(scores, competing, of[COPIES].crop) & ~manual)
     if SPLIT in of and (fraction := of[SPLIT].rule.fraction):
         drop(f"{SPLIT} duplicate", SPLIT, _split.leaking(scores, fraction) & ~manual)
     if BALANCE in of and (balance := of[BALANCE].rule.balance):
@@ -182,6 +192,11 @@ def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) 
         memo.clear()
         memo[key] = last
     return last
+
+
+def _passing(scores: ScoreTable, found: Sequence[Reason]) -> np.ndarray:
+    made = masks(scores, found)
+    return np.asarray((made & made.dtype.type(sum(1 << reason.bit for reason in found if reason.drops))) == 0)
 
 
 def _mask_of(scores: ScoreTable, places: np.ndarray) -> np.ndarray:

@@ -17,7 +17,8 @@ A clip is kept when no rule drops it. A rule names a score or any scalar column 
   dropped: `any` (the default), `all`, or `mean` to compare their mean.
 - `by_hand: {keep: [CLIP_ID], drop: [CLIP_ID]}` stands above all other rules and gates: a person has chosen these clips.
   `reset: [CLIP_ID]` takes back choices that the saved decision has (`curation.decisions.choices`).
-- `balance` and `validation_split` apply to the clips that pass the other rules (`curation.decisions.sampling_rules`).
+- `copies`, `balance` and `validation_split` apply to the clips that pass the other rules
+  (`curation.decisions.sampling_rules`).
 - `on_error` says where a clip goes that has no value for this score: `drop` or `keep`. Never is it given a number.
 
 `crop: auto`, beside the rules or among them, judges clips by their clean rectangle and makes exports deliver it
@@ -38,13 +39,15 @@ from curation.clips.delivery import MAX_LOSS
 from curation.dataset import schema
 from curation.dataset.as_written import number, shown
 from curation.decisions.columns import BOOLEAN, BUILT_IN, Column, suggested
-from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance, read_balance
+from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT, Balance, read_balance
 
 Frames = Literal["any", "all", "mean"]
 OnError = Literal["drop", "keep"]
 
 DECISION_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}"
 """What rules may be saved as: the name of files and folders."""
+EXTENDS = "extends"
+"""The key that names a decision or preset to start from. `pipelines.catalog.given_rules` follows it."""
 _NUMERIC_KEYS = ("min", "max", "range", "drop_lowest", "drop_highest")
 _LABEL_KEYS = ("in", "not_in", "matches", "not_matches")
 RULE_KEYS = (*_NUMERIC_KEYS, *_LABEL_KEYS, "frames", "on_error")
@@ -83,6 +86,8 @@ class Rule:
         data: dict[str, Any] = self.balance.as_data() if self.balance else {}
         if self.fraction is not None:
             data["fraction"] = write_share(self.fraction)
+        if self.score == COPIES:
+            data["keep"] = "best"
         if self.min is not None:
             data["min"] = self.min
         if self.max is not None:
@@ -211,6 +216,12 @@ def _split(spec: Any, where: str) -> Rule:
     return Rule(SPLIT, fraction=read_share(spec["fraction"], f"{where}.fraction"))
 
 
+def _copies(spec: Any, where: str) -> Rule:
+    if not isinstance(spec, Mapping) or spec.keys() - {"on_error"} != {"keep"} or spec["keep"] != "best":
+        raise RulesError(f"{where}: expected {{keep: best}}, got {shown(spec)}; to keep all copies, leave the rule out")
+    return Rule(COPIES)
+
+
 def _named(name: str, scores: Iterable[schema.Score]) -> schema.Score:
     known = BUILT_IN | {each.name: each for each in scores}
     if name in known:
@@ -230,8 +241,8 @@ def parse_rule(name: str, spec: Any, *, on_error: OnError = "drop", scores: Iter
     """
     score = _named(name, scores)
     kind, where = score.kind, f"rules.{name}"
-    if name in (BALANCE, SPLIT):
-        return (_balance if name == BALANCE else _split)(spec, where)
+    if read := {BALANCE: _balance, SPLIT: _split, COPIES: _copies}.get(name):
+        return read(spec, where)
     if score.labels == BOOLEAN and isinstance(spec, bool):
         spec = {"in": spec}
     if not isinstance(spec, Mapping):
@@ -311,6 +322,8 @@ def parse_rules(data: Any, *, scores: Iterable[schema.Score] = ()) -> Rules:
             del data[schema.BY_HAND.name]  # it has no choices, which is no request to discard those of another one
     if not isinstance(data, Mapping):
         raise RulesError(f"rules: expected a mapping of scores to rules, got {shown(data)}")
+    if EXTENDS in data:
+        raise RulesError(f"{EXTENDS}: goes beside `rules` in a rules file; in a job spec, write decision.preset")
     on_error: OnError = "drop"
     crop = data.get("crop")
     if "rules" in data or "on_error" in data:

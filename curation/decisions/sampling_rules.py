@@ -1,5 +1,6 @@
-"""The two rules that look at the kept clips as a whole, as they are written.
+"""The rules that look at the kept clips as a whole, as they are written.
 
+copies: {keep: best}
 balance: {budget: 10 h, per_source: 20, content: true}
 validation_split: {fraction: 5%}
 """
@@ -13,6 +14,7 @@ from typing import Any
 from curation.dataset.as_written import shown
 
 BALANCE, SPLIT = "balance", "validation_split"
+COPIES = "copies"
 MOST_CLUSTERS = 10_000
 _AMOUNT = re.compile(r"\s*(\d{1,15}(?:\.\d{1,9})?)\s*(clips?|s|min|h|%|)\s*")
 _SECONDS = {"s": 1, "min": 60, "h": 3600}

@@ -20,7 +20,7 @@ from pipelines.job.errors import JobFailed, Refused
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.adding import adding_to
 from pipelines.job.spec.changes import apply, resolve
-from pipelines.job.spec.presets import with_preset
+from pipelines.job.spec.presets import with_own_preset, with_preset
 from pipelines.job.status.failed_scores import failed_everywhere, failed_scores
 from pipelines.job.status.progress import Display, total_failure
 
@@ -70,7 +70,7 @@ def curate(
             apply(data, change)
     job = parse_spec(data, "curate")
     job = job.with_input(retry_failed=True) if retry_failed else job
-    job = with_preset(job, preset, warnings.warn) if preset else job
+    job = with_preset(job, preset, warnings.warn) if preset else with_own_preset(job, warnings.warn)
     return _run(partial(curating.curate, add=add), with_scorers(job, objects), address, progress)
 
 

@@ -373,4 +373,4 @@ def _changed(change: Change | None) -> int:
 
 
 def _warn(message: str) -> None:
-    warnings.warn(message, stacklevel=4)  # the caller of the method that called `read_rules`
+    warnings.warn(message, stacklevel=5)  # for a preset, the caller of the method that called `read_rules`

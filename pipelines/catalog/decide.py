@@ -28,6 +28,7 @@ import yaml
 from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND
 from curation.decisions import decide as decisions
+from curation.decisions import presets
 from curation.decisions.choices import choices_of, merged
 from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
@@ -69,6 +70,28 @@ def names(dataset: Dataset) -> list[str]:
     return [name.removesuffix(".parquet") for name in there if name.endswith(".parquet")]
 
 
+def saved_name(dataset: Dataset, name: str) -> str | None:
+    """The name under which a decision is saved; None if there is none.
+
+    A job saves its decision as `default`, whatever its preset. That one also answers to the preset's name, until a
+    decision is saved under this name, or it loses the preset's rules. A copy instead would miss later manual choices.
+    """
+    if not re.fullmatch(DECISION_NAME, name):
+        return None
+    if dataset.storage.exists(f"decisions/{name}.parquet"):
+        return name
+    if name not in presets.names():
+        return None
+    try:
+        job = read_yaml(dataset.storage.read("job.yaml"))["decision"]
+        saved = read_yaml(_record(dataset, check_name(job["name"])))
+        has_rules = job["rules"].keys() & presets.read(name)["rules"].keys() <= saved["rules"].keys()
+        has_crop = job["crop"] != "auto" or saved.get("crop") == "auto"
+        return job["name"] if job["preset"] == name and has_rules and has_crop else None
+    except (FileNotFoundError, ValueError, AttributeError, KeyError, TypeError):  # no job, or one without a preset
+        return None
+
+
 def read_decision(dataset: Dataset, name: str) -> dict[str, Any]:
     """A decision's record: rules, resolved values, counts. Raises what `open_decision` does."""
     with open_decision(dataset, name) as (record, _):
@@ -84,7 +107,7 @@ def read_rows(dataset: Dataset, name: str, columns: list[str] | None = None) -> 
 def rows_in_sql(con: duckdb.DuckDBPyConnection, dataset: Dataset, name: str) -> str:
     """What a query on this connection writes after FROM to read a decision's rows."""
     if dataset.storage.is_local:
-        return f"read_parquet({text(dataset.storage.path(f'decisions/{name}.parquet'))})"
+        return f"read_parquet({text(dataset.storage.path(_file(dataset, name)))})"
     view = f"decision_{name.encode().hex()}"  # SQL ignores case, and names do not
     con.register(view, read_rows(dataset, name))
     return view
@@ -97,11 +120,7 @@ def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any],
     Raises:
         DatasetError: naming the decisions there are, or what is wrong with this one.
     """
-    storage, path = dataset.storage, f"decisions/{check_name(name)}.parquet"
-    if not storage.exists(path):
-        check_is_dataset(dataset)
-        there = ", ".join(names(dataset)) or "none yet; make one with `clipmill decide`"
-        raise DatasetError(f"{dataset} has no decision called {name!r}; there are: {there}")
+    storage, path = dataset.storage, _file(dataset, name)
     with storage.fs.open(storage.path(path), "rb") as stream:
         try:
             file = pq.ParquetFile(stream)
@@ -112,6 +131,14 @@ def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any],
         if not well:
             raise DatasetError(f"{dataset}: {path} is not a decision of this version: decide {name!r} again")
         yield {**record, "name": name}, file  # the file may have been copied under another name
+
+
+def _file(dataset: Dataset, name: str) -> str:
+    if saved := saved_name(dataset, check_name(name)):
+        return f"decisions/{saved}.parquet"
+    check_is_dataset(dataset)
+    there = ", ".join(names(dataset)) or "none yet; make one with `clipmill decide`"
+    raise DatasetError(f"{dataset} has no decision called {name!r}; there are: {there}")
 
 
 def _record(dataset: Dataset, name: str) -> bytes:

@@ -11,7 +11,16 @@ from curation.decisions.rules import DECISION_NAME, Rules, parse_rules
 from curation.decisions.score_table import ScoreTable
 from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, bounds_of, locked, names, outdated, read_decision, write_decision
+from pipelines.catalog.decide import (
+    DatasetError,
+    bounds_of,
+    locked,
+    names,
+    outdated,
+    read_decision,
+    saved_name,
+    write_decision,
+)
 from pipelines.catalog.edits import CAPTION, TAG, Change, Edits, Values, counted
 
 _LONGEST_CAPTION = 20_000
@@ -148,6 +157,7 @@ class Chosen(NamedTuple):
 def choose(dataset: Dataset, scores: ScoreTable, name: str, choices: Mapping[str, str]) -> Chosen:
     """Save manual choices into a decision, beside those that it has. A dataset's first decision is created."""
     with locked(dataset):
+        name = saved_name(dataset, name) or name
         rules, warning = Rules(), ""
         if names(dataset):
             record = read_decision(dataset, name)

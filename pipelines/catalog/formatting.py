@@ -89,7 +89,9 @@ def rule_words(rule: dict[str, Any]) -> str:
     words = {"budget": "budget {}", "per_source": "at most {} per source", "content": "content balanced"}
     words |= {"clusters": "{} clusters", "best": "best by {}", "fraction": "{} of the videos"}
     parts += [text.format(rule[key]) for key, text in words.items() if key in rule]
-    if "keep" in rule:
+    if rule.get("keep") == "best":
+        parts.append("keep the best")
+    elif "keep" in rule:
         parts.append(f"{clip_count(len(rule['keep']))} kept")
     if "drop" in rule:
         parts.append(f"{clip_count(len(rule['drop']))} dropped")

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
 from curation.decisions.columns import BOOLEAN, Column, precision
 from curation.decisions.decide import marked, outcome
-from curation.decisions.reasons import DROPPED_BY_HAND, KEPT_BY_HAND, Bound, judged_score, passes_and_breaks
+from curation.decisions.reasons import OCCASIONAL, Bound, judged_score, passes_and_breaks
 from curation.decisions.rules import Rule
 from curation.decisions.score_table import ScoreTable, high_column
 from pipelines.catalog.decide import DatasetError
@@ -272,5 +272,6 @@ def _with_verdict(scores: ScoreTable, bounds: Sequence[Bound], verdict: str) -> 
         if verdict in ("kept", "dropped"):
             return np.asarray(marks.keeps == (verdict == "kept"))
         reasons = {each.text: each for each in marks.reasons}
-        _check(verdict, ["kept", "dropped", *dict.fromkeys([*reasons, KEPT_BY_HAND, DROPPED_BY_HAND])], "verdict")
+        if verdict not in OCCASIONAL:
+            _check(verdict, ["kept", "dropped", *reasons], "verdict")
         return marks.has(reasons[verdict]) if verdict in reasons else np.zeros(scores.clips, bool)

@@ -20,7 +20,7 @@ from pipelines.commands.main import KEPT, again
 from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
 from pipelines.job.spec.adding import adding_to
 from pipelines.job.spec.changes import apply
-from pipelines.job.spec.presets import with_preset
+from pipelines.job.spec.presets import with_own_preset, with_preset
 
 if TYPE_CHECKING:
     from pipelines.catalog.dataset import Dataset
@@ -65,7 +65,7 @@ RETRY_FAILED = "input.retry_failed=true"
     type=click.Choice(["off", *PROFILES]),
     help="Models for scores and captions (see `clipmill models list`); replaces the spec's models.profile.",
 )
-@click.option("--preset", metavar="NAME", help="Add ready-made rules, e.g. paper (see `clipmill decide --help`).")
+@click.option("--preset", metavar="NAME", help="Ready-made rules, e.g. clean; replaces the spec's decision.preset.")
 @_scorer_option
 @click.option("--add", is_flag=True, help="Add these inputs to the dataset OUT, with the settings that it has.")
 @retry_option
@@ -95,9 +95,7 @@ def command(
     if retry_failed:
         changes = (*changes, RETRY_FAILED)
     try:
-        spec = resolve(what, output, changes, scorers, more=more, add=add)
-        if preset:
-            spec = with_preset(spec, preset, lambda line: click.echo(f"clipmill: {line}", err=True))
+        spec = resolve(what, output, changes, scorers, more=more, add=add, preset=preset)
     except SpecError as error:
         refuse(str(error))
     run(spec, address, add=add)
@@ -111,6 +109,7 @@ def resolve(
     *,
     more: tuple[str, ...] = (),
     add: bool = False,
+    preset: str | None = None,
 ) -> Spec:
     """The spec that the arguments of `clipmill curate` mean. Raises SpecError."""
     if more and (specs := [each for each in (what, *more) if each == "-" or each.endswith(_SPECS)]):
@@ -132,7 +131,12 @@ def resolve(
             apply(data, change)
         if scorers and isinstance(named := data.get("scorers") or [], list):
             data["scorers"] = named + [each for each in scorers if each not in named]
-    return parse_spec(data, where)
+    spec = parse_spec(data, where)
+    return with_preset(spec, preset, _note) if preset else with_own_preset(spec, _note)
+
+
+def _note(line: str) -> None:
+    click.echo(f"clipmill: {line}", err=True)
 
 
 def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" = None, *, add: bool = False) -> None:

@@ -13,7 +13,7 @@ from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
 from curation.decisions.reasons import KEPT_BY_HAND
-from curation.decisions.rules import RulesError, parse_rules
+from curation.decisions.rules import EXTENDS, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
 from curation.fetch.path_option import LocalPath
@@ -24,12 +24,15 @@ from pipelines.catalog.decide import (
     DatasetError,
     bounds_of,
     check_name,
+    locked,
     outdated,
     read_decision,
+    saved_name,
 )
 from pipelines.catalog.diff import diff
 from pipelines.catalog.formatting import by_hand_words, clock, count, percent, repair_words, rule_words, value
 from pipelines.catalog.formatting import size as file_size
+from pipelines.catalog.given_rules import preset_rules, rules_of_data
 from pipelines.commands import _sampling, trainer_folder
 from pipelines.commands._on_cluster import on_cluster
 from pipelines.commands.film_bar import FilmBar
@@ -69,7 +72,7 @@ def _read_rules(path: str) -> Any:
 @click.command("decide")
 @click.argument("dataset")
 @click.option("--rules", "path", type=LocalPath(), metavar="FILE", help="Rules as YAML; see below.")
-@click.option("--preset", help=f"Ready-made rules: {', '.join(presets.names())}.")
+@click.option("--preset", help=f"Ready-made rules: {', '.join(presets.names())}. --rules adds to them.")
 @click.option("--name", help="What to call the decision [default: the preset's name, or 'default'].")
 @_sampling.options
 @plainly
@@ -78,6 +81,7 @@ def decide_command(dataset: str, path: str | None, preset: str | None, name: str
 
     \b
     A rules file:
+        extends: clean        # optional: start from this decision, or else preset
         rules:
           motion.coarse: {drop_lowest: 25%}
           text_area: {max: 0.07, frames: any}
@@ -99,23 +103,43 @@ def decide_command(dataset: str, path: str | None, preset: str | None, name: str
     --budget, --per-source, --balance-content and --validation set the rules `balance` and `validation_split`. Without
     --rules and --preset, they change the decision --name and keep its other rules.
     """
-    if (path is not None) + (preset is not None) != 1 and (path or not _sampling.given(sampling)):
-        raise click.UsageError("give either --rules FILE or --preset NAME")
+    if path is None and preset is None and not _sampling.given(sampling):
+        raise click.UsageError("give --rules FILE, --preset NAME or both")
     name = check_name(name or preset or "default")
     clips = open_clips(dataset)
-    scores, seen = clips.catalog.now().scores, None
-    if not scores.clips:
+    snapshot = clips.catalog.now()
+    if not snapshot.scores.clips:
         raise DatasetError(f"{dataset} holds no clips, so there is nothing to decide")
-    if preset is not None:
-        rules, left_out = presets.fitted(preset, scores)
-        if left_out:
-            click.echo(f"left out, because no clip of this dataset has the score: {', '.join(left_out)}")
-    elif path is not None:
-        rules = parse_rules(_read_rules(path), scores=scores.filterable)
-    else:
-        saved = read_decision(clips.dataset, name) if name in clips.decisions else None
-        rules = seen = parse_rules(saved, scores=scores.filterable)
-    click.echo(as_table(clips.decide(_sampling.applied(rules, sampling), name, seen=seen)))
+    with clips.catalog.lock, locked(clips.dataset):  # the rules may start from the decision that they replace
+        base = None if preset is None else preset_rules(preset, snapshot, click.echo)
+        if path is not None:
+            data = _read_rules(path)
+            rules = rules_of_data(data, snapshot, click.echo, base)
+            if not (isinstance(data, dict) and data.get(EXTENDS) == name):
+                _warn_of_lost_rules(clips.dataset, name, rules)
+        elif base is not None:
+            rules = base
+        else:
+            saved = read_decision(clips.dataset, name) if saved_name(clips.dataset, name) else None
+            rules = parse_rules(saved, scores=snapshot.scores.filterable)
+        click.echo(as_table(clips.decide(_sampling.applied(rules, sampling), name)))
+
+
+def _warn_of_lost_rules(dataset: Dataset, name: str, rules: Rules) -> None:
+    try:
+        old = read_decision(dataset, name)
+    except DatasetError:
+        return
+    staying = {BY_HAND.name, "crop_loss", *(rule.score for rule in rules.rules)}
+    lost = [score for score in old["rules"] if score not in staying]
+    if old.get("crop") == "auto" and not rules.crop:
+        lost.insert(0, "crop")
+    if lost:
+        click.echo(
+            f"warning: this replaces decision {name}, without its rules for {', '.join(lost)}. "
+            f"To add rules to a decision or preset instead, write `{EXTENDS}: NAME` in the file",
+            err=True,
+        )
 
 
 def as_table(summary: dict[str, Any]) -> str:

@@ -11,6 +11,7 @@ from pipelines.catalog.formatting import count, size
 from pipelines.commands.curate import refuse
 from pipelines.job.plan import HOURS_PER_YEAR, Node, Plan, PlanError, make_plan, measured
 from pipelines.job.spec import SpecError, read_spec
+from pipelines.job.spec.presets import with_own_preset
 
 
 class _Number(click.FloatRange):
@@ -66,7 +67,7 @@ def plan_command(
         video_hours = hours if hours is not None else (years or 0.0) * HOURS_PER_YEAR
         within_h = None if days is None else 24 * days
         node = Node(node_cpus, node_gpus, price, token_price)
-        found = make_plan(read_spec(spec), rates, video_hours, node, nodes=nodes, within_h=within_h)
+        found = make_plan(with_own_preset(read_spec(spec)), rates, video_hours, node, nodes=nodes, within_h=within_h)
     except (PlanError, SpecError, DatasetError, OSError) as error:
         refuse(str(error))
     show(found, rates.video_s, decision)

@@ -6,6 +6,7 @@ import click
 
 from pipelines.commands.curate import refuse
 from pipelines.job.spec import Spec, SpecError, read_spec
+from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.spec.spec_template import TEMPLATE
 
 
@@ -36,7 +37,7 @@ def validate(spec: str) -> None:
 def render(spec: str) -> None:
     """Print SPEC with every default written out."""
     try:
-        click.echo(read_spec(spec).as_yaml(), nl=False)
+        click.echo(with_own_preset(read_spec(spec)).as_yaml(), nl=False)
     except SpecError as error:
         refuse(str(error))
 

@@ -37,6 +37,7 @@ _T = TypeVar("_T")
 @_ray
 @click.option("-o", "--output", metavar="OUT", help="Dataset folder or URL; replaces the spec's output.")
 @click.option("--set", "changes", multiple=True, metavar="KEY=VALUE", help="Change a key, e.g. clips.mode=exact.")
+@click.option("--preset", metavar="NAME", help="Ready-made rules, e.g. clean; replaces the spec's decision.preset.")
 @click.option("--score", is_flag=True, help="Add scores to DATASET, as `clipmill score` does.")
 @click.option("--decision", metavar="NAME", help="With --score: only for the clips that this decision keeps.")
 @click.option("--installed", is_flag=True, help="With --ray: use the clipmill that is installed on the cluster.")
@@ -45,6 +46,7 @@ _T = TypeVar("_T")
 def submit(
     spec: str, address: str | None, ray: bool, output: str | None, installed: bool, wait: bool,
     changes: tuple[str, ...] = (), score: bool = False, decision: str | None = None, retry_failed: bool = False,
+    preset: str | None = None,
 ) -> None:  # fmt: skip
     """Run SPEC on a cluster; or, with --score, add scores to DATASET. Prints the job's id.
 
@@ -54,6 +56,8 @@ def submit(
     """
     if (score and output) or (decision and not score):
         refuse("--decision goes with --score, and --output without it")
+    if score and preset:
+        refuse("--preset goes with a spec; after --score, apply one with `clipmill decide --preset`")
     if installed and not ray:
         refuse("--installed goes with --ray; for the service it is an option of `clipmill serve`")
     if retry_failed and (score or not ray):
@@ -63,7 +67,7 @@ def submit(
     scoring = Scoring(changes, decision) if score else None
     with _faults():
         if ray:
-            asked = resolve_dataset(spec, changes) if score else resolve(spec, output, changes)
+            asked = resolve_dataset(spec, changes) if score else resolve(spec, output, changes, preset=preset)
             jobs = _ray_jobs(address)
             _once_started(jobs.list)
             job = jobs.submit(asked, installed=installed, scoring=scoring)
@@ -76,7 +80,7 @@ def submit(
         if scoring:
             job = _once_started(lambda: service.score(spec, scoring))
         else:
-            asked = resolve(spec, output, changes)
+            asked = resolve(spec, output, changes, preset=preset)
             job = _once_started(lambda: service.submit(asked))
         click.echo(job)
         if wait:

@@ -11,9 +11,10 @@ from nicegui import ui
 from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
 from curation.decisions.columns import CROPPED, WITHOUT_COLUMN, Column, suggested
+from curation.decisions.copies import was_compared
 from curation.decisions.reasons import Bound, choices, judged_score
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
-from curation.decisions.sampling_rules import BALANCE, SPLIT
+from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError, read_decision
@@ -110,6 +111,18 @@ class DecidePage:
             self.crop = ui.switch("Auto crop", value=self.view.rules.crop, on_change=self._crop_changed).props("dense")
             self.crop.tooltip("Judge and export clips without bars, logos, subtitles and repeated frames")
             self.crop.set_visibility("crop_area" in scores.measured and scores.measured["crop_area"].scored > 0)
+            drops_copies = self.view.rule(COPIES) is not None
+            self.copies = ui.switch("Drop copies", value=drops_copies, on_change=self._copies_changed).props("dense")
+            self.copies.tooltip("Of the same footage in several videos, keep only the best clip")
+            self.copies.set_visibility(was_compared(scores))
+
+    async def _copies_changed(self, event: Any) -> None:
+        if event.value != (self.view.rule(COPIES) is not None):
+            rules = [rule for rule in self.view.rules.rules if rule.score != COPIES]
+            if event.value:
+                rules.append(Rule(COPIES))
+            self.view = View(replace(self.view.rules, rules=tuple(rules)), show=self.view.show)
+            await self.refresh()
 
     async def _crop_changed(self, event: Any) -> None:
         if event.value != self.view.rules.crop:
@@ -222,6 +235,7 @@ class DecidePage:
             self.saved.set_value(self.view.saved)
         self.name, self._began = self.view.saved or self.name, self.view.recorded or self._began
         self.crop.value = self.view.rules.crop
+        self.copies.value = self.view.rule(COPIES) is not None
         self.anew.set_visibility(False)
         self.export.set_enabled(self.view.saved is not None)
         self.to_trainer.set_enabled(self.view.saved is not None)

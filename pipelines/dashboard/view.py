@@ -15,6 +15,7 @@ from curation.data_files import read_json
 from curation.dataset.schema import BY_HAND, Score
 from curation.decisions.choices import with_changes
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
+from curation.decisions.sampling_rules import COPIES
 from pipelines.catalog.decide import read_decision
 from pipelines.dashboard.datasets import OpenDataset
 
@@ -68,6 +69,8 @@ class View:
 def restricts(rule: Rule) -> bool:
     """Whether a rule can change what becomes of a clip that has a value."""
     sides = (rule.min, rule.max, rule.drop_lowest, rule.drop_highest, rule.labels, rule.not_labels, rule.fraction)
+    if rule.score == COPIES:
+        return True
     if rule.balance and (rule.balance.budget or rule.balance.per_source):
         return True
     lists = (rule.keep, rule.drop, rule.reset, rule.matches, rule.not_matches)

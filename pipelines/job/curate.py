@@ -39,6 +39,7 @@ from pipelines.job.sources.inputs import InputError, absolute
 from pipelines.job.sources.survey import Named, NoRoom, Survey
 from pipelines.job.spec import Spec
 from pipelines.job.spec.former_models import with_former_models
+from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.status.metrics import Metrics
 from pipelines.job.store.commit import Committer, compact, duplicate_row, finish_compaction
@@ -86,7 +87,7 @@ def curate(spec: Spec, address: str | None = None, show: Show = lambda progress:
         JobFailed: the dataset could not be written to any more.
         pipelines.job.execution.cluster.ClusterError: Ray cannot be started or reached.
     """
-    spec = with_scorers(spec)
+    spec = with_scorers(with_own_preset(spec))
     with traceless(spec):
         return _curate(spec, address, show, add)
 

@@ -13,7 +13,7 @@ from pipelines.job.spec.spec_template import sentences
 
 Kind = Literal["text", "number", "switch", "choice", "lines", "data"]
 _LEFT_OUT = ("version", "input.retry_failed")  # a new job has nothing to retry
-_FIRST = ("input.uris", "output", "clips.min", "clips.max", "clips.mode", "models.profile")
+_FIRST = ("input.uris", "output", "decision.preset", "clips.min", "clips.max", "clips.mode", "models.profile")
 _HERE = {
     "output": "a name for the job; the service makes a folder of it",
     "resources.cpus": "CPUs for this job; empty: the cluster divided equally among the jobs that may run",

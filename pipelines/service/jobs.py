@@ -21,6 +21,7 @@ from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable, UnknownRay
 from pipelines.job.preflight import Refused, open_output
 from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import Scoring, named_scorers, resolve
+from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import LiveJob, read_live
 from pipelines.service._admission import check_chat, check_inputs, check_scorers, job_name, with_cpus
 from pipelines.service._logs import LOG, headline, saved_log
@@ -109,7 +110,7 @@ class Jobs:
                 503 a cluster that is down.
         """
         try:
-            spec = parse_spec(data, "spec")
+            spec = with_own_preset(parse_spec(data, "spec"))
         except SpecError as error:
             raise JobError(422, str(error), error.faults) from None
         name = job_name(spec.output, self.root)

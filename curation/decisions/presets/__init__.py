@@ -2,11 +2,14 @@
 
 from collections.abc import Mapping
 from importlib.resources import files
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from curation.data_files import read_yaml
 from curation.decisions.rules import Rules, RulesError, parse_rules
-from curation.decisions.score_table import ScoreTable
+from curation.decisions.sampling_rules import COPIES
+
+if TYPE_CHECKING:  # a spec names presets, and does not need DuckDB
+    from curation.decisions.score_table import ScoreTable
 
 
 def names() -> list[str]:
@@ -24,15 +27,19 @@ def read(name: str) -> dict[str, Any]:
     return data
 
 
-def fitted(name: str, scores: ScoreTable) -> tuple[Rules, list[str]]:
+def fitted(name: str, scores: "ScoreTable") -> tuple[Rules, list[str]]:
     """The preset's rules for this dataset, and the scores whose rules were left out because nothing measured them."""
     data = read(name)
     wanted: Mapping[str, Any] = data["rules"]
     if data.get("crop") == "auto":
         wanted = {"crop_loss": None, **wanted}
     known = {score.name for score in scores.filterable}
-    measured = [each for each in wanted if each in known and scores.measured[scores.score(each).name].scored]
-    kept = {each: wanted[each] for each in measured}
+
+    def is_measured(rule: str) -> bool:
+        score = "near_duplicate" if rule == COPIES else rule
+        return score in known and bool(scores.measured[scores.score(score).name].scored)
+
+    kept = {each: rule for each, rule in wanted.items() if is_measured(each)}
     crop = data.get("crop") if "crop_loss" in kept else None
     rules = parse_rules({"rules": kept, "on_error": data["on_error"], "crop": crop}, scores=scores.filterable)
     return rules, [each for each in wanted if each not in kept]

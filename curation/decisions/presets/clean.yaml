@@ -13,4 +13,5 @@ rules:
   sharpness: {min: 0.28}
   shake: {max: 0.7}
   true_fps: {min: 9.9}
+  copies: {keep: best}
 on_error: drop

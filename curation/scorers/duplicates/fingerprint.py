@@ -8,17 +8,16 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scorers.duplicates.fingerprint_format import COPY as COPY
+from curation.scorers.duplicates.fingerprint_format import SIZE as SIZE
+from curation.scorers.duplicates.fingerprint_format import STILL
 from curation.scorers.overlays.bars import Luma
 
-SIZE = 128
 SAME = 0.8
 """Cosine above which two clips are copies. Among 104 clips of the tuning videos, different videos stay below 0.5;
 the margin is for datasets of millions."""
-COPY = 0.95
-"""What `SAME` is as a `near_duplicate` score: a duplicate for every embedding model."""
 _SIDE = 32
 _MARGIN = 0.03  # left out on every side, where a remainder of a bar would be the strongest edge
-_STILL = 96  # numbers of the mean frame; the others say how it changes
 _FLAT = 1.0  # levels of contrast below which a frame has nothing to recognise
 
 
@@ -32,7 +31,7 @@ def fingerprint(frames: Luma) -> NDArray[np.float32]:
     mean, change = small.mean(axis=0), np.tensordot(falling, small, 1) / len(small)
     if mean.std() < _FLAT:
         return np.zeros(SIZE, np.float32)
-    values = np.concatenate([_spectrum(mean, _STILL), _spectrum(change, SIZE - _STILL)])
+    values = np.concatenate([_spectrum(mean, STILL), _spectrum(change, SIZE - STILL)])
     return (values / max(float(np.linalg.norm(values)), 1e-6)).astype(np.float32)
 
 

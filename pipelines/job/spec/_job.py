@@ -19,6 +19,7 @@ from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import FOUND
 from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN, filterable
 from curation.decisions.rules import Rule, RulesError, parse_rules
+from curation.decisions.sampling_rules import COPIES
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
 from curation.scoring.dependencies import columns_of
@@ -139,6 +140,8 @@ class Spec(_Section):
         """What is off that would measure a score or column; None when the job measures it."""
         if score == FOUND.name:
             return "sets of clips are made of a dataset that is there"
+        if score == COPIES:
+            return self.why_off("fingerprint") or self.why_off("near_duplicate")
         if score == "near_duplicate":
             compared = self.why_off("embedding") and self.why_off("fingerprint")
             return compared if self.models.near_duplicates else "models.near_duplicates is off"

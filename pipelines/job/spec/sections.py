@@ -4,6 +4,7 @@ import re
 from typing import Annotated, Any, Literal, Self
 
 from pydantic import (
+    AfterValidator,
     BaseModel,
     BeforeValidator,
     ConfigDict,
@@ -13,6 +14,7 @@ from pydantic import (
 )
 
 from curation.dataset.as_written import number, shown
+from curation.decisions import presets
 from curation.decisions.rules import DECISION_NAME
 from pipelines.job.spec.units import Bytes, Seconds
 
@@ -171,9 +173,20 @@ class Scores(_Section):
         return {"implementation": value} if isinstance(value, str) or value is False else value
 
 
+_PRESETS: dict[str, Any] = {"enum": ["off", *presets.names()]}
+
+
+def _checked_preset(name: str) -> str:
+    if name not in _PRESETS["enum"]:
+        raise ValueError(f"no preset is called {name!r}; there are: {', '.join(presets.names())}")
+    return name
+
+
 class Decision(_Section):
     name: str = Field(default="default", pattern=f"^{DECISION_NAME}$")
     """Name of the decision and its shards."""
+    preset: Annotated[str, Off, AfterValidator(_checked_preset)] = Field("off", json_schema_extra=_PRESETS)
+    """Ready-made rules, such as `clean`. A rule in `rules` replaces the preset's on the same score."""
     rules: dict[str, dict[str, Any]] = Field(default_factory=dict)
     """Filters, by score or column; see `clipmill decide --help`. Nothing is dropped without a rule."""
     crop: Annotated[Literal["off", "auto"] | None, Off] = None

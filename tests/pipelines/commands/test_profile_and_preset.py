@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from curation.decisions import presets
-from pipelines.commands import curate
+from pipelines.commands import curate, submit
 from pipelines.job.spec import Spec
 
 
@@ -41,3 +41,23 @@ def test_an_unknown_preset_lists_the_known_ones() -> None:
     result = CliRunner().invoke(curate.command, "videos --preset papr")
     assert result.exit_code == 2
     assert "paper-text-7" in result.stderr
+
+
+def test_a_spec_names_a_preset_and_the_option_replaces_it(started: list[Spec], tmp_path: Path) -> None:
+    path = tmp_path / "job.yaml"
+    path.write_text("input: {uris: [videos]}\ndecision: {preset: clean}")
+    for options in ([], ["--preset", "offline"]):
+        CliRunner().invoke(curate.command, [str(path), *options])
+    clean, offline = (spec.decision for spec in started)
+    assert (clean.name, clean.crop, clean.rules) == ("default", "auto", presets.read("clean")["rules"])
+    assert (offline.preset, offline.crop, list(offline.rules)) == ("offline", None, ["motion.coarse", "text_area"])
+    path.write_text("input: {uris: [videos]}\ndecision: {preset: claen}")
+    assert "decision.preset: no preset is called 'claen'" in CliRunner().invoke(curate.command, [str(path)]).stderr
+
+
+def test_submit_sends_the_presets_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+    sent: list[Spec] = []
+    monkeypatch.setattr(submit.Client, "submit", lambda _, spec: sent.append(spec) or "job")
+    assert CliRunner().invoke(submit.submit, "videos --preset clean").output == "job\n"
+    assert (sent[0].decision.preset, sent[0].decision.rules) == ("clean", presets.read("clean")["rules"])
+    assert CliRunner().invoke(submit.submit, "job --score --preset clean").exit_code == 2

@@ -10,6 +10,7 @@ import pytest
 from playwright.sync_api import Browser, BrowserContext, Page
 
 from pipelines.catalog.decide import decide
+from tests.pipelines.catalog.copied import copied_dataset
 from tests.pipelines.catalog.topics import topic_dataset
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, watched
 from tests.pipelines.export.cropping import flawed_dataset
@@ -73,7 +74,8 @@ def server(root: Path, others: Path) -> Iterator[str]:
     rescored = make_dataset(others / "rescored", clips=12)
     decide(str(rescored), {"motion.coarse": {"drop_lowest": "50%"}}, "default")
     make_dataset(rescored, clips=12, change=lambda i, row: row.update(motion_coarse=float(i % 5)))
-    names = ("empty", "single", "bare", "fresh", "older", "failing", "nan", "torn", "grown", "rescored")
+    decide(str(copied_dataset(others / "copied")), {"height": {"min": 1}}, "default")
+    names = ("copied", "empty", "single", "bare", "fresh", "older", "failing", "nan", "torn", "grown", "rescored")
     roots = [
         root,
         *(others / name for name in names),

@@ -12,6 +12,7 @@ import pytest
 import yaml
 from playwright.sync_api import Browser, BrowserContext, Page, expect
 
+import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import decide, read_decision
 from tests.pipelines.dashboard.pages import (
@@ -260,3 +261,20 @@ def test_a_decision_on_scores_that_are_others_now_is_said_to_be(page: Page, serv
     page.goto(f"{server}/d/rescored")
     settled(page)
     expect(page.get_by_text("saved when the clips had other scores; save again")).to_be_visible()
+
+
+def test_copies_are_dropped_and_saving_keeps_a_choice_made_elsewhere(page: Page, server: str, others: Path) -> None:
+    page.goto(f"{server}/d/copied")
+    kept, clips = page.locator('[data-test="kept-clips"]'), clipmill.open(others / "copied")
+    expect(kept).to_have_text("5")
+    page.get_by_role("switch", name="Drop copies").click()
+    expect(kept).to_have_text("3")
+    expect(page.get_by_text("Copies of a kept clip").first).to_be_visible()
+    clips.where("caption=another take").drop()
+    page.get_by_role("button", name="Save as").click()
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(page.get_by_text("Its manual choices stay.")).to_be_visible()
+    page.screenshot(path="/tmp/handle/page.png")
+    page.get_by_role("button", name="Replace").click()
+    expect(kept).to_have_text("2")
+    assert {clip.caption for clip in clips.decision()} == {"best", "another length"}

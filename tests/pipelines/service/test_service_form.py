@@ -28,3 +28,8 @@ def test_only_folders_that_may_be_read_are_offered(tmp_path: Path) -> None:
     (films / "link").symlink_to(elsewhere)
     policy = InputPolicy.of([str(films), "s3://bucket/films", str(tmp_path / "gone")])
     assert folders(policy) == [str(films), str(films / "a"), str(films / "b"), "s3://bucket/films", f"{tmp_path}/gone"]
+
+
+def test_a_preset_can_be_chosen_among_the_first_fields() -> None:
+    (preset,) = (field for field in sections()[0][1] if field.path == "decision.preset")
+    assert (preset.kind, preset.default, preset.choices[:2]) == ("choice", "off", ("off", "clean"))

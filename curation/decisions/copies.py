@@ -1,0 +1,80 @@
+"""The rule `copies`: of clips that are certainly the same footage, keep the best one that passes the other rules.
+
+`near_duplicate` is also high for clips that only look alike, such as two takes from one fixed camera. So a clip and its
+`nearest_clip` count as copies only if they are from different videos, are equally long, and their fingerprints agree
+both in the image and in how it changes.
+"""
+
+import numpy as np
+import pyarrow as pa
+
+from curation.decisions.score_table import ScoreTable
+from curation.scorers.duplicates.fingerprint_format import COPY, SIZE, STILL
+
+_SAME_IMAGE = 0.98
+_SAME_CHANGE = 0.9
+"""Cosines of the whole fingerprints, and of their parts for change. Chosen on training videos, between their rescaled
+copies and their other stretches: with a fixed camera, those reach 1.0 in the first cosine and 0.78 in the second."""
+_SAME_LENGTH_S = 0.2  # a copy at another frame rate is cut a frame or two apart
+
+
+def was_compared(scores: ScoreTable) -> bool:
+    """Whether deduplication has looked at any clip."""
+    measured = scores.measured[scores.score("near_duplicate").name]
+    return bool(measured.scored or measured.failed)
+
+
+def worse_copies(scores: ScoreTable, competing: np.ndarray, crop: bool) -> np.ndarray:
+    """Which of the competing clips, bool (clips,), have a better copy among these: more pixels, then more bytes."""
+    places, groups = scores.once("copies", lambda: _groups(scores))
+    places, groups = places[competing[places]], groups[competing[places]]
+    worse = np.zeros(scores.clips, bool)
+    if len(places):
+        sides = ("width.cropped", "height.cropped") if crop else ("width", "height")
+        width, height, size = (scores.column(scores.score(name).name)[places] for name in (*sides, "media_size"))
+        order = np.lexsort((places, -size, -width * height, groups))
+        is_best = np.append(True, np.diff(groups[order]) != 0)
+        worse[places[order[~is_best]]] = True
+    return worse
+
+
+def _groups(scores: ScoreTable) -> tuple[np.ndarray, np.ndarray]:
+    """The places of the clips that have a copy, and for each a number that its copies have too."""
+    pairs = _candidates(scores)
+    places = np.unique(pairs)
+    first, second = np.searchsorted(places, pairs)
+    fingerprints = _fingerprints(scores, places)
+    certain = _cosines(fingerprints, first, second) >= _SAME_IMAGE
+    certain &= _cosines(fingerprints[:, STILL:], first, second) >= _SAME_CHANGE
+    groups = np.arange(len(places))
+    groups[first[certain]] = second[certain]
+    for _ in range(len(places).bit_length()):  # the nearest clip may have a nearest one itself
+        groups = groups[groups]
+    return places, groups
+
+
+def _candidates(scores: ScoreTable) -> np.ndarray:
+    """Places (2, N) of clips and of their nearest ones."""
+    found = scores.con.execute(
+        f"""SELECT a.place AS copy, b.place AS nearest FROM clips a JOIN clips b ON a.nearest_clip = b.clip_id
+        WHERE a.near_duplicate >= {COPY}::FLOAT AND a.source_id != b.source_id
+        AND a.fingerprint_model = b.fingerprint_model AND abs(a.duration_s - b.duration_s) <= {_SAME_LENGTH_S}"""
+    ).fetchnumpy()
+    return np.array([found["copy"], found["nearest"]], np.int64)
+
+
+def _fingerprints(scores: ScoreTable, places: np.ndarray) -> np.ndarray:
+    """(N, SIZE) of clips in ascending places; zeros, which match nothing, where a clip has none."""
+    found = np.zeros((len(places), SIZE), np.float32)
+    edges = np.searchsorted(places, scores.starts)
+    for number in np.flatnonzero(np.diff(edges)).tolist():
+        rows = np.arange(edges[number], edges[number + 1])
+        column = scores.part(number, ["fingerprint"])["fingerprint"].take(places[rows] - scores.starts[number])
+        values = column.combine_chunks().flatten().cast(pa.float32())
+        found[rows[np.asarray(column.is_valid())]] = np.asarray(values).reshape(-1, SIZE)
+    return found
+
+
+def _cosines(vectors: np.ndarray, first: np.ndarray, second: np.ndarray) -> np.ndarray:
+    lengths = np.maximum(np.linalg.norm(vectors, axis=1), 1e-12)
+    return np.asarray(np.vecdot(vectors[first], vectors[second]) / (lengths[first] * lengths[second]))

@@ -1,0 +1,48 @@
+"""The rule `copies` keeps the best of certain copies, and nothing else is a copy."""
+
+import pytest
+
+import clipmill
+from tests.pipelines.catalog.copied import CLIPS, copied_dataset
+from tests.synthetic import make_dataset
+
+BEST = {"copies": {"keep": "best"}}
+
+
+@pytest.fixture
+def clips(tmp_path):
+    return clipmill.open(copied_dataset(tmp_path))
+
+
+def dropped(clips):
+    return CLIPS.keys() - {clip.caption for clip in clips}
+
+
+def test_only_certain_copies_are_dropped(clips):
+    assert len(clips.filter({"near_duplicate": {"max": 0.93}})) == 1  # they all look alike
+    assert dropped(clips.filter(BEST)) == {"small", "compressed"}
+    assert clips.decide(BEST)["rules"]["copies"]["clips"]["dropped_alone"] == 2
+    assert len(clips.where(verdict="copies worse")) == 2
+    with pytest.raises(clipmill.RulesError, match="to keep all copies, leave the rule out"):
+        clips.filter({"copies": {"keep": "all"}})
+
+
+def test_the_best_copy_that_passes_the_other_rules_is_kept(clips):
+    assert dropped(clips.filter(BEST | {"width": {"max": 320}})) == {"best", "compressed"}
+    assert dropped(clips.where("caption!=best").filter(BEST)) == {"best", "small"}
+
+
+def test_a_manual_choice_changes_only_its_own_clip(clips):
+    clips.decide(BEST)
+    clips.where("caption=best").drop()
+    assert dropped(clips.decision()) == {"best", "small", "compressed"}
+    clips.where("caption=best").reset(), clips.where("caption=small").keep()
+    assert dropped(clips.decision()) == {"compressed"}
+    worse = clips.where(verdict="copies worse")
+    worse.keep()
+    assert (len(worse), len(clips.decision())) == (0, 5)
+
+
+def test_a_dataset_that_was_not_compared_is_refused(tmp_path):
+    with pytest.raises(clipmill.RulesError, match="no clip of this dataset was compared"):
+        clipmill.open(make_dataset(tmp_path, clips=2, media=False)).filter(BEST)

@@ -1,0 +1,46 @@
+"""A real job with a preset in its spec: copies, the preset's name, and manual choices through later runs."""
+
+import json
+import subprocess
+
+import pytest
+from click.testing import CliRunner
+
+import clipmill
+from pipelines.commands.main import main
+from tests.media import Shot, make_film
+
+
+def run(*arguments, code=0):
+    result = CliRunner().invoke(main, list(map(str, arguments)))
+    assert result.exit_code == code, result.output
+    return result.output
+
+
+@pytest.mark.timeout(600)
+def test_clean_keeps_the_best_copy_and_later_runs_keep_manual_choices(tmp_path, monkeypatch):
+    monkeypatch.delenv("RAY_ADDRESS", raising=False)
+    videos, out = tmp_path / "videos", tmp_path / "out"
+    videos.mkdir()
+    make_film(videos / "b.mp4", [Shot("bikes.2", 60)], size=(432, 240))
+    subprocess.run(["ffmpeg", "-v", "error", "-i", videos / "b.mp4", "-s", "324x180", videos / "a.mp4"], check=True)
+    job = {"decision": {"preset": "clean", "rules": {"sharpness": {"min": 0}}}, "progress": False}
+    clips = clipmill.curate(videos, out, **job)
+    kept = clipmill.open(out, "clean")
+    assert [clip.height for clip in kept] == [240]
+    assert [clip.height for clip in clips.where(verdict="copies worse")] == [180]
+
+    kept.drop(), clips.where("height=180").keep()
+    assert clips.decisions == ["default"]
+    for again in (lambda: clipmill.curate(videos, out, **job), lambda: clipmill.score(out, progress=False)):
+        (out / "decisions/default.yaml").unlink()
+        again()
+        assert (out / "decisions/default.yaml").exists()
+        assert [clip.height for clip in kept] == [180]
+    run("export", out, "--decision", "clean")
+    assert json.loads((out / "shards/clean/index.json").read_text())["by_hand"] == {"kept": 1, "dropped": 1}
+
+    clips.decide({"extends": "clean", "height": {"min": 1}})
+    assert kept.record["rules"].keys() >= {"height", "copies"}
+    clips.decide({"height": {"min": 1}})
+    assert "no decision called 'clean'" in run("export", out, "--decision", "clean", code=2)
