@@ -251,7 +251,8 @@ def run(study: Study, start: Start, at_once: int, show: Callable[[Progress], Non
     run_trials(study.trials(), study.load, start, at_once, show)
     found = [_outcome(study, each) for each in study.comparisons]
     said = [asdict(each) | {"best": each.best} for each in found]
-    _write(study.folder / "results.json", json.dumps(said, indent=1) + "\n")
+    finite = json.loads(json.dumps(said), parse_constant=lambda _: None)  # a trial that diverged has a loss of NaN
+    _write(study.folder / "results.json", json.dumps(finite, indent=1) + "\n")
     return found
 
 
