@@ -204,6 +204,8 @@ def _feed(
 
 def _unfiltered(packet: av.Packet) -> av.Packet:
     """A copy: the packet may be kept, for passes that want the filter."""
-    changed = av.Packet(without_loop_filter(bytes(packet)))
+    data = without_loop_filter(bytes(packet))
+    changed = av.Packet(len(data))  # one made from bytes lacks the padding that decoders read into
+    changed.update(data)
     changed.pts, changed.dts, changed.time_base = packet.pts, packet.dts, packet.time_base
     return changed

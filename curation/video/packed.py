@@ -80,18 +80,19 @@ def _kind(packet: av.Packet) -> int | None:
     return None if at < 0 or len(data) <= _EMPTY_BYTES else data[at + 4] >> 6
 
 
-def _chunk_times(group: list[av.Packet]) -> list[int | None]:
+def _chunk_times(group: list[av.Packet]) -> Sequence[int | None]:
     """In increasing order. AVI states them; a remux has guessed presentation times, and may have shuffled them."""
     guessed = [packet.pts for packet in group if packet.pts is not None]
     if not group or len(guessed) < len(group) or group[0].stream.container.format.name == "avi":
         return [packet.dts for packet in group]
     step = group[0].duration or 1  # MPEG-TS splits a chunk itself, and gives its two frames one time
-    return list(accumulate(sorted(guessed), lambda before, at: at if at > before else before + step))
+    times: list[int] = list(accumulate(sorted(guessed), lambda before, at: at if at > before else before + step))
+    return times
 
 
 def _timed(group: list[av.Packet]) -> list[av.Packet]:
     """The same packets, with the times at which they are shown."""
-    times = _chunk_times(group)
+    times = list(_chunk_times(group))
     for packet, at in zip(group, times[-1:] + times[:-1], strict=True):
         packet.pts = at
     return group
