@@ -28,7 +28,7 @@ WORDS = {
     "by_hand": "Dropped by hand",
     "kept_by_hand": "Kept by hand",
     "kept": "Kept",
-    "copies": "Copies of a kept clip",
+    "copies": "Worse copies",
     "balance": "Balance",
     "pruned": "Media pruned",
     "validation_split": "Duplicates of training clips",

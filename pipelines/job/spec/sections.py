@@ -185,7 +185,7 @@ def _checked_preset(name: str) -> str:
 class Decision(_Section):
     name: str = Field(default="default", pattern=f"^{DECISION_NAME}$")
     """Name of the decision and its shards."""
-    preset: Annotated[str, Off, AfterValidator(_checked_preset)] = Field("off", json_schema_extra=_PRESETS)
+    preset: Annotated[str, Off, AfterValidator(_checked_preset)] = Field(default="off", json_schema_extra=_PRESETS)
     """Ready-made rules, such as `clean`. A rule in `rules` replaces the preset's on the same score."""
     rules: dict[str, dict[str, Any]] = Field(default_factory=dict)
     """Filters, by score or column; see `clipmill decide --help`. Nothing is dropped without a rule."""
