@@ -72,8 +72,9 @@ def main(videos: list[str]) -> None:
             write_variants(video, folder, number)
         clips = clipmill.curate(folder, out, **JOB)
         report(out, "whole frames")
-        clips.filter({"crop": "auto", "crop_loss": {"max": 1}}).save("cropped")
-        clipmill.score(out, decision="cropped", progress=False)
+        # With this limit a clip loses its bars and nothing else, whatever is taken for an overlay.
+        clips.filter({"crop": "auto", "crop_loss": {"max": 0}}).save("default")
+        clipmill.score(out, progress=False)
         report(out, "cropped")
 
 
