@@ -59,7 +59,7 @@ def main(folder: Path) -> None:
     for edit, thumbs, at in edits(shots):
         cuts, rejected = transitions(thumbs, RATE_FPS, 0.5)
         found = {"networks alone": networks_alone(thumbs), "cascade": cuts}
-        found["cascade or continuity < 0.85"] = cuts + [each for each in rejected if each.probability > 0.15]
+        found["cascade or continuity < 0.7"] = cuts + [each for each in rejected if each.probability > 0.3]
         for name, some in found.items():
             noticed[edit, name].append(any(each.start <= at <= each.end for each in some))
     for (edit, name), hits in noticed.items():

@@ -6,12 +6,14 @@ import numpy as np
 from curation.cuts.pairs import HEIGHT, WIDTH, luma
 
 _BLACK = 24  # luma
+_STEADY = 6  # grey levels by which a pixel of a coloured or patterned bar may change
 _MIN_SIDE = 0.25  # fraction of a side that the image takes at least; 16:9 inside 9:16 takes 0.32
 
 
 def without_bars(thumbs: np.ndarray) -> np.ndarray:
-    """Thumbs (N, THUMB_BYTES), cropped to the rows and columns that are not black in all of them, and scaled back."""
-    lit = luma(thumbs).max(0) > _BLACK
+    """Thumbs (N, THUMB_BYTES), without the rows and columns at the sides that stay black or never change."""
+    brightest, darkest = luma(thumbs).max(0), luma(thumbs).min(0)
+    lit = (brightest > _BLACK) & (brightest - darkest > _STEADY)
     rows, columns = _inside(lit.mean(1) > 0.2), _inside(lit.mean(0) > 0.2)
     if lit[rows, columns].shape == lit.shape:
         return thumbs

@@ -4,7 +4,7 @@ description: >-
 # Chosen on the tuning part of tests/benchmarks/clean.py.
 crop: auto
 rules:
-  continuity: {min: 0.85}
+  continuity: {min: 0.7}
   black: {max: 0.1}
   exposure: {min: 0.2}
   graphics: {max: 0.4}

@@ -59,6 +59,27 @@ def test_a_quick_transition_is_removed_whole(tmp_path: Path, effect: str, frames
     assert 50 + frames <= cut.end_frame <= 54 + frames
 
 
+@pytest.mark.parametrize(
+    "graph",
+    [
+        "[a]trim=end_frame=54[c];[c][b]concat,eq=brightness='0.7*exp(-pow((n-54)/3,2))':eval=frame",
+        "[a][b]xfade=slideleft:0.32:2,avgblur=40:sizeY=1:enable='between(n,51,57)'",
+        "[a][b]xfade=zoomin:0.4:2",
+        "[a]trim=end_frame=54[c];[c][b]concat,scale=80:144,pad=256:144:88:0:0xE03070",
+        "[a]trim=end_frame=54[c];[c][b]concat,scale=80:144[d];smptebars=256x144[e];[e][d]overlay=88:shortest=1",
+    ],
+    ids=["flash", "whip", "zoom", "wide coloured bars", "patterned bars"],
+)
+def test_a_hidden_cut_is_found(tmp_path: Path, graph: str) -> None:
+    cuts = cuts_of(edited(tmp_path, TWO + graph))  # each end of an effect may be a cut of its own
+    assert 44 <= cuts[0].start_frame <= 56
+    assert 54 <= cuts[-1].end_frame <= 64
+
+
+def test_a_flash_inside_a_shot_is_no_cut(tmp_path: Path) -> None:
+    assert cuts_of(edited(tmp_path, "[0]eq=brightness='0.7*exp(-pow((n-54)/3,2))':eval=frame")) == []
+
+
 @pytest.mark.parametrize("chunk", [3000, 500])
 def test_a_dissolve_of_five_seconds_is_one_span(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunk: int) -> None:
     monkeypatch.setattr(learned, "_CHUNK_FRAMES", chunk)

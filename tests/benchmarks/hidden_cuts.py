@@ -1,0 +1,110 @@
+"""How many real cuts the default detector still finds under a flash or a whip, and between wide coloured bars.
+
+    python -m tests.benchmarks.hidden_cuts FOLDER
+
+The effects are laid over up to three hard cuts of each video of cut_films_validation.json and of the tuning part of
+clean_videos.json. Videos that the networks were trained on, and the test videos, are left out.
+"""
+
+import hashlib
+import json
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import cv2
+import numpy as np
+
+from curation.cuts.cascade._transitions import transitions
+from curation.cuts.learning.films import FILMS
+from curation.cuts.pairs import HEIGHT, WIDTH, luma, thumb
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
+
+SIDE = 24  # frames on each side of a cut
+CUTS_PER_VIDEO = 3
+
+
+def planes(thumbs: np.ndarray) -> list[np.ndarray]:
+    chroma = thumbs[:, HEIGHT * WIDTH :].reshape(-1, 2, HEIGHT // 2, WIDTH // 2)
+    return [each.astype(np.float32) for each in (luma(thumbs), chroma[:, 0], chroma[:, 1])]
+
+
+def flash(plane: np.ndarray, number: int) -> np.ndarray:
+    strength = 0.85 * np.exp(-(((np.arange(2 * SIDE) - SIDE) / 3) ** 2))[:, None, None]
+    return plane + strength * ((235, 128, 128)[number] - plane)
+
+
+def whip(plane: np.ndarray, number: int) -> np.ndarray:
+    """Each shot slides and smears for four frames."""
+    width = plane.shape[2]
+    for k in range(-4, 4):
+        speed = 1 - abs(k + 0.5) / 4
+        moved = np.roll(plane[SIDE + k], round(np.sign(k + 0.5) * speed**2 * width / 2), axis=1)
+        plane[SIDE + k] = cv2.blur(moved, (1 + round(speed * width / 2), 1))
+    return plane
+
+
+def plain_bars(plane: np.ndarray, number: int) -> np.ndarray:
+    return _between(np.full_like(plane, (170, 80, 180)[number]), plane)
+
+
+def patterned_bars(plane: np.ndarray, number: int) -> np.ndarray:
+    pattern = cv2.resize(np.random.default_rng(number).uniform(60, 200, (4, 6)), plane.shape[:0:-1])
+    return _between(np.zeros_like(plane) + pattern, plane)
+
+
+def _between(bars: np.ndarray, plane: np.ndarray) -> np.ndarray:
+    """Upright video in a wide frame."""
+    height, width = plane.shape[1:]
+    bar = width * 11 // 32
+    bars[:, :, bar:-bar] = [cv2.resize(each, (width - 2 * bar, height), interpolation=cv2.INTER_AREA) for each in plane]
+    return bars
+
+
+def hidden(thumbs: np.ndarray, joins: Sequence[Sequence[int]]) -> Iterator[tuple[str, np.ndarray]]:
+    """The frames around hard cuts under each effect. `joins`: first and end frame of the video's transitions."""
+    edges = np.array([0, *np.ravel(joins), len(thumbs)])
+    alone = [start for start, end in joins if start == end and np.count_nonzero(abs(edges - start) < SIDE) == 2]
+    for at in alone[:CUTS_PER_VIDEO]:
+        around = thumbs[at - SIDE : at + SIDE]
+        yield "none", around
+        for effect in (flash, whip, plain_bars, patterned_bars):
+            changed = [effect(plane, number).reshape(2 * SIDE, -1) for number, plane in enumerate(planes(around))]
+            yield effect.__name__, np.hstack(changed).round().astype(np.uint8)
+
+
+def is_found(thumbs: np.ndarray) -> bool:
+    return any(cut.start - 4 <= SIDE <= cut.end + 4 for cut in transitions(thumbs, 25, 0.5)[0])
+
+
+def main(folder: Path) -> None:
+    def listed(path: Path) -> dict[str, dict]:
+        return {video["sha256"]: video for video in json.loads(path.read_text())}
+
+    here = Path(__file__).parent
+    tuning = {name: video for name, video in listed(here / "clean_videos.json").items() if video["part"] == "tuning"}
+    videos = tuning | listed(here / "cut_films_validation.json")
+    wanted = videos.keys() - listed(FILMS).keys() - listed(here / "cut_films.json").keys()
+    found, cuts = Counter[str](), Counter[str]()
+    for path in sorted(folder.iterdir()):
+        if (name := hashlib.sha256(path.read_bytes()).hexdigest()) not in wanted:
+            continue
+        info, video = probe(path), videos[name]
+        joins = [each[1:] for each in video.get("transitions", ())]
+        joins += [
+            np.searchsorted(info.times_s + 0.4 / float(info.nominal_rate), each)
+            for each in video.get("transitions_s", ())
+        ]
+        if joins:
+            thumbs = np.stack([thumb(frame) for _, frame in FilmFrames(info).exact(np.arange(info.frames))])
+            for effect, frames in hidden(thumbs, joins):
+                cuts[effect] += 1
+                found[effect] += is_found(frames)
+    for effect, count in cuts.items():
+        print(f"{effect:16}{found[effect]:4} of {count}")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
