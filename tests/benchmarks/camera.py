@@ -6,7 +6,7 @@ FOLDER holds the videos of clean_videos.json, which has the labels of the test p
 camera_labels.json lists up to two clips of a video as (first frame, end frame, labels). The clips were model-labelled
 from still frames and slices through time, before either model ran on them. A borderline tuning clip has a second label;
 a clip with a cut inside or no discernible camera has none and is not counted.
-Choose thresholds on the tuning part only.
+The network is trained on the tuning part.
 """
 
 import argparse
@@ -18,7 +18,8 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.scorers.motion._camera_tracks import NAME, SHORT_SIDE_PX, tracked_label
+from curation.scorers.motion._camera_label import NAME, tracked_label
+from curation.scorers.motion._camera_tracks import SHORT_SIDE_PX
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import CoarseMotion
 from curation.video.frames import FilmFrames

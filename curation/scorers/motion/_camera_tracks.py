@@ -1,22 +1,17 @@
-"""Camera motion from tracked corners.
+"""What tracked corners say about the camera between two frames.
 
 Dense flow smears a moving subject over the plain background around it, and then a fixed camera seems to move. A corner
 belongs to one or the other. One corner is tracked per grid cell, so that a detailed subject or a logo has no more votes
 than its area, and the camera's motion is the similarity transform that most votes agree on.
 
-Displacements are fractions of the frame's short side. Thresholds were chosen on the tuning part of
-`python -m tests.benchmarks.camera`.
+Displacements are fractions of the frame's short side.
 """
 
-import itertools
-from typing import Any
+from typing import Any, NamedTuple
 
 import cv2
 import numpy as np
 
-from curation.scorers.motion.coarse_flow import check_frames, grey_frames
-
-NAME = "corner_tracks"
 SHORT_SIDE_PX = 128
 
 _CELL_PX = 16
@@ -24,71 +19,86 @@ _WINDOW_PX = 11
 _MIN_CORNER = 1e-4  # smaller eigenvalue of the gradients; below it are compression noise and straight edges
 _ROUND_TRIP_PX = 1.0  # a track must lead back to its start
 _TOLERANCE_PX, _PARALLAX = 0.3, 0.15  # a track agrees with a motion within this distance plus this fraction of it
+_LOOSE = 3.0  # tolerances within which a track may belong to the scene at another depth
 _CENTRE_VOTE = 0.3  # subjects are near the centre, the background is at the edges
+_MIN_TRACKS = 4
 _MIN_SUPPORT = 0.06  # fraction of the votes below which the motion between two frames is unknown
 _FIXED_BONUS = 1.5  # corners hardly ever stay in place by chance
-_HYPOTHESES = np.random.default_rng(0).random((2, 96))
-
-_STILL_SPEED = 0.005  # per second
-_STATIC_RANGE = 0.04
-_DOMINANT = 0.78  # fraction of the squared motion that one kind needs to name the clip
-_WEIGHTS = (1, 1, 1.5, 1.5)  # a zoom or a rotation about a point off the centre shifts the frame too
-_STRAIGHT = 0.9  # range over path length, below which a small motion is the sway of a hand
-_WIDE_RANGE = 1.0
+_HYPOTHESES = np.random.default_rng(0).random((2, 64))
 
 
-def tracked_label(frames: np.ndarray, times_s: np.ndarray) -> str:
-    """One of `camera.LABELS` for frames at about 2 fps. Takes and raises what `CoarseMotion.score` does."""
-    gaps_s = check_frames(frames, times_s)
-    grey = grey_frames(frames, SHORT_SIDE_PX)
-    return _label(np.array([_motion(*pair) for pair in itertools.pairwise(grey)]), gaps_s)
+class Step(NamedTuple):
+    """The motion from one frame to the next. What could not be measured is NaN.
+
+    Attributes:
+        camera: (4,) displacement by horizontal shift, vertical shift, zoom and rotation that most corners agree on.
+        gradient: (4,) du/dx, dv/dy, du/dy and dv/dx of the scene, which tell travel over the ground from a pan.
+        votes: (5,) fractions of the frame that have corners; of those, that were tracked, that stay in place, and that
+            agree with `camera` and with the commonest motion among those that move.
+    """
+
+    camera: np.ndarray
+    gradient: np.ndarray
+    votes: np.ndarray
 
 
-def _label(steps: np.ndarray, gaps_s: np.ndarray) -> str:
-    known = ~np.isnan(steps[:, 0])
-    if np.average(known, weights=gaps_s) < 0.4:
-        return "complex"
-    steps, gaps_s = steps[known] * _WEIGHTS, gaps_s[known]
-    moving = np.average(np.linalg.norm(steps, axis=1) > _STILL_SPEED * gaps_s, weights=gaps_s)
-    ranges = np.ptp(np.cumsum(np.vstack([np.zeros(4), steps]), axis=0), axis=0)
-    if moving < 0.25 or np.linalg.norm(ranges) < _STATIC_RANGE:
-        return "static"
-    energy = ranges**2
-    kind = int(energy.argmax())
-    path = np.linalg.norm(steps, axis=1).sum()
-    turns = np.count_nonzero(np.diff(steps[:, kind] > 0))
-    there_and_back = turns == 1 and 2 * ranges[kind] >= 0.9 * path
-    deliberate = there_and_back or ranges[kind] >= min(_WIDE_RANGE, _STRAIGHT * path)
-    if deliberate and energy[kind] >= _DOMINANT * energy.sum():
-        return ("horizontal", "vertical", "zooming", "rotating")[kind]
-    return "complex"
-
-
-def _motion(before: np.ndarray, after: np.ndarray) -> np.ndarray:
-    """(4,) displacement by horizontal shift, vertical shift, zoom and rotation; NaN where the frames do not match."""
+def step_between(before: np.ndarray, after: np.ndarray) -> Step:
+    """Of two grey frames with a short side of at most `SHORT_SIDE_PX`."""
     height, width = before.shape
-    corners = _corners(before)
-    if len(corners) < 4:  # nothing to see, so nothing moves
-        return np.zeros(4)
+    corners, unknown = _corners(before), np.full(4, np.nan)
+    textured = len(corners) * _CELL_PX**2 / before.size
+    if len(corners) < _MIN_TRACKS:  # nothing to see, so nothing moves
+        return Step(np.zeros(4), np.zeros(4), np.array([textured, 1, 1, 1, 0]))
     ends, tracked = _track(before, after, corners)
-    if tracked.sum() < 4:
-        return np.full(4, np.nan)
-    # As complex numbers, a similarity moves z by shift + factor * z.
+    if tracked.sum() < _MIN_TRACKS:
+        return Step(unknown, unknown, np.array([textured, 0, 0, 0, 0]))
+    # As complex numbers, a similarity moves z by shift + factor * z. z is scaled to a root mean square of 1.
     z = (corners - (width / 2, height / 2)) @ (1, 1j)
     votes = _CENTRE_VOTE + (2 * z.real / width) ** 2 + (2 * z.imag / height) ** 2
-    z, moved, votes = z[tracked], (ends - corners)[tracked] @ (1, 1j), votes[tracked] / votes.sum()
+    z, votes = z[tracked] / (np.hypot(width, height) / np.sqrt(12)), votes[tracked] / votes.sum()
+    moved = (ends - corners)[tracked] @ (1, 1j)
+    tolerance = _TOLERANCE_PX + _PARALLAX * np.abs(moved)
+    errors = _errors(z, moved) / tolerance**2
+    agreement = votes * np.maximum(0, 1 - errors)
+    is_fixed = errors[0] < 1
+    support, moving_support = agreement.sum(1), agreement @ ~is_fixed
+    support[0] *= _FIXED_BONUS
+    best = support.argmax()
+    is_known = support[best] >= _MIN_SUPPORT
+    camera = _similarity(z, moved, agreement[best] / tolerance**2) if is_known else unknown
+    gradient = _gradient(z, moved, votes * (errors[best] < _LOOSE**2)) if is_known else unknown
+    fractions = [textured, votes.sum(), votes @ is_fixed, agreement[best].sum(), moving_support.max()]
+    side = min(height, width)
+    return Step(camera / side, gradient / side, np.array(fractions))
+
+
+def _errors(z: np.ndarray, moved: np.ndarray) -> np.ndarray:
+    """(hypotheses, tracks) squared distances from no motion, and from similarities through two random tracks each."""
     one, other = (_HYPOTHESES * len(z)).astype(int)
     factors = (moved[one] - moved[other]) / np.where(one == other, 1, z[one] - z[other])
-    expected = np.vstack([np.zeros_like(z), moved[one, None] + factors[:, None] * (z - z[one, None])])
-    tolerance = _TOLERANCE_PX + _PARALLAX * np.abs(moved)
-    agreement = votes * np.maximum(0, 1 - (np.abs(expected - moved) / tolerance) ** 2)
-    agreement[0] *= _FIXED_BONUS
-    best = agreement[agreement.sum(1).argmax()]
-    if best.sum() < _MIN_SUPPORT or np.count_nonzero(best) < 4:
+    off = np.vstack([np.zeros_like(z), moved[one, None] + factors[:, None] * (z - z[one, None])]) - moved
+    squared: np.ndarray = off.real**2 + off.imag**2
+    return squared
+
+
+def _similarity(z: np.ndarray, moved: np.ndarray, weights: np.ndarray) -> np.ndarray:
+    """(4,) by weighted least squares."""
+    if np.count_nonzero(weights) < _MIN_TRACKS:
         return np.full(4, np.nan)
-    factor, shift = np.polyfit(z, moved, 1, w=np.sqrt(best) / tolerance)
-    factor *= np.hypot(width, height) / np.sqrt(12)  # root mean square distance from the centre
-    return np.array([shift.real, shift.imag, factor.real, factor.imag]) / min(height, width)
+    weights = weights / weights.sum()
+    centre, mean = weights @ z, weights @ moved
+    factor = weights @ ((z - centre).conj() * moved) / (weights @ np.abs(z - centre) ** 2)
+    shift = mean - factor * centre
+    return np.array([shift.real, shift.imag, factor.real, factor.imag])
+
+
+def _gradient(z: np.ndarray, moved: np.ndarray, weights: np.ndarray) -> np.ndarray:
+    """(4,) of an affine fit; damped, so that tracks along a line give a finite one."""
+    weights = weights / weights.sum()
+    centred = z - weights @ z
+    places = np.stack([centred.real, centred.imag])
+    along_x, along_y = np.linalg.solve(places * weights @ places.T + 0.01 * np.eye(2), places * weights @ moved)
+    return np.array([along_x.real, along_y.imag, along_y.real, along_x.imag])
 
 
 def _corners(grey: np.ndarray) -> np.ndarray:

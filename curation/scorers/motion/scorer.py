@@ -45,7 +45,7 @@ class Motion(BuiltIn):
     )
 
     def model(self, column: Column) -> str:
-        from curation.scorers.motion._camera_tracks import NAME
+        from curation.scorers.motion._camera_label import NAME
         from curation.scorers.motion.coarse_flow import CoarseMotion
 
         return NAME if column.name == "camera" else CoarseMotion.name
@@ -56,7 +56,7 @@ class Motion(BuiltIn):
         self._motion = CoarseMotion()
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        from curation.scorers.motion._camera_tracks import tracked_label
+        from curation.scorers.motion._camera_label import tracked_label
 
         return [
             motion_values(self._motion.measure(clip.frames, clip.times))

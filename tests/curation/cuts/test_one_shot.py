@@ -105,4 +105,4 @@ def test_continuity_shows_a_cut_that_the_detector_left(
     assert isinstance(segment, Segment)
     (clip,) = segment.clips
     assert (clip.row["continuity"] >= 0.85) == one_shot
-    assert clip.row["camera_model"] == "corner_tracks"
+    assert clip.row["camera_model"] == "camera_network"

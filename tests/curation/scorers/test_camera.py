@@ -5,7 +5,7 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.scorers.motion._camera_tracks import tracked_label
+from curation.scorers.motion._camera_label import tracked_label
 from curation.scorers.motion.camera import LABELS, STATIC_BELOW, camera_label, fit_global_motion
 from curation.scorers.motion.coarse_flow import CoarseMotion, MotionScore
 from tests.curation.scorers.camera_moves import camera_move, shifts, times
