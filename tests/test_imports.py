@@ -54,10 +54,14 @@ OF_LIBRARIES = {"_asdict", "_fields", "_make", "_replace", "_do_request"}
 
 
 @functools.cache
-def modules() -> dict[str, ast.Module]:
+def modules() -> dict[str, Path]:
     files = [path for package in FOLDERS for path in (ROOT / package).rglob("*.py")]
-    names = [".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__") for path in files]
-    return {name: ast.parse(path.read_text()) for name, path in zip(names, files, strict=True)}
+    return {".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path for path in files}
+
+
+@functools.cache
+def syntax_trees() -> dict[str, ast.Module]:
+    return {name: ast.parse(path.read_text()) for name, path in modules().items()}
 
 
 def is_package(name: str) -> bool:
@@ -87,7 +91,7 @@ def named(tree: ast.AST) -> set[str]:
 @functools.cache
 def imported(name: str) -> set[str]:
     """The modules of this project that one needs. Importing a package by name counts for all that is in it."""
-    tree = modules()[name]
+    tree = syntax_trees()[name]
     found = stated(tree) & modules().keys()
     if name not in TABLES:
         for other in named(tree) - PROGRAMS:
@@ -156,7 +160,7 @@ def module_attributes(tree: ast.AST) -> set[str]:
 
 def test_nothing_outside_a_package_uses_its_private_modules_and_names() -> None:
     wrong = []
-    for name, tree in modules().items():
+    for name, tree in syntax_trees().items():
         if name == "curation.moved" or is_inside(name, "model"):
             continue
         for used in stated(tree) | named(tree) | module_attributes(tree):
@@ -191,7 +195,7 @@ def foreign_attributes(node: ast.AST, own: frozenset[str] = frozenset()) -> Iter
 
 def test_nothing_reads_the_private_attribute_of_another_object() -> None:
     """Of this project's objects: where a library has no public way, the code says so."""
-    trees = {name: tree for name, tree in modules().items() if not is_inside(name, "model")}
+    trees = {name: tree for name, tree in syntax_trees().items() if not is_inside(name, "model")}
     classes = [node for tree in trees.values() for node in ast.walk(tree) if isinstance(node, ast.ClassDef)]
     ours = set().union(*map(private_attributes, classes))
     wrong = [
@@ -230,7 +234,7 @@ def test_every_library_that_the_source_imports_is_declared() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = [each for name, extra in project["optional-dependencies"].items() if name != "dev" for each in extra]
     declared = {normalized(re.split(r"[^\w.-]", each)[0]) for each in [*project["dependencies"], *extras]}
-    nodes = [node for tree in modules().values() for node in ast.walk(tree)]
+    nodes = [node for tree in syntax_trees().values() for node in ast.walk(tree)]
     names = {node.module for node in nodes if isinstance(node, ast.ImportFrom) and not node.level}
     names |= {each.name for node in nodes if isinstance(node, ast.Import) for each in node.names}
     libraries = {name.partition(".")[0] for name in names} - sys.stdlib_module_names - FOLDERS.keys()
