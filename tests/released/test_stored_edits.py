@@ -78,7 +78,7 @@ def test_its_shards_are_valid_and_a_new_export_has_the_same_samples_on_the_same_
     assert max(height for _, (_, height), _ in before.values()) == 96, "without the bars"
     run("export", out, "--decision", "cropped", "--verify")
     held_out = clipmill.open(out, "cropped").split("validation")
-    assert {clip.id for clip in held_out} == {key for split, key in before if split == "validation"}
+    assert {clip.clip_id for clip in held_out} == {key for split, key in before if split == "validation"}
     run("export", out, "--decision", "cropped")
     assert samples(out / "shards/cropped") == before
 
