@@ -1,0 +1,147 @@
+"""The overlay network: a small U-Net from a frame's planes to masks of overlays and faces, and to kinds of clip.
+
+`forward` is the architecture for both training (PyTorch, in learning/) and scoring (OpenVINO, here).
+"""
+
+import functools
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol
+
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scorers.overlays._planes import PLANES
+from curation.scorers.overlays.bars import Luma
+from curation.scoring.openvino_cpu import compiled, openvino
+
+WEIGHTS = Path(__file__).with_name("network.npz")
+MASKS = ("overlay", "face")
+KINDS = ("title_card", "screen_recording", "inset", "animated_still")
+CELL_PX = 8
+"""A mask has one value for so many pixels each way."""
+INPUT_ZERO = 128
+
+
+class Layer(NamedTuple):
+    """A convolution. A `hidden` one is followed by ReLU."""
+
+    inputs: int
+    outputs: int
+    kernel: int = 3
+    stride: int = 1
+    dilation: int = 1
+    hidden: bool = True
+
+    @property
+    def padding(self) -> int:
+        """Keeps the size, but for the stride."""
+        return self.dilation * (self.kernel // 2) if self.kernel % 2 else 0
+
+
+LAYERS = {
+    "patches": Layer(PLANES, 32, kernel=4, stride=4),
+    "down8": Layer(32, 32, stride=2),
+    "at8": Layer(32, 32),
+    "down16": Layer(32, 64, stride=2),
+    "place": Layer(2, 64, kernel=1, hidden=False),
+    "at16": Layer(64, 64),
+    "down32": Layer(64, 96, stride=2),
+    "at32": Layer(96, 96),
+    "wide32": Layer(96, 96, dilation=2),
+    "whole": Layer(192, 96, kernel=1),
+    "from32": Layer(96, 64, kernel=1),
+    "up16": Layer(64, 48),
+    "from16": Layer(48, 32, kernel=1),
+    "up8": Layer(32, 16),
+    "masks": Layer(16, len(MASKS), kernel=1, hidden=False),
+    "kinds": Layer(96, len(KINDS), kernel=1, hidden=False),
+}
+
+
+class Operations(Protocol):
+    """On (N, C, H, W) tensors of a framework, which can also be added with `+`."""
+
+    def layer(self, name: str, x: Any) -> Any:
+        """One of `LAYERS`."""
+
+    def doubled(self, x: Any) -> Any:
+        """At twice the width and height."""
+
+    def pooled(self, x: Any) -> Any:
+        """(N, 2 C, 1, 1) mean and maximum."""
+
+
+def forward(ops: Operations, planes: Any, place: Any) -> tuple[Any, Any]:
+    """Log odds of `MASKS` and `KINDS`. `place`: see `places`."""
+    at8 = ops.layer("down8", ops.layer("patches", planes))
+    at8 = at8 + ops.layer("at8", at8)
+    at16 = ops.layer("down16", at8) + ops.layer("place", place)
+    at16 = at16 + ops.layer("at16", at16)
+    at32 = ops.layer("down32", at16)
+    at32 = at32 + ops.layer("at32", at32)
+    at32 = at32 + ops.layer("wide32", at32)
+    whole = ops.layer("whole", ops.pooled(at32))
+    up16 = ops.layer("up16", at16 + ops.doubled(ops.layer("from32", at32 + whole)))
+    up8 = ops.layer("up8", at8 + ops.doubled(ops.layer("from16", up16)))
+    return ops.layer("masks", up8), ops.layer("kinds", whole)
+
+
+def places(height: int, width: int) -> NDArray[np.float32]:
+    """(1, 2, H / 16, W / 16) distance from the middle column, and position from top to bottom."""
+    across, down = np.meshgrid(np.linspace(-1, 1, width // 16), np.linspace(-1, 1, height // 16))
+    return np.stack([2 * np.abs(across) - 1, down])[None].astype(np.float32)
+
+
+@dataclass(frozen=True)
+class Prediction:
+    """Probabilities for N frames: masks of (N, H / CELL_PX, W / CELL_PX), and (N, len(KINDS))."""
+
+    overlay: NDArray[np.float32]
+    face: NDArray[np.float32]
+    kinds: NDArray[np.float32]
+
+
+class Network:
+    """Runs on one CPU thread."""
+
+    def __init__(self, weights: Path = WEIGHTS) -> None:
+        with np.load(weights) as stored:
+            arrays = {name: stored[name].astype(np.float32) for name in stored}
+        self._compiled = functools.cache(lambda size: compiled(_Graph(arrays).model(*size), threads=1))
+
+    def predict(self, planes: list[Luma]) -> Prediction:
+        """From `Planes.of_frame` of some frames."""
+        results = [self._compiled(each.shape[:2])([each[None]]) for each in planes]
+        masks = np.concatenate([result[0] for result in results])
+        return Prediction(masks[:, 0], masks[:, 1], np.stack([result[1].ravel() for result in results]))
+
+
+class _Graph:
+    """`Operations` that build an OpenVINO model."""
+
+    def __init__(self, weights: Mapping[str, NDArray[np.float32]]) -> None:
+        self._weights, self._op = weights, openvino().opset13
+
+    def model(self, height: int, width: int) -> Any:
+        op = self._op
+        planes = op.parameter([1, height, width, PLANES], np.uint8)
+        centred = op.convert(op.transpose(planes, [0, 3, 1, 2]), np.float32) - op.constant(np.float32(INPUT_ZERO))
+        odds = forward(self, centred, op.constant(places(height, width)))
+        return openvino().Model([op.sigmoid(each) for each in odds], [planes])
+
+    def layer(self, name: str, x: Any) -> Any:
+        layer, op = LAYERS[name], self._op
+        padding = [layer.padding] * 2
+        weight, bias = self._weights[f"{name}.weight"], self._weights[f"{name}.bias"]
+        x = op.convolution(x, op.constant(weight), [layer.stride] * 2, padding, padding, [layer.dilation] * 2)
+        x = x + op.constant(bias.reshape(1, -1, 1, 1))
+        return op.relu(x) if layer.hidden else x
+
+    def doubled(self, x: Any) -> Any:
+        return self._op.interpolate(x, np.float32([2, 2]), "nearest", "scales", axes=np.int64([2, 3]))
+
+    def pooled(self, x: Any) -> Any:
+        op, axes = self._op, np.int64([2, 3])
+        return op.concat([op.reduce_mean(x, axes, True), op.reduce_max(x, axes, True)], 1)

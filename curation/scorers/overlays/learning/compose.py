@@ -1,0 +1,240 @@
+"""Training examples: scenes with overlays composed over them, compressed, as the network's planes and targets."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+
+import cv2
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scorers.overlays._network import CELL_PX, KINDS
+from curation.scorers.overlays._planes import Planes, most_different, shared_edges
+from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.learning.footage import FrameLabels, Shot
+from curation.scorers.overlays.learning.scenes import Scene, Scenes, paste
+from curation.scorers.overlays.learning.sprites import Sprite, Sprites, scaled, turned
+
+_VISIBLE_LEVELS = 9  # an overlay that changes its pixels by less teaches nothing
+_MARGIN_PX = 4  # around a box: neither inside nor outside
+Placed = tuple[Sprite, float, float] | None
+"""A sprite with its left and top."""
+
+
+@dataclass(frozen=True)
+class Example:
+    """One frame. Targets are NaN where they are not known."""
+
+    planes: Luma
+    masks: NDArray[np.float32]
+    kinds: NDArray[np.float32]
+
+
+class Composer:
+    """An endless source of examples."""
+
+    def __init__(self, shots: Sequence[Shot], fonts: Path, seed: int) -> None:
+        self._random = Random(seed)
+        self._sprites = Sprites(fonts, self._random)
+        self._scenes = Scenes(self._sprites, self._random)
+        self._clean = [shot for shot in shots if shot.is_clean]
+        self._clean += [shot for shot in self._clean if any(each.faces for each in shot.labels.values())]  # are few
+        self._labelled = [shot for shot in shots if not shot.is_clean] or self._clean
+
+    def examples(self) -> list[Example]:
+        """The labelled frames of a new scene."""
+        scene = self.scene()
+        quality = self._random.choice([25, 45, 70, 90])
+        softness = self._random.choice([0, 0, 0, self._random.uniform(0.5, 1.1)])
+        for frame in scene.frames:
+            frame[:] = _degraded(frame, softness, quality + self._random.randint(-5, 5))
+        has_source = self._random.random() < 0.8
+        source = np.concatenate([scene.frames[[0, -1]], scene.others])
+        planes = Planes(scene.frames, shared_edges(most_different(source)) if has_source else None)
+        kinds = np.array([scene.kinds.get(kind, np.nan) for kind in KINDS], np.float32)
+        return [Example(planes.of_frame(k), _masks(labels, scene.box), kinds) for k, labels in scene.labels.items()]
+
+    def scene(self) -> Scene:
+        """With or without overlays."""
+        random, shot = self._random, self._random.choice(self._clean)
+        kind = random.choices(["labelled", "varied", "still", "card", "screen", "inset"], [22, 64, 5, 2, 2, 5])[0]
+        if kind == "labelled":
+            scene = self._scenes.as_labelled(random.choice(self._labelled))
+        elif kind == "screen":
+            return self._scenes.screen(shot)
+        elif kind == "card":
+            scene = self._scenes.card(shot)
+            self._title(scene)
+        else:
+            scene = self._scenes.still(shot) if kind == "still" else self._scenes.varied(shot)
+            if random.random() < 0.35:  # as in an edited video
+                shots = random.choices(self._clean, k=random.randint(3, 6))
+                scene.others = np.stack([cv2.resize(each.frames[0], scene.box[2:]) for each in shots])
+        if kind == "inset":
+            self._inset(scene)
+        adders = [self._logo, self._subtitles, self._title, self._sticker, self._banner, self._watermark, self._stamp]
+        count = random.choice([0, 0, 0, 1] if kind == "labelled" else [0, 0, 1, 1, 2, 2, 3])
+        for add in random.choices(adders, [32, 20, 14, 9, 10, 7, 8], k=count):
+            add(scene)
+        return scene
+
+    def _logo(self, scene: Scene) -> None:
+        random = self._random
+        if random.random() < 0.6:
+            sprite = self._sprites.emblem(self._size(12, 55))
+        else:
+            sprite = self._sprites.text(self._size(7, 22), random.randint(1, 3), random.choice([1, 1, 2]))
+        places = [self._near_border(scene, sprite) for _ in range(2)]
+        jumps_at = random.randrange(len(scene.frames)) if random.random() < 0.08 else len(scene.frames)
+        opacity = random.choice([1, 1, random.uniform(0.3, 0.9)])
+        self._lay(scene, lambda k: (sprite, *places[k >= jumps_at]), opacity, whole_video=random.random() < 0.8)
+
+    def _stamp(self, scene: Scene) -> None:
+        sprite = self._sprites.digits(self._size(8, 22))
+        place = self._near_border(scene, sprite)
+        self._lay(scene, lambda _: (sprite, *place), whole_video=True)
+
+    def _watermark(self, scene: Scene) -> None:
+        """A stock library's: large, translucent and central."""
+        random = self._random
+        size = self._size(22, 70)
+        sprite = self._sprites.text(size, random.randint(1, 2)) if random.random() < 0.7 else self._sprites.emblem(size)
+        sprite = turned(sprite, random.choice([0, 0, 0, 30]))
+        place = self._centred(scene, sprite, random.choice([0.5, random.uniform(0.3, 0.8)]))
+        self._lay(scene, lambda _: (sprite, *place), random.uniform(0.15, 0.5), whole_video=True)
+
+    def _subtitles(self, scene: Scene) -> None:
+        """Lines near the bottom, or a word at a time anywhere."""
+        random = self._random
+        by_word = random.random() < 0.35
+        size = self._size(14, 42) if by_word else self._size(8, 24)
+        words = 2 if by_word else max(2, round(scene.box.width / size / random.uniform(3.5, 8)))
+        level = random.uniform(0.15, 0.9) if by_word or random.random() < 0.2 else random.uniform(0.78, 0.95)
+        style, hold = random.getrandbits(32), 1 if by_word else random.randint(2, 5)
+        count = min(3, len(scene.frames) // hold + 1)
+        texts = [self._sprites.text(size, words, random.choice([1, 1, 2]), style) for _ in range(count)]
+        shown = [(text, *self._centred(scene, text, level)) if random.random() < 0.85 else None for text in texts]
+        self._lay(scene, lambda k: shown[k // hold % count])
+
+    def _title(self, scene: Scene) -> None:
+        random = self._random
+        size = self._size(8, 85)
+        words = max(1, round(scene.box.width / size / random.uniform(4, 10)))
+        sprite = self._sprites.text(size, words, random.randint(1, 4 if size < 35 else 2))
+        sprite = scaled(sprite, min(1, scene.box.width / sprite.shape[1]))
+        place = self._centred(scene, sprite, random.uniform(0.1, 0.9))
+        self._animate(scene, sprite, place if random.random() < 0.6 else self._anywhere(scene, sprite))
+
+    def _sticker(self, scene: Scene) -> None:
+        sprite = self._sprites.sticker(self._size(20, 100))
+        sprite = turned(sprite, self._random.choice([0, self._random.gauss(0, 15)]))
+        self._animate(scene, sprite, self._anywhere(scene, sprite))
+
+    def _banner(self, scene: Scene) -> None:
+        random, (width, height) = self._random, scene.box[2:]
+        length = random.choice([width, round(width * random.uniform(0.3, 0.95))])
+        sprite = self._sprites.banner(length, round(self._size(18, 85)))
+        left = random.choice([0, (width - length) // 2, random.randint(0, width - length)])
+        gap = random.choice([0, random.uniform(0, 0.12) * height])
+        top = gap if random.random() < 0.2 else height - len(sprite) - gap
+        shown = self._times(scene)
+        self._lay(scene, lambda k: (sprite, left, top) if k in shown else None, whole_video=random.random() < 0.3)
+
+    def _inset(self, scene: Scene) -> None:
+        """Another video in a window, or in a part of a split screen."""
+        random, (width, height) = self._random, scene.box[2:]
+        other = random.choice(self._clean).frames
+        if is_split := random.random() < 0.35:
+            at = random.choice([0.5, 0.5, random.uniform(0.3, 0.7)])
+            beside = random.random() < (0.85 if width > height else 0.1)
+            size = (round(width * at), height) if beside else (width, round(height * at))
+        else:
+            size = round(width * random.uniform(0.17, 0.5)), round(height * random.uniform(0.2, 0.5))
+        rim, tone = random.choice([0, 0, 1, 2, 4]), random.choice([0, 255, 200])
+        windows = [np.pad(cv2.resize(frame, size), rim, constant_values=tone) for frame in other[: len(scene.frames)]]
+        sprites = [np.dstack([window, np.ones_like(window)]).astype(np.float32) for window in windows]
+        place = (-rim, -rim) if is_split else random.choice([self._near_border, self._anywhere])(scene, sprites[0])
+        for labels in scene.labels.values():
+            labels.possible_faces.append(Box(0, 0, *size).moved(*map(round, place)))
+        self._lay(scene, lambda k: (sprites[k % len(sprites)], *place), known=not is_split)
+        scene.kinds["inset"] = 1
+
+    def _animate(self, scene: Scene, sprite: Sprite, place: tuple[float, float]) -> None:
+        """Fixed, sliding or growing, and perhaps only for a moment."""
+        random, shown = self._random, self._times(scene)
+        x, y, zoom = (random.gauss(0, spread) if random.random() < 0.13 else 0 for spread in (20, 10, 0.1))
+
+        def at(number: int) -> Placed:
+            step = number - len(scene.frames) // 2
+            grown = scaled(sprite, np.exp(zoom * step)) if zoom else sprite
+            left, top = np.add(place, np.subtract(sprite.shape[1::-1], grown.shape[1::-1]) / 2)
+            return grown, left + x * step, top + y * step
+
+        self._lay(scene, lambda k: at(k) if k in shown else None, random.choice([1, 1, 1, 0.75]))
+
+    def _lay(
+        self,
+        scene: Scene,
+        at: Callable[[int], Placed],
+        opacity: float = 1,
+        *,
+        whole_video: bool = False,
+        known: bool = True,
+    ) -> None:
+        """Pastes what `at` gives for each frame's number, and labels it."""
+        for number, frame in enumerate(scene.frames):
+            if placed := at(number):
+                box, change = paste(frame, placed[0], round(placed[1]), round(placed[2]), opacity)
+                if labels := scene.labels.get(number):
+                    (labels.overlays if known and change > _VISIBLE_LEVELS else labels.unknown).append(box)
+        if whole_video and (placed := at(0)):
+            for frame in scene.others:
+                paste(frame, placed[0], round(placed[1]), round(placed[2]), opacity)
+
+    def _times(self, scene: Scene) -> range:
+        """Numbers of the frames that show an overlay."""
+        if self._random.random() < 0.6:
+            return range(len(scene.frames))
+        seen = self._random.choice(list(scene.labels))
+        return range(seen - self._random.randrange(3), seen + self._random.randint(1, 3))
+
+    def _size(self, smallest: float, largest: float) -> float:
+        return float(smallest * (largest / smallest) ** self._random.random())
+
+    def _near_border(self, scene: Scene, sprite: Sprite) -> tuple[float, float]:
+        random, (width, height) = self._random, scene.box[2:]
+        spare_x, spare_y = width - sprite.shape[1], height - sprite.shape[0]
+        x, y = random.uniform(0, 0.08) * width, random.uniform(0, 0.1) * height
+        left = random.choices([x, spare_x - x, spare_x / 2], [4, 5, 1])[0]
+        return left, random.choices([y, spare_y - y, spare_y * random.random()], [5, 5, 1])[0]
+
+    def _anywhere(self, scene: Scene, sprite: Sprite) -> tuple[float, float]:
+        spare_x, spare_y = scene.box.width - sprite.shape[1], scene.box.height - sprite.shape[0]
+        return spare_x * self._random.random(), spare_y * self._random.random()
+
+    def _centred(self, scene: Scene, sprite: Sprite, level: float) -> tuple[float, float]:
+        top = min(level * scene.box.height - len(sprite) / 2, scene.box.height - len(sprite))
+        return (scene.box.width - sprite.shape[1]) / 2, top
+
+
+def _degraded(frame: Luma, softness: float, quality: int) -> Luma:
+    soft = cv2.GaussianBlur(frame, (0, 0), softness) if softness else frame
+    return cv2.imdecode(cv2.imencode(".jpg", soft, [cv2.IMWRITE_JPEG_QUALITY, quality])[1], cv2.IMREAD_GRAYSCALE)
+
+
+def _masks(labels: FrameLabels, frame: Box) -> NDArray[np.float32]:
+    """(2, H / CELL_PX, W / CELL_PX)"""
+    masks = []
+    for sure, unknown in ((labels.overlays, labels.unknown), (labels.faces, labels.possible_faces)):
+        inside, near = np.zeros((2, frame.height, frame.width), np.uint8)
+        for box in (*sure, *unknown):
+            if (grown := box.grown(_MARGIN_PX, _MARGIN_PX).within(frame)).area:
+                grown.of(near)[:] = 255
+        for box in sure:
+            if box.within(frame).area:
+                box.within(frame).of(inside)[:] = 255
+        cells = frame.width // CELL_PX, frame.height // CELL_PX
+        inside, near = (cv2.resize(each, cells, interpolation=cv2.INTER_AREA) for each in (inside, near))
+        masks.append(np.select([inside > 96, near > 96], [1, np.nan], 0))
+    return np.array(masks, np.float32)

@@ -1,0 +1,120 @@
+"""The real footage that the network learns from, and its labels.
+
+videos.json lists videos by `source` and `sha256`. Each of their `shots` has a `span_s` and, where they apply:
+
+- `marks`: boxes of what lies over the scene all the time.
+- `text`: boxes within which text comes and goes. PP-OCR says where it is in a frame.
+- `unknown`: boxes that teach nothing.
+- `kind`: one of the network's `KINDS`.
+
+Boxes are left, top, right and bottom in percent. All are model-labelled from contact sheets. Faces are YuNet's.
+"""
+
+import hashlib
+import json
+import pickle
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import cv2
+import numpy as np
+
+from curation.scorers.overlays._planes import most_different
+from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
+from curation.scorers.text.fast_text import FastTextArea
+from curation.video.frames import FilmFrames
+from curation.video.luma import SourceLuma
+from curation.video.probe import probe
+
+VIDEOS = Path(__file__).with_name("videos.json")
+FPS = 2
+_LABELLED_FRAMES = 3
+_OTHER_FRAMES = 7
+_SURE_FACE, _POSSIBLE_FACE = 0.75, 0.55
+
+
+@dataclass(frozen=True)
+class FrameLabels:
+    """Boxes in pixels of the image inside the bars."""
+
+    overlays: list[Box]
+    unknown: list[Box]
+    faces: list[Box]
+    possible_faces: list[Box]
+
+
+@dataclass(frozen=True)
+class Shot:
+    """Frames inside the bars, with labels for some by their numbers. `others` are from all over its video."""
+
+    frames: Luma
+    others: Luma
+    labels: dict[int, FrameLabels]
+    kind: str | None
+    is_clean: bool
+
+
+class Labeller:
+    """Turns a video's entry in videos.json into shots."""
+
+    def __init__(self, yunet: Path) -> None:
+        self._faces = cv2.FaceDetectorYN.create(str(yunet), "", (32, 32), _POSSIBLE_FACE)
+        self._text = FastTextArea(canvas_px=512 * 288, large=1)
+
+    def shots(self, frames: Luma, video: dict[str, Any]) -> Iterator[Shot]:
+        """`frames`: from the video's start, at `FPS`."""
+        others = evenly(most_different(frames), _OTHER_FRAMES)
+        for shot in video["shots"]:
+            first, stop = (round(time_s * FPS) for time_s in shot["span_s"])
+            shown = frames[first:stop]
+            picture = inside_bars(shown)
+            numbers = np.unique((np.arange(_LABELLED_FRAMES) + 0.5) * len(shown) // _LABELLED_FRAMES).astype(int)
+            labels = {number: self._labels(shown[number], picture, shot) for number in numbers.tolist()}
+            is_clean = shot.keys() == {"span_s"}
+            yield Shot(picture.of(shown).copy(), picture.of(others).copy(), labels, shot.get("kind"), is_clean)
+
+    def _labels(self, frame: Luma, picture: Box, shot: dict[str, Any]) -> FrameLabels:
+        scale = np.tile(frame.shape[::-1], 2) / 100
+        marks, regions, unknown = (
+            [_box(scale * box) for box in shot.get(name, ())] for name in ("marks", "text", "unknown")
+        )
+        image = cv2.cvtColor(frame, cv2.COLOR_GRAY2RGB)
+        lines = [_box([*each.min(axis=0), *each.max(axis=0)]) for each in self._text.boxes(image)] if regions else []
+        marks += [line for line in lines if any(2 * line.within(region).area > line.area for region in regions)]
+        self._faces.setInputSize(frame.shape[::-1])
+        found = self._faces.detect(image)[1]
+        scores = {_box([*row[:2], *(row[:2] + row[2:4])]): row[-1] for row in ([] if found is None else found)}
+        faces = [box for box, score in scores.items() if score > _SURE_FACE]
+        groups = marks, regions + unknown, faces, list(scores)
+        return FrameLabels(*([box.moved(-picture.left, -picture.top) for box in boxes] for boxes in groups))
+
+
+def read_shots(folder: Path, yunet: Path, cache: Path) -> Iterator[list[Shot]]:
+    """The shots of each listed video in a folder, whatever it is called there. They are kept in `cache`."""
+    listed = {video["sha256"]: video for video in json.loads(VIDEOS.read_text())}
+    labeller = Labeller(yunet)
+    cache.mkdir(parents=True, exist_ok=True)
+    for path in sorted(path for path in folder.rglob("*") if path.is_file()):
+        if video := listed.pop(hashlib.sha256(path.read_bytes()).hexdigest(), None):
+            kept = cache / f"{hashlib.sha256(json.dumps(video).encode()).hexdigest()[:16]}.pickle"
+            if not kept.exists():
+                frames = _decoded(path, max(shot["span_s"][1] for shot in video["shots"]))
+                kept.with_suffix(".part").write_bytes(pickle.dumps(list(labeller.shots(frames, video))))
+                kept.with_suffix(".part").replace(kept)
+            yield pickle.loads(kept.read_bytes())
+
+
+def _decoded(path: Path, until_s: float) -> Luma:
+    info = probe(path)
+    frames = FilmFrames(info)
+    grid = frames.grid(FPS)[: round(FPS * max(until_s, 16)) + 1]  # later frames show what the video's shots share
+    luma, numbers = SourceLuma(info, grid), np.searchsorted(info.pts, grid)
+    for number, frame in frames.exact(np.unique(numbers)):
+        luma.see(number, frame)
+    return np.stack([luma.detail[number] for number in numbers.tolist() if number in luma.detail])
+
+
+def _box(edges: Any) -> Box:
+    return Box(*(round(float(edge)) for edge in edges))
