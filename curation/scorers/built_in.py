@@ -5,6 +5,7 @@ from curation.scorers.captions.scorer import Captions
 from curation.scorers.continuity import Continuity
 from curation.scorers.duplicates.scorer import Fingerprint
 from curation.scorers.embedding.scorer import Embedding
+from curation.scorers.faces import Faces
 from curation.scorers.flaws.scorer import Flaws
 from curation.scorers.learned_flow.scorer import LearnedFlow
 from curation.scorers.motion.scorer import Motion
@@ -30,6 +31,7 @@ SCORERS = recording_crops(
     Embedding(),
     Niqe(),
     Nsfw(),
+    Faces(),
     Aesthetic(),
     Similarity(),
 )

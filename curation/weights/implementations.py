@@ -23,6 +23,7 @@ ROLES: dict[str, str] = {
     "aesthetic": "how good a frame looks",
     "quality": "no-reference image quality: the score niqe",
     "nsfw": "probability that a frame is not safe for work",
+    "faces": "face detection: the scores faces and face_area",
     "caption_spatial": "caption of the middle frame",
     "caption_temporal": "caption of the whole clip",
     "caption_short": "caption of the whole clip in one sentence",
@@ -99,6 +100,13 @@ _CLIP_B32 = HubWeights(
     "Apache-2.0",
     revision="de907cd04b6f059283ff642a952f2d7943f588ff",
     sha256="e6d1bd7789aa45192b3bf90570a789b478bae1b74ebcce7eddd908e83a2b7c31",
+)
+_YUNET = UrlWeights(
+    "https://huggingface.co/opencv/face_detection_yunet/resolve/main/face_detection_yunet_2023mar.onnx",
+    "face_detection_yunet_2023mar.onnx",
+    "8f2383e4dd3cfbb4553ea8718107fc0423210dc964f9f4280604804ed2552fa4",
+    232_589,
+    "MIT",
 )
 _RAFT_SMALL = UrlWeights(
     "https://download.pytorch.org/models/raft_small_C_T_V2-01064c6d.pth",
@@ -353,6 +361,15 @@ _ALL = (
         ),
         "Falconsai's ViT-B/16 classifier",
         local_files=_MODEL_FILES,
+    ),
+    Implementation(
+        "faces",
+        "yunet",
+        "curation.scorers.faces:YuNet",
+        (_YUNET,),
+        "OpenCV's YuNet (2023)",
+        batched=False,
+        gpu=False,
     ),
     Implementation(
         "caption_spatial",

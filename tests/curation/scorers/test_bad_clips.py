@@ -13,7 +13,9 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import av
 import cv2
@@ -26,13 +28,18 @@ from curation._released.stages import Stage, run
 from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotScore
+from curation.scorers.faces import Faces
 from curation.scoring.batching import Batches
+from curation.scoring.plan import Task
+from curation.scoring.runner import in_this_process
+from curation.scoring.scorer import Context
 from curation.weights.compat import ensure_torchvision
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import choose, load
 from pipelines.job.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, serving
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip, tiny_vlm
+from tests.curation.scorers.test_faces import with_two_faces
 from tests.media import film_frames
 
 FRAMES = 20  # at 25 fps: three at 2 fps
@@ -114,7 +121,18 @@ def served(role: str) -> Any:
     return load(parse_spec(data, "test").choices()[role])
 
 
+def faces(at: Path) -> Any:
+    model, scorer = with_two_faces(), Faces()
+    (at / "yunet.onnx").touch()
+    choices = choose("off", {"faces": {"implementation": "yunet", "weights": str(at / "yunet.onnx")}})
+    task = Task(scorer, tuple(scorer.columns), choices)
+    with mock.patch.object(Faces, "load_role", return_value=model):
+        runner = in_this_process(task, Context(), {})
+    return SimpleNamespace(models=runner.models, apply=runner.run)
+
+
 STAGES: dict[str, Callable[[Path], Stage]] = {
+    "curation.scorers.faces:YuNet": faces,
     "curation.scorers.text.text_area:CraftTextArea": craft,
     "curation.scorers.text.text_area:PPOCRTextArea": lambda at: TextStage(play("text", "ppocr")),
     "curation.scorers.text.fast_text:FastTextArea": lambda at: TextStage(play("text", "fast")),

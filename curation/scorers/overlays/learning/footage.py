@@ -21,6 +21,7 @@ from typing import Any
 import cv2
 import numpy as np
 
+from curation.scorers.faces import SURE_FACE, YuNet
 from curation.scorers.overlays._planes import most_different
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.fast_text import FastTextArea
@@ -32,7 +33,7 @@ VIDEOS = Path(__file__).with_name("videos.json")
 FPS = 2
 _LABELLED_FRAMES = 3
 _OTHER_FRAMES = 7
-_SURE_FACE, _POSSIBLE_FACE = 0.75, 0.55
+_POSSIBLE_FACE = 0.55
 
 
 @dataclass(frozen=True)
@@ -60,7 +61,7 @@ class Labeller:
     """Turns a video's entry in videos.json into shots."""
 
     def __init__(self, yunet: Path) -> None:
-        self._faces = cv2.FaceDetectorYN.create(str(yunet), "", (32, 32), _POSSIBLE_FACE)
+        self._faces = YuNet(weights=[yunet], threshold=_POSSIBLE_FACE)
         self._text = FastTextArea(canvas_px=512 * 288, large=1)
 
     def shots(self, frames: Luma, video: dict[str, Any]) -> Iterator[Shot]:
@@ -83,10 +84,8 @@ class Labeller:
         image = cv2.cvtColor(frame, cv2.COLOR_GRAY2RGB)
         lines = [_box([*each.min(axis=0), *each.max(axis=0)]) for each in self._text.boxes(image)] if regions else []
         marks += [line for line in lines if any(2 * line.within(region).area > line.area for region in regions)]
-        self._faces.setInputSize(frame.shape[::-1])
-        found = self._faces.detect(image)[1]
-        scores = {_box([*row[:2], *(row[:2] + row[2:4])]): row[-1] for row in ([] if found is None else found)}
-        faces = [box for box, score in scores.items() if score > _SURE_FACE]
+        scores = {_box(100 * scale * box): score for box, score in zip(*self._faces.detect(image), strict=True)}
+        faces = [box for box, score in scores.items() if score > SURE_FACE]
         groups = marks, regions + unknown, faces, list(scores)
         return FrameLabels(*([box.moved(-picture.left, -picture.top) for box in boxes] for boxes in groups))
 
