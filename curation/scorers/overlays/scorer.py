@@ -1,4 +1,4 @@
-"""The image inside the bars, and inside that the largest rectangle without logos and subtitles."""
+"""The image inside the bars, inside that the rectangle without overlays, and what kind of clip it is."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -43,23 +43,29 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
+    version = 2
     columns = (
         Column(
             "crop_area",
             unit="fraction of the frame",
-            doc="largest rectangle without bars, logos and subtitles; `crop: auto` delivers it",
+            doc="rectangle without bars and overlays that keeps the faces; `crop: auto` delivers it",
             better="high",
-            beside=_edges("clean", "the largest clean rectangle"),
+            beside=_edges("clean", "the clean rectangle"),
         ),
         Column("overlay_area", "number", "fraction of the image", "area under a logo, watermark or subtitle", "low"),
+        Column("overlay_left", "number", "probability", "an overlay is left inside the clean rectangle", "low"),
+        Column("title_card", "number", "probability", "a title card or slide", "low"),
+        Column("screen_recording", "number", "probability", "a recording of a computer's or phone's screen", "low"),
+        Column("inset", "number", "probability", "picture in picture, or a split screen", "low"),
+        Column("animated_still", "number", "probability", "a still image, also if moved, zoomed or flashed", "low"),
     )
 
     def setup(self, context: Context) -> None:
-        from curation.scorers.text.fast_text import FastTextArea
-        from curation.scorers.text.text_area import CANVAS_PX
+        from curation.scorers.overlays._network import Network
+        from curation.scorers.overlays.overlays import OverlaySearch
+        from curation.scorers.text.text_area import PPOCRTextArea
 
-        # The frames have their size already. Watermarks and emblems are large without being readable.
-        self._text = FastTextArea(canvas_px=2 * CANVAS_PX, large=0.25)
+        self._search = OverlaySearch(Network(), PPOCRTextArea(surely=0.6).boxes)
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
@@ -67,17 +73,17 @@ class Overlays(BuiltIn):
     def _score(self, clip: ClipInput) -> Any:
         from curation.scorers.evidence import evidence_of
         from curation.scorers.overlays.bars import Box
-        from curation.scorers.overlays.overlays import find_overlays, largest_rectangle
 
         seen = evidence_of(clip)
         count, height, width = seen.frames.shape
         if count < 2:
             return CannotScore("too_short", "an overlay shows between two frames")
-        overlays = find_overlays(seen.frames, seen.picture, seen.source, self._text.boxes)
+        found = self._search.search(seen.frames, seen.picture, seen.source)
         covered = np.zeros((height, width), bool)
-        for box in overlays:
+        for box in found.overlays:
             box.of(covered)[:] = True
         left, top, right, bottom = seen.picture  # a bar may end inside the next pixel
         safe = Box(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
-        columns = seen.columns(largest_rectangle(safe, overlays), "crop_area", "clean")
-        return columns | {"overlay_area": seen.picture.of(covered).mean()}
+        rectangle = found.rectangle.within(safe) if found.rectangle.area else found.rectangle
+        columns = seen.columns(rectangle, "crop_area", "clean") | found.kinds
+        return columns | {"overlay_area": seen.picture.of(covered).mean(), "overlay_left": found.left}

@@ -17,6 +17,7 @@ from curation.scorers.overlays.learning.scenes import Scene, Scenes, paste
 from curation.scorers.overlays.learning.sprites import Sprite, Sprites, scaled, turned
 
 _VISIBLE_LEVELS = 9  # an overlay that changes its pixels by less teaches nothing
+_SMALLEST_FACE_PX = 28
 _MARGIN_PX = 4  # around a box: neither inside nor outside
 Placed = tuple[Sprite, float, float] | None
 """A sprite with its left and top."""
@@ -39,7 +40,13 @@ class Composer:
         self._sprites = Sprites(fonts, self._random)
         self._scenes = Scenes(self._sprites, self._random)
         self._clean = [shot for shot in shots if shot.is_clean]
-        self._clean += [shot for shot in self._clean if any(each.faces for each in shot.labels.values())]  # are few
+        self._faces = [
+            (shot.frames[number], face)
+            for shot in shots
+            for number, labels in shot.labels.items()
+            for face in labels.faces[:2]
+            if face.height >= _SMALLEST_FACE_PX
+        ]
         self._labelled = [shot for shot in shots if not shot.is_clean] or self._clean
 
     def examples(self) -> list[Example]:
@@ -68,6 +75,8 @@ class Composer:
             self._title(scene)
         else:
             scene = self._scenes.still(shot) if kind == "still" else self._scenes.varied(shot)
+            for _ in range(random.choice([0, 0, 1, 2]) if kind == "varied" and self._faces else 0):
+                self._head(scene)
             if random.random() < 0.35:  # as in an edited video
                 shots = random.choices(self._clean, k=random.randint(3, 6))
                 scene.others = np.stack([cv2.resize(each.frames[0], scene.box[2:]) for each in shots])
@@ -78,6 +87,33 @@ class Composer:
         for add in random.choices(adders, [32, 20, 14, 9, 10, 7, 8], k=count):
             add(scene)
         return scene
+
+    def _head(self, scene: Scene) -> None:
+        """Few shots show a face, so faces are blended into others. So are other things, or the seam would tell."""
+        random = self._random
+        frame, face = random.choice(self._faces)
+        if not (is_face := random.random() < 0.7):
+            frame = random.choice(self._clean).frames[0]
+        scale, centre = self._size(26, 130) / face.height, np.reshape(face, (2, 2)).mean(axis=0)
+        size = np.ceil(np.multiply((face.width, face.height), 2 * scale))
+        warp = cv2.getRotationMatrix2D(tuple(centre), random.gauss(0, 10), scale)
+        warp[:, 2] += size / 2 - centre
+        head = cv2.warpAffine(frame, warp, size.astype(int).tolist(), borderMode=cv2.BORDER_REFLECT)
+        head = cv2.convertScaleAbs(head, alpha=random.uniform(0.6, 1.3), beta=random.uniform(0, 25))
+        disc = cv2.circle(np.zeros((21, 21), np.float32), (10, 10), 8, 1, -1)
+        alpha = cv2.resize(cv2.blur(disc, (3, 3)), head.shape[::-1])
+        sprite = cv2.merge([head * alpha, alpha])
+        place, step = np.array(self._anywhere(scene, sprite)), random.choice([1, 3, 8])
+        for number, image in enumerate(scene.frames):
+            place += random.gauss(0, step), random.gauss(0, step / 2)
+            left, top = place.round().astype(int).tolist()
+            paste(image, sprite, left, top)
+            if labels := scene.labels.get(number):
+                box = Box(0, 0, *head.shape[::-1]).moved(left, top)
+                labels.possible_faces.extend(labels.faces)
+                labels.faces[:] = [each for each in labels.faces if not each.within(box).area]
+                if is_face:
+                    labels.faces.append(box.grown(-box.width // 4, -box.height // 4))
 
     def _logo(self, scene: Scene) -> None:
         random = self._random

@@ -18,7 +18,7 @@ _DRAWN_PX = 40
 _EMOJI_PX = 109  # the only size of Noto's bitmaps
 _LATIN_FONTS = (
     *("DejaVu*", "Liberation*", "Roboto-*", "RobotoCondensed-*", "NotoSans-*", "NotoSerif-*"),
-    *("ComicNeue-*", "LeagueSpartan*", "[Ll]obster*", "DancingScript*"),
+    *("ComicNeue-*", "LeagueSpartan*", "lobster*", "DancingScript*"),
 )
 _SCRIPTS = (  # fonts, and the range of letters
     *[("Noto*CJK-*", 0x4E00, 0x7FFF)] * 3,
@@ -31,6 +31,7 @@ _SCRIPTS = (  # fonts, and the range of letters
     ("Noto*Hebrew-*", 0x5D0, 0x5EA),
     ("Noto*Bengali-*", 0x995, 0x9A8),
 )
+FONTS = {*_LATIN_FONTS, *(script[0] for script in _SCRIPTS), "NotoColorEmoji*", "FontAwesome*"}
 _LETTERS = "eeeeeeetttttaaaaaoooooiiiinnnnsssshhhrrrrddlllccuummwffggyyppbvkjxqz"
 _EMOJI = (*range(0x1F600, 0x1F650), *range(0x1F330, 0x1F393), *range(0x1F400, 0x1F4FD), *[0x2764, 0x1F525] * 8)
 _ICONS = range(0xF000, 0xF1FF)
@@ -41,8 +42,7 @@ class Sprites:
 
     def __init__(self, fonts: Path, random: Random) -> None:
         self._random = random
-        patterns = {*_LATIN_FONTS, *(script[0] for script in _SCRIPTS), "NotoColorEmoji*", "FontAwesome*"}
-        self._fonts = {pattern: sorted(fonts.rglob(f"{pattern}.[ot]t[fc]")) for pattern in patterns}
+        self._fonts = {pattern: sorted(fonts.rglob(f"{pattern}.[ot]t[fc]")) for pattern in FONTS}
         if missing := sorted(pattern for pattern, files in self._fonts.items() if not files):
             raise FileNotFoundError(f"{fonts} lacks the fonts {', '.join(missing)}; --help names their packages")
 

@@ -28,6 +28,7 @@ from curation.scorers.overlays.learning.compose import Composer, Example
 from curation.scorers.overlays.learning.footage import VIDEOS, read_shots
 
 _BATCH = 8
+_FIRST_SCENES = 100
 _NEW_SCENES = 2  # a step; composing one costs about as much as learning from a frame
 _REMEMBERED = 1200  # examples of each size
 _RATE, _WARM_UP_STEPS, _DECAY_FRACTION = 4e-3, 40, 0.6
@@ -109,7 +110,7 @@ class TorchNetwork(nn.Module):
 def batches(composer: Composer, random: Random) -> Iterator[list[Example]]:
     """Each of one size. Examples are remembered and drawn again, mirrored or as negative images."""
     remembered: dict[tuple[int, ...], deque[Example]] = defaultdict(lambda: deque(maxlen=_REMEMBERED))
-    scenes = 20 * _NEW_SCENES
+    scenes = _FIRST_SCENES
     while True:
         new = [example for _ in range(scenes) for example in composer.examples()]
         for example in new:

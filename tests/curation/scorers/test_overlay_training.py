@@ -1,0 +1,77 @@
+"""The overlay network's examples are labelled where they were drawn, and its training is one command."""
+
+import hashlib
+import json
+import shutil
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from PIL import ImageFont
+
+from curation.scorers.overlays._network import Network
+from curation.scorers.overlays.learning import footage, sprites, train
+from curation.scorers.overlays.learning.compose import Composer
+from curation.scorers.overlays.learning.footage import FrameLabels, Shot
+from curation.scorers.overlays.learning.scenes import Scenes
+from tests.curation.scorers.test_faces import with_two_faces
+from tests.media.packaged import film
+
+
+@pytest.fixture(scope="module")
+def fonts(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Pillow's own font under every name."""
+    folder = tmp_path_factory.mktemp("fonts")
+    for pattern in sprites.FONTS:
+        (folder / f"{pattern.replace('*', '')}.ttf").write_bytes(ImageFont.load_default(10).font_bytes)
+    return folder
+
+
+def test_whatever_is_composed_over_a_scene_is_labelled(fonts: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Scenes, "_add_signs", lambda *_: None)
+    grey = np.full((4, 288, 512), 90, np.uint8)
+    composer, labelled = Composer([Shot(grey, grey, {1: FrameLabels([], [], [], [])}, None, True)], fonts, 0), 0
+    for _ in range(60):
+        scene = composer.scene()
+        for number, labels in scene.labels.items():
+            rest = np.ones(scene.frames.shape[1:], bool)
+            for box in labels.overlays + labels.unknown:
+                box.of(rest)[:] = False
+            assert len(np.unique(scene.frames[number][rest])) <= 1
+            labelled += bool(labels.overlays)
+    assert 20 < labelled < 55
+
+
+def test_missing_fonts_are_named(tmp_path: Path) -> None:
+    with pytest.raises(FileNotFoundError, match="NotoColorEmoji"):
+        Composer([], tmp_path, 0)
+
+
+def test_training_resumes_and_scoring_computes_what_was_trained(
+    tmp_path: Path, fonts: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (videos := tmp_path / "videos").mkdir()
+    video = Path(shutil.copy(film("carphone_pristine.mp4"), videos))
+    shots = [{"span_s": [0, 2]}, {"span_s": [2, 4], "marks": [[0, 0, 20, 10]]}]
+    listed = tmp_path / "videos.json"
+    listed.write_text(json.dumps([{"sha256": hashlib.sha256(video.read_bytes()).hexdigest(), "shots": shots}]))
+    monkeypatch.setattr(footage, "VIDEOS", listed)
+    monkeypatch.setattr(footage, "YuNet", lambda **_: with_two_faces())
+    monkeypatch.setattr(train, "_FIRST_SCENES", 2)
+    monkeypatch.setattr(train, "_BATCH", 2)
+    weights, work = tmp_path / "weights.npz", tmp_path / "work"
+    for steps in (1, 2):
+        options = [videos, work, "--yunet", "unused", "--fonts", fonts, "-o", weights, "--steps", steps]
+        monkeypatch.setattr(sys, "argv", ["train", *map(str, options)])
+        train.main()
+        assert capsys.readouterr().out.startswith(f"step {steps} of {steps}")
+    trained = train.TorchNetwork().eval()
+    trained.load_state_dict(torch.load(work / "checkpoint.pt")[1])
+    planes = np.random.default_rng(0).integers(0, 256, (288, 512, 8), np.uint8)
+    masks, kinds = trained(torch.from_numpy(planes[None]))
+    found = Network(weights).predict([planes])
+    assert found.overlay.std() > 0.005
+    assert np.stack([found.overlay, found.face], 1) == pytest.approx(masks.sigmoid().detach().numpy(), abs=0.01)
+    assert found.kinds == pytest.approx(kinds.sigmoid().detach().numpy(), abs=0.01)
