@@ -1,5 +1,6 @@
 """Bars, logos and subtitles drawn over real footage stay outside the clean rectangle."""
 
+import functools
 import itertools
 import subprocess
 from pathlib import Path
@@ -12,22 +13,36 @@ from hypothesis import strategies as st
 
 from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip, Segment
+from curation.scorers.overlays._crop import best_rectangle, free_rectangles
+from curation.scorers.overlays._network import Network
 from curation.scorers.overlays.bars import Box, inside_bars
-from curation.scorers.overlays.overlays import SourceLayout, find_overlays, largest_rectangle, source_layout
+from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
 from curation.source import SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
-from tests.curation.scorers.test_quality import SHOTS, luma
+from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 from tests.media.packaged import film, rgb
 
 FRAME = Box(0, 0, 512, 288)
 
 
+@functools.cache
+def _search() -> OverlaySearch:
+    return OverlaySearch(Network(), PPOCRTextArea(surely=0.6).boxes)
+
+
+def findings(frames: np.ndarray, source: SourceLayout | None = None) -> Findings:
+    return _search().search(frames, FRAME, source)
+
+
 def clean(frames: np.ndarray, source: SourceLayout | None = None) -> Box:
-    return largest_rectangle(
-        FRAME, find_overlays(frames, FRAME, source, FastTextArea(canvas_px=FRAME.area, large=0.25).boxes)
-    )
+    return findings(frames, source).rectangle
+
+
+def is_kept(found: Findings) -> bool:
+    scores = found.kinds | {"overlay_left": found.left}
+    return found.rectangle.area >= 0.6 * FRAME.area and all(passes(*each) for each in scores.items())
 
 
 def write(frames: np.ndarray, text: str, x: int, y: int, size: float = 0.6) -> None:
@@ -38,6 +53,7 @@ def write(frames: np.ndarray, text: str, x: int, y: int, size: float = 0.6) -> N
 @pytest.mark.parametrize("shot", SHOTS)
 def test_clean_footage_is_not_cropped(shot: tuple[str, int]) -> None:
     assert inside_bars(luma(*shot)) == clean(luma(*shot)) == FRAME
+    assert is_kept(findings(luma(*shot)))
 
 
 @pytest.mark.parametrize("picture", [Box(0, 36, 512, 252), Box(175, 0, 337, 288), Box(40, 30, 472, 258)])
@@ -112,12 +128,76 @@ def test_text_that_moves_with_the_scene_stays() -> None:
 
 
 @given(st.lists(st.builds(Box, *[st.integers(0, 5)] * 4), max_size=6))
-def test_no_free_rectangle_is_larger(overlays: list[Box]) -> None:
+def test_every_free_rectangle_lies_in_one_that_is_found(overlays: list[Box]) -> None:
     every = itertools.starmap(Box, itertools.product(range(6), repeat=4))
     free = [box for box in every if not any(box.within(each).area for each in overlays)]
-    found = largest_rectangle(Box(0, 0, 5, 5), overlays)
-    assert found in free
-    assert found.area == max(box.area for box in free)
+    found = list(free_rectangles(Box(0, 0, 5, 5), overlays))
+    assert set(found) <= set(free)
+    assert all(any(box.within(each) == box for each in found) for box in free if box.area)
+
+
+def test_the_crop_goes_around_a_face_and_is_empty_if_it_cannot() -> None:
+    logo, face = Box(420, 0, 512, 30), Box(200, 10, 280, 110)
+    assert best_rectangle(FRAME, [logo], []) == Box(0, 30, 512, 288)
+    assert best_rectangle(FRAME, [logo], [face]) == Box(0, 0, 420, 288)
+    assert not best_rectangle(FRAME, [Box(100, 60, 400, 80)], [face]).area
+
+
+def test_a_real_face_is_not_cut_to_remove_a_logo() -> None:
+    frames = np.stack([cv2.resize(frame[60:240], (512, 288)) for frame in luma("carphone_pristine.mp4", 0)])
+    write(frames, "CHANNEL", 410, 36)
+    box = clean(frames)
+    assert box.top == 0
+    assert 350 < box.right <= 410
+
+
+def test_captions_that_change_with_every_frame_are_found() -> None:
+    frames = luma(*SHOTS[0]).copy()
+    for frame, word in zip(frames, ["EVERY", "WORD", "COMES", "ALL", "ALONE"], strict=True):
+        write(frame[None], word, 210, 250, 1)
+    assert 200 < clean(frames).bottom <= 230
+
+
+def test_a_large_title_drops_the_clip() -> None:
+    frames = luma(*SHOTS[0]).copy()
+    write(frames[2:], "SUMMER", 90, 130, 2.6)
+    write(frames[2:], "HOLIDAY", 90, 210, 2.6)
+    assert not is_kept(findings(frames))
+
+
+def test_picture_in_picture_drops_the_clip() -> None:
+    frames = luma(*SHOTS[1]).copy()
+    frames[:, 170:278, 310:502] = luma(*SHOTS[0], size=(192, 108))
+    assert not passes("inset", findings(frames).kinds["inset"])
+
+
+def test_a_photo_with_zoom_and_flashes_is_an_animated_still() -> None:
+    photo = luma(*SHOTS[1])[0]
+    frames = [cv2.add(warped(photo, -8 * k, -4 * k, 1 + 0.03 * k), 50 * (k == 3)) for k in range(6)]
+    assert not passes("animated_still", findings(np.stack(frames)).kinds["animated_still"])
+
+
+def curated(tmp_path: Path, filters: str) -> dict[str, float]:
+    options = ["-t", "3.5", "-an", "-vf", f"scale=640:360,{filters}", "-preset", "veryfast", "-threads", "1"]
+    subprocess.run(["ffmpeg", "-v", "error", "-i", film("bigbuckbunny.mp4"), *options, tmp_path / "a.mp4"], check=True)
+    segment, _ = SourceStage(SourceSettings(overlays=True)).run(tmp_path / "a.mp4")
+    assert isinstance(segment, Segment)
+    return segment.clips[0].row
+
+
+def test_a_banner_goes_with_its_background(tmp_path: Path) -> None:
+    banner = np.full((1, 90, 640, 3), (0, 0, 192), np.uint8)
+    write(banner, "MORNING REPORT", 30, 72, 0.9)
+    cv2.imwrite(str(tmp_path / "banner.png"), banner[0])
+    row = curated(tmp_path, f"null[scene];movie={tmp_path / 'banner.png'}[banner];[scene][banner]overlay=0:270")
+    assert 0.68 < row["clean_bottom"] <= 0.75
+    assert passes("overlay_left", row["overlay_left"])
+
+
+def test_scenery_before_a_fixed_camera_is_not_cropped(tmp_path: Path) -> None:
+    row = curated(tmp_path, "fps=12,fps=24")
+    assert (row["crop_area"], row["overlay_area"]) == (1, 0)
+    assert passes("overlay_left", row["overlay_left"])
 
 
 def test_text_area_is_per_frame_and_also_measured_inside_the_crop() -> None:
