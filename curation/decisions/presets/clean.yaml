@@ -1,14 +1,20 @@
 description: >-
-  Clips that are fit to train on. Bars, logos and subtitles are cropped away and repeated frames removed; what cannot be
-  repaired is dropped. All thresholds are absolute, so good footage loses nothing.
+  Clips that are fit to train on. Bars, overlays and repeated frames are removed; what cannot be repaired is dropped.
+  Thresholds are absolute, so no fixed fraction is dropped, but the scores make mistakes and some good clips are lost.
 # Chosen on the tuning part of tests/benchmarks/clean.py.
 crop: auto
 rules:
   continuity: {min: 0.7}
   black: {max: 0.1}
   exposure: {min: 0.2}
-  graphics: {max: 0.4}
-  split_screen: {max: 0.8}
+  overlay_left: {max: 0.6}
+  text_area: {max: 0.1}
+  title_card: {max: 0.7}
+  screen_recording: {max: 0.7}
+  graphics: {max: 0.5}
+  inset: {max: 0.8}
+  split_screen: {max: 0.93}
+  animated_still: {max: 0.9}
   slideshow: {max: 0.5}
   sharpness: {min: 0.28}
   shake: {max: 0.7}

@@ -4,13 +4,14 @@ That is a logistic regression on the `cues` of a region. tests/benchmarks/overla
 network was not trained on.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scorers.overlays._network import CELL_PX
 from curation.scorers.overlays._planes import Edges
 from curation.scorers.overlays.bars import Box, Luma
 
@@ -19,11 +20,25 @@ FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
 Masks = NDArray[np.float32]
 
 WEIGHTS = {
+    "bias": -2.93,
+    "peak": 0.63,
+    "text": 0.25,
+    "lasting_text": 1.25,
+    "faint_line": 2.49,
+    "shared_mark": 3.27,
+    "lone_shared_mark": 1.36,
+    "centred_line": 1.27,
+    "corner": 0.6,
+    "inner_shape": -0.31,
 }
 _OUTLINE, _FAINT_OUTLINE = 0.45, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
 _MOST_REGIONS = 12
 _AROUND_PX = 48, 16
 _BORDER = 0.25  # of the side
+_CHANGE_LEVELS = 25
+_WIDE = 0.3  # of the width
+_SHARED_LEVELS, _SHARED_FACTOR = 0.8, 8  # a mark's detail exceeds this sum of levels and of the usual detail
+_SEAM_LEVELS, _PLATE_REACH = 6, 0.2  # the reach is of the height
 _FINE = 4  # masks are enlarged so many times, to find edges inside their cells
 
 
@@ -42,22 +57,32 @@ class Region:
 
 def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box, find_text: FindText) -> list[Region]:
     """`masks` cover `picture` in each of the frames. `shared`: see `shared_edges`."""
+    mean = _sharpened_mean(frames)
+    wide = _wide_lines(mean, picture, find_text)
+    marks = [] if shared is None else _shared_marks(masks, shared, picture)
     found = list(patches(masks, masks.max(axis=0) / _OUTLINE, picture))
-    faint = patches(masks, masks.mean(axis=0) / _FAINT_OUTLINE, picture)
-    found += [(box, peaks) for box, peaks in faint if not any(box.within(other).area for other, _ in found)]
+    for box, peaks in (*patches(masks, masks.mean(axis=0) / _FAINT_OUTLINE, picture), *marks):
+        if not _touches(box, (other for other, _ in found)):
+            found.append((box, peaks))
+    found = sorted(found, key=lambda patch: -patch[1].max())[:_MOST_REGIONS]
+    found += [(line, np.zeros(1, np.float32)) for line in wide if not _touches(line, (box for box, _ in found))]
     regions = []
-    for box, peaks in sorted(found, key=lambda patch: -patch[1].max())[:_MOST_REGIONS]:
-        near = box.grown(*_AROUND_PX).within(picture)
-        lines = _lines(near.of(frames[peaks.argmax()]), near, box, find_text) if peaks.max() > _OUTLINE else []
-        lasting = []
-        if peaks.mean() > _FAINT_OUTLINE:
-            lasting = _lines(_sharpened_mean(near.of(frames)), near, box, find_text)
-        edges = np.array([box, *lines, *lasting])
+    for box, peaks in found:
+        frame = frames[peaks.argmax()]
+        lines = _lines(frame, box, picture, find_text) if peaks.max() > _OUTLINE or box in wide else []
+        lasting = _lines(mean, box, picture, find_text) if peaks.mean() > _FAINT_OUTLINE else []
+        own_wide = [line for line in wide if _touches(line, [box])]
+        lasting += own_wide
+        own_marks = [mark for mark, _ in marks if _touches(mark, [box])]
+        edges = np.array([box, *lines, *lasting, *own_marks])
         whole = Box(*edges[:, :2].min(axis=0).tolist(), *edges[:, 2:].max(axis=0).tolist())
-        cues = {"peak": _log_odds(peaks.max()), "mean": _log_odds(peaks.mean()), "bias": 1.0}
-        cues |= {"text": float(bool(lines)), "lasting_text": float(bool(lasting))}
-        cues["shared"] = 0.0 if shared is None else _prominence(shared, box, picture)
-        regions.append(Region(whole, cues | _place(whole, picture, is_text=bool(lines or lasting))))
+        cues = {"bias": 1.0, "peak": _log_odds(peaks.max()), "text": bool(lines), "lasting_text": bool(lasting)}
+        scene_changes = np.median(np.ptp(whole.of(frames), axis=0)) > _CHANGE_LEVELS
+        cues["faint_line"] = bool(own_wide and scene_changes and not lines)
+        cues["shared_mark"] = bool(own_marks)
+        cues["lone_shared_mark"] = bool(own_marks) and _is_lone(shared, own_marks, picture)
+        cues |= _place(whole, picture, is_text=bool(lines or lasting))
+        regions.append(Region(_with_plate(whole, frame, picture) if lines else whole, cues))
     return regions
 
 
@@ -74,12 +99,63 @@ def patches(masks: Masks, level: Masks, picture: Box) -> Iterator[tuple[Box, Mas
             yield box.moved(picture.left, picture.top), np.sort(masks[:, cells == label])[:, -3:].mean(axis=1)
 
 
-def _lines(image: Luma, near: Box, box: Box, find_text: FindText) -> list[Box]:
-    """The lines of text in an image of `near` that the box covers a good part of."""
-    padded = np.pad(image, ((0, -near.height % 32), (0, -near.width % 32)), "edge")  # PP-OCR would stretch it
+def _touches(box: Box, others: Iterable[Box]) -> bool:
+    return any(box.within(other).area for other in others)
+
+
+def _read(image: Luma, find_text: FindText) -> list[Box]:
+    padded = np.pad(image, [(0, -side % 32) for side in image.shape], "edge")  # PP-OCR would stretch it
     found = map(cv2.boundingRect, find_text(cv2.cvtColor(padded, cv2.COLOR_GRAY2RGB)))
-    lines = (Box(x, y, x + width, y + height).moved(near.left, near.top) for x, y, width, height in found)
+    return [Box(x, y, x + width, y + height) for x, y, width, height in found]
+
+
+def _lines(frame: Luma, box: Box, picture: Box, find_text: FindText) -> list[Box]:
+    """The lines of text that the box covers a good part of."""
+    near = box.grown(*_AROUND_PX).within(picture)
+    lines = (line.moved(near.left, near.top).within(picture) for line in _read(near.of(frame), find_text))
     return [line for line in lines if 5 * line.within(box).area > line.area]
+
+
+def _wide_lines(mean: Luma, picture: Box, find_text: FindText) -> list[Box]:
+    """A stock library's mark can be too faint for the network. It is large, so half the size shows it."""
+    halves = _read(cv2.resize(picture.of(mean), None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA), find_text)
+    lines = (Box(*(2 * edge for edge in half)).moved(picture.left, picture.top).within(picture) for half in halves)
+    return [line for line in lines if line.width > max(_WIDE * picture.width, 3 * line.height)]
+
+
+def _shared_marks(masks: Masks, shared: Edges, picture: Box) -> list[tuple[Box, Masks]]:
+    """Patches near a corner that stand out in the detail that the source's shots share."""
+    detail = np.zeros((picture.height, picture.width), np.float32)
+    detail[4:-4, 4:-4] = np.abs(picture.of(shared))[4:-4, 4:-4]  # the seams of bars are shared, too
+    cells = cv2.blur(cv2.resize(detail, masks.shape[:0:-1], interpolation=cv2.INTER_AREA), (2, 2))
+    found = patches(masks, cells / (_SHARED_LEVELS + _SHARED_FACTOR * np.percentile(cells, 85)), picture)
+    in_corners = (patch for patch in found if _place(patch[0], picture, is_text=False)["corner"])
+    return [(box, peaks) for box, peaks in in_corners if min(box.width, box.height) > CELL_PX]
+
+
+def _is_lone(shared: Edges | None, marks: Sequence[Box], picture: Box) -> bool:
+    """Whether the marks have most of the shared detail. Before a fixed camera, the scenery has."""
+    assert shared is not None
+    inside = sum(np.abs(mark.of(shared)).sum() for mark in marks)
+    return bool(2 * inside > np.abs(picture.grown(-4, -4).of(shared)).sum())
+
+
+def _with_plate(box: Box, frame: Luma, picture: Box) -> Box:
+    """Text with the banner behind it: plain rows above or below, up to a straight edge along all of it."""
+    rows = Box(box.left, picture.top, box.right, picture.bottom).of(frame).astype(np.int16)
+    is_plain = (np.abs(np.diff(rows)) <= 2).mean(axis=1) > 0.95
+    is_seam = np.pad((np.abs(rows[2:] - rows[:-2]) > _SEAM_LEVELS).mean(axis=1) > 0.8, 1)
+
+    def end(start: int, step: int) -> int:
+        for row in range(start, start + step * round(_PLATE_REACH * len(rows)), step):
+            if not 0 <= row < len(rows) or not (is_plain[row] or is_seam[row]):
+                break
+            if is_seam[row]:
+                return row + step
+        return start
+
+    top, bottom = end(box.top - picture.top, -1), end(box.bottom - picture.top, 1)
+    return Box(box.left, picture.top + top, box.right, picture.top + bottom)
 
 
 def _sharpened_mean(frames: Luma) -> Luma:
@@ -87,12 +163,6 @@ def _sharpened_mean(frames: Luma) -> Luma:
     mean = frames.mean(axis=0, dtype=np.float32)
     image: Luma = (64 + 3.5 * mean - 3 * cv2.blur(mean, (11, 11))).clip(0, 255).astype(np.uint8)
     return image
-
-
-def _prominence(shared: Edges, box: Box, picture: Box) -> float:
-    """Log of how much more detail the source's shots share in the box than in the whole image."""
-    inside, everywhere = (float(np.abs(each.of(shared)).mean()) + 0.05 for each in (box, picture))
-    return float(np.clip(np.log(inside / everywhere), -1, 3))
 
 
 def _place(box: Box, picture: Box, *, is_text: bool) -> dict[str, float]:
@@ -107,5 +177,5 @@ def _place(box: Box, picture: Box, *, is_text: bool) -> dict[str, float]:
 
 
 def _log_odds(probability: float) -> float:
-    bounded = min(max(float(probability), 0.02), 0.998)
+    bounded = min(max(float(probability), 0.2), 0.998)
     return float(np.log(bounded / (1 - bounded)))

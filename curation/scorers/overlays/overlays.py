@@ -1,7 +1,7 @@
 """What was laid over a clip's scene, the rectangle to keep, and what is left in it.
 
-Frames are (N, H, W) full-range luma at 2 fps, of about 512x288 pixels. The constants were chosen on videos of the tuning
-part of tests/benchmarks/clean.py that the network was not trained on.
+Frames are (N, H, W) full-range luma at 2 fps, of about 512x288 pixels. The constants were chosen on videos of the
+tuning part of tests/benchmarks/clean.py that the network was not trained on.
 """
 
 from collections.abc import Sequence
@@ -13,13 +13,15 @@ import numpy as np
 from curation.scorers.overlays._crop import best_rectangle
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
-from curation.scorers.overlays._regions import FindText, Region, find_regions, patches
+from curation.scorers.overlays._regions import Region, find_regions, patches
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
+from curation.scorers.text.text_area import PPOCRTextArea
 
-_CERTAIN = 0.65  # the probability from which an overlay is cropped away
+_CERTAIN = 0.7  # the probability from which an overlay is cropped away
 _FRAMES, _CHECKED_FRAMES = 20, 3
 _MARGIN_PX = 6
-_FACE, _SMALLEST_FACE = 0.5, 0.004  # probability, and fraction of the image
+_SURE_TEXT = 0.6
+_FACE, _SMALLEST_FACE = 0.35, 0.002  # probability, and fraction of the image
 _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
 
 
@@ -59,8 +61,8 @@ class Findings:
 class OverlaySearch:
     """Looks at clips of two frames or more."""
 
-    def __init__(self, network: Network, find_text: FindText) -> None:
-        self._network, self._find_text = network, find_text
+    def __init__(self, network: Network) -> None:
+        self._network, self._find_text = network, PPOCRTextArea(surely=_SURE_TEXT).boxes
 
     def search(self, frames: Luma, picture: Box, source: SourceLayout | None) -> Findings:
         """`picture`: the image inside the bars."""

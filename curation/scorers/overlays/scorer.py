@@ -63,9 +63,8 @@ class Overlays(BuiltIn):
     def setup(self, context: Context) -> None:
         from curation.scorers.overlays._network import Network
         from curation.scorers.overlays.overlays import OverlaySearch
-        from curation.scorers.text.text_area import PPOCRTextArea
 
-        self._search = OverlaySearch(Network(), PPOCRTextArea(surely=0.6).boxes)
+        self._search = OverlaySearch(Network())
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]

@@ -16,7 +16,7 @@ from tests.media.packaged import rgb
 class TwoFaces:
     """In place of OpenCV's detector: one of a quarter of the image's sides, and a larger one half outside it."""
 
-    def setInputSize(self, size: list[int]) -> None:
+    def setInputSize(self, size: list[int]) -> None:  # noqa: N802
         self._size = size
 
     def detect(self, image: np.ndarray) -> tuple[int, np.ndarray | None]:
@@ -55,5 +55,8 @@ def test_yunet_finds_the_man_in_the_car_and_nobody_in_the_meadow() -> None:
     if problem := check(choices)[0].problem:
         pytest.skip(problem)
     model = load(choices["faces"])
-    assert scored(model, rgb("carphone_pristine.mp4", 5)) == {"faces": [1], "face_area": [pytest.approx(0.11, abs=0.05)]}
+    assert scored(model, rgb("carphone_pristine.mp4", 5)) == {
+        "faces": [1],
+        "face_area": [pytest.approx(0.11, abs=0.05)],
+    }
     assert scored(model, rgb("bigbuckbunny.mp4", 0)) == {"faces": [0], "face_area": [0]}

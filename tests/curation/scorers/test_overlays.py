@@ -29,7 +29,7 @@ FRAME = Box(0, 0, 512, 288)
 
 @functools.cache
 def _search() -> OverlaySearch:
-    return OverlaySearch(Network(), PPOCRTextArea(surely=0.6).boxes)
+    return OverlaySearch(Network())
 
 
 def findings(frames: np.ndarray, source: SourceLayout | None = None) -> Findings:
@@ -172,7 +172,7 @@ def test_picture_in_picture_drops_the_clip() -> None:
 
 
 def test_a_photo_with_zoom_and_flashes_is_an_animated_still() -> None:
-    photo = luma(*SHOTS[1])[0]
+    photo = luma(*SHOTS[0])[0]
     frames = [cv2.add(warped(photo, -8 * k, -4 * k, 1 + 0.03 * k), 50 * (k == 3)) for k in range(6)]
     assert not passes("animated_still", findings(np.stack(frames)).kinds["animated_still"])
 

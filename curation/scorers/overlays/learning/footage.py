@@ -99,13 +99,14 @@ def read_shots(folder: Path, yunet: Path, cache: Path) -> Iterator[list[Shot]]:
         if video := listed.pop(hashlib.sha256(path.read_bytes()).hexdigest(), None):
             kept = cache / f"{hashlib.sha256(json.dumps(video).encode()).hexdigest()[:16]}.pickle"
             if not kept.exists():
-                frames = _decoded(path, max(shot["span_s"][1] for shot in video["shots"]))
+                frames = decoded(path, max(shot["span_s"][1] for shot in video["shots"]))
                 kept.with_suffix(".part").write_bytes(pickle.dumps(list(labeller.shots(frames, video))))
                 kept.with_suffix(".part").replace(kept)
             yield pickle.loads(kept.read_bytes())
 
 
-def _decoded(path: Path, until_s: float) -> Luma:
+def decoded(path: Path, until_s: float) -> Luma:
+    """The frames that scorers get, from the video's start."""
     info = probe(path)
     frames = FilmFrames(info)
     grid = frames.grid(FPS)[: round(FPS * max(until_s, 16)) + 1]  # later frames show what the video's shots share

@@ -224,7 +224,7 @@ def main() -> None:
     parser.add_argument("--yunet", type=Path, required=True, help="the face detector that labels faces")
     parser.add_argument("--fonts", type=Path, default=Path("/usr/share/fonts"))
     parser.add_argument("-o", "--output", type=Path, default=_network.WEIGHTS)
-    parser.add_argument("--steps", type=int, default=7000)
+    parser.add_argument("--steps", type=int, default=4150)
     parser.add_argument("--minutes", type=float, default=float("inf"), help="stop after so long, to resume later")
     train(parser.parse_args())
 
