@@ -13,7 +13,7 @@ rules:
   screen_recording: {max: 0.7}
   graphics: {max: 0.5}
   inset: {max: 0.8}
-  split_screen: {max: 0.93}
+  split_screen: {max: 0.8}
   animated_still: {max: 0.9}
   slideshow: {max: 0.5}
   sharpness: {min: 0.28}

@@ -36,6 +36,7 @@ _MOST_REGIONS = 12
 _AROUND_PX = 48, 16
 _BORDER = 0.25  # of the side
 _CHANGE_LEVELS = 25
+_SAME = 0.25  # correlation
 _WIDE = 0.3  # of the width
 _SHARED_LEVELS, _SHARED_FACTOR = 0.8, 8  # a mark's detail exceeds this sum of levels and of the usual detail
 _SEAM_LEVELS, _PLATE_REACH = 6, 0.2  # the reach is of the height
@@ -59,7 +60,7 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
     """`masks` cover `picture` in each of the frames. `shared`: see `shared_edges`."""
     mean = _sharpened_mean(frames)
     wide = _wide_lines(mean, picture, find_text)
-    marks = [] if shared is None else _shared_marks(masks, shared, picture)
+    marks = [] if shared is None else _shared_marks(masks, mean, shared, picture)
     found = list(patches(masks, masks.max(axis=0) / _OUTLINE, picture))
     for box, peaks in (*patches(masks, masks.mean(axis=0) / _FAINT_OUTLINE, picture), *marks):
         if not _touches(box, (other for other, _ in found)):
@@ -123,14 +124,22 @@ def _wide_lines(mean: Luma, picture: Box, find_text: FindText) -> list[Box]:
     return [line for line in lines if line.width > max(_WIDE * picture.width, 3 * line.height)]
 
 
-def _shared_marks(masks: Masks, shared: Edges, picture: Box) -> list[tuple[Box, Masks]]:
+def _shared_marks(masks: Masks, mean: Luma, shared: Edges, picture: Box) -> list[tuple[Box, Masks]]:
     """Patches near a corner that stand out in the detail that the source's shots share."""
     detail = np.zeros((picture.height, picture.width), np.float32)
     detail[4:-4, 4:-4] = np.abs(picture.of(shared))[4:-4, 4:-4]  # the seams of bars are shared, too
     cells = cv2.blur(cv2.resize(detail, masks.shape[:0:-1], interpolation=cv2.INTER_AREA), (2, 2))
     found = patches(masks, cells / (_SHARED_LEVELS + _SHARED_FACTOR * np.percentile(cells, 85)), picture)
     in_corners = (patch for patch in found if _place(patch[0], picture, is_text=False)["corner"])
-    return [(box, peaks) for box, peaks in in_corners if min(box.width, box.height) > CELL_PX]
+    return [
+        (box, peaks) for box, peaks in in_corners if min(box.width, box.height) > CELL_PX and _shows(mean, shared, box)
+    ]
+
+
+def _shows(mean: Luma, shared: Edges, box: Box) -> bool:
+    """Whether this clip has the shared detail; some shots of a source have no logo."""
+    own = box.of(mean).astype(np.float32) - cv2.blur(box.of(mean), (5, 5))
+    return bool(cv2.matchTemplate(own, box.of(shared).astype(np.float32), cv2.TM_CCORR_NORMED).item() > _SAME)
 
 
 def _is_lone(shared: Edges | None, marks: Sequence[Box], picture: Box) -> bool:

@@ -92,4 +92,5 @@ class OverlaySearch:
 
 def _faces(seen: Prediction, picture: Box) -> list[Box]:
     found = patches(seen.face, seen.face.mean(axis=0) / _FACE, picture)
-    return [box for box, _ in found if box.area > _SMALLEST_FACE * picture.area]
+    faces = (box for box, _ in found if box.area > _SMALLEST_FACE * picture.area)
+    return [box.grown(box.width // 8, box.height // 8) for box in faces]  # the mask is smaller than the head

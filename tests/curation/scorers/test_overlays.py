@@ -145,10 +145,10 @@ def test_the_crop_goes_around_a_face_and_is_empty_if_it_cannot() -> None:
 
 def test_a_real_face_is_not_cut_to_remove_a_logo() -> None:
     frames = np.stack([cv2.resize(frame[60:240], (512, 288)) for frame in luma("carphone_pristine.mp4", 0)])
-    write(frames, "CHANNEL", 410, 36)
+    write(frames, "CHANNEL", 20, 36)
     box = clean(frames)
     assert box.top == 0
-    assert 350 < box.right <= 410
+    assert 100 <= box.left < 170
 
 
 def test_captions_that_change_with_every_frame_are_found() -> None:
