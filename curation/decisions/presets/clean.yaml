@@ -19,5 +19,6 @@ rules:
   sharpness: {min: 0.28}
   shake: {max: 0.7}
   true_fps: {min: 9.9}
+  scan: {not_in: [interlaced], on_error: keep}
   copies: {keep: best}
 on_error: drop
