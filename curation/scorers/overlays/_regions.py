@@ -35,8 +35,8 @@ _OUTLINE, _FAINT_OUTLINE = 0.45, 0.17  # probabilities at a region's edge: in an
 _MOST_REGIONS = 12
 _AROUND_PX = 48, 16
 _BORDER = 0.25  # of the side
-_CHANGE_LEVELS = 25
-_SAME = 0.25  # correlation
+_CHANGE_LEVELS = 25  # of the scene behind a faint line, over the clip
+_SAME = 0.25  # correlation of a shared mark with a clip that shows it
 _WIDE = 0.3  # of the width
 _SHARED_LEVELS, _SHARED_FACTOR = 0.8, 8  # a mark's detail exceeds this sum of levels and of the usual detail
 _SEAM_LEVELS, _PLATE_REACH = 6, 0.2  # the reach is of the height
@@ -121,7 +121,7 @@ def _wide_lines(mean: Luma, picture: Box, find_text: FindText) -> list[Box]:
     """A stock library's mark can be too faint for the network. It is large, so half the size shows it."""
     halves = _read(cv2.resize(picture.of(mean), None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA), find_text)
     lines = (Box(*(2 * edge for edge in half)).moved(picture.left, picture.top).within(picture) for half in halves)
-    return [line for line in lines if line.width > max(_WIDE * picture.width, 3 * line.height)]
+    return [line for line in lines if line.area and line.width > max(_WIDE * picture.width, 3 * line.height)]
 
 
 def _shared_marks(masks: Masks, mean: Luma, shared: Edges, picture: Box) -> list[tuple[Box, Masks]]:
