@@ -21,7 +21,8 @@ _LONGEST_HOLD = 6  # frames; an image that stays longer is a pause, not a lower 
 _NOISE = 1.0  # grey levels by which coding may change a repeat; less is no motion
 _REPEAT = 0.4  # the most that a repeat changes, as a fraction of the motion around it
 _KEYFRAME_NOISE = 4.0  # grey levels by which a repeat may change that is coded afresh
-_MAX_KEYFRAMES = 0.2  # fraction of the repeats that may be such
+_MAX_NOISY = 0.5  # fraction of the repeats that may be such
+_MAX_KEYFRAMES = 0.2  # fraction that may, besides, change nearly as much as the frames around them
 _MIN_MOVING, _MIN_MOVING_FRAMES = 0.25, 12  # of a clip, for its pattern to be known
 _MIN_REPEATS, _MIN_REPEAT_FRAMES = 0.035, 3  # of the moving frames; 24 in 25 fps has 0.04
 _MAX_LEFT = 0.2  # fraction of the repeats that may lie outside the pattern
@@ -108,10 +109,15 @@ def _small(frame: np.ndarray) -> np.ndarray:
     return cv2.resize(frame, (max(1, width // factor), max(1, height // factor)), interpolation=cv2.INTER_AREA)
 
 
+def _motion_around(changes: Changes) -> Changes:
+    """Per frame, the largest change before it or the largest after it, whichever is smaller."""
+    largest = sliding_window_view(np.pad(changes, _LONGEST_HOLD, "reflect"), _LONGEST_HOLD).max(axis=1)
+    return np.asarray(np.minimum(largest[: len(changes)], largest[_LONGEST_HOLD + 1 :]))
+
+
 def _moving_and_unchanged(changes: Changes) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
     """Per frame: whether something moves both before and after it, and whether it shows nothing new."""
-    largest = sliding_window_view(np.pad(changes, _LONGEST_HOLD, "reflect"), _LONGEST_HOLD).max(axis=1)
-    around = np.minimum(largest[: len(changes)], largest[_LONGEST_HOLD + 1 :])
+    around = _motion_around(changes)
     moving = around > _NOISE
     moving[0] = False
     return moving, changes < np.where(moving, np.minimum(_REPEAT * around, _NOISE), _NOISE)
@@ -163,7 +169,11 @@ def _are_repeats(changes: Changes, dropped: NDArray[np.int64], unchanged: NDArra
     doubtful = np.flatnonzero(~unchanged[dropped])
     if not len(doubtful):
         return True
-    if len(doubtful) > _MAX_KEYFRAMES * len(dropped) or changes[dropped[doubtful]].max() > _KEYFRAME_NOISE:
+    noisy = dropped[doubtful]
+    if len(noisy) > _MAX_NOISY * len(dropped) or changes[noisy].max() > _KEYFRAME_NOISE:
+        return False
+    like_motion = changes[noisy] >= _REPEAT * _motion_around(changes)[noisy]
+    if like_motion.sum() > _MAX_KEYFRAMES * len(dropped):
         return False
     gaps = np.diff(dropped)
     beside = np.pad(gaps, 1, "edge")[np.append(doubtful, doubtful + 1)]
