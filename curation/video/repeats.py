@@ -38,7 +38,7 @@ _NEAR = 0.1  # relative distance of a conversion that is tried from the measured
 _ROUNDED = 0.002  # relative distance from a whole or an NTSC rate that is taken for it
 _ANIMATION_FPS = (8, 25 / 3, 12)  # drawings on threes and on twos
 
-_TRIMMED = 0.45  # the most that it costs to drop a frame at an end; a real frame inside costs about 1
+_TRIMMED = 0.6  # the most that it costs to drop a frame at an end: more than a noisy repeat, less than a real frame (1)
 _CADENCE = 0.7  # weight of the other cycles in a frame's novelty
 _DRIFT = 0.1  # cost of each output frame, beyond the first, that a frame is from its even place
 
