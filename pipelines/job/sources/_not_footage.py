@@ -69,7 +69,9 @@ class NotFootage:
         for folder in self._datasets:
             say(f"{folder}: is a dataset, so its clips are left out; to curate them again, name {folder}/shards/NAME")
         if self._unfinished:
-            say(f"{self._top}: left out {len(self._unfinished)} unfinished downloads, such as {self._unfinished[0]}")
+            number = len(self._unfinished)
+            what = f"{number} unfinished downloads, such as" if number > 1 else "the unfinished download"
+            say(f"{self._top}: left out {what} {self._unfinished[0]}")
         if self._split:
             say(f"{self._top}: left out {self._split} clips that `clipmill clip` has cut out of its other videos")
 

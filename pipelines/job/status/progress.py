@@ -123,7 +123,8 @@ def retry_advice(sources: pa.Table) -> str | None:
     failed = {reason: number for status, reason, number in _outcomes(sources) if status == "failed"}
     advice = []
     if number := failed.get("fetch_failed"):
-        advice.append(f"{number} downloads failed; running the same command again retries them")
+        downloads = "1 download" if number == 1 else f"{number} downloads"
+        advice.append(f"{downloads} failed; run the same command again to retry")
     if number := failed.get("crashed", 0) + failed.get("timeout", 0):
         advice.append(f"{number} videos crashed or timed out; --retry-failed tries them again")
     return "; ".join(advice) or None
