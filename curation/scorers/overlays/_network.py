@@ -140,8 +140,10 @@ class _Graph:
         return op.relu(x) if layer.hidden else x
 
     def doubled(self, x: Any) -> Any:
-        return self._op.interpolate(x, np.float32([2, 2]), "nearest", "scales", axes=np.int64([2, 3]))
+        return self._op.interpolate(
+            x, np.array([2, 2], np.float32), "nearest", "scales", axes=np.array([2, 3], np.int64)
+        )
 
     def pooled(self, x: Any) -> Any:
-        op, axes = self._op, np.int64([2, 3])
+        op, axes = self._op, np.array([2, 3], np.int64)
         return op.concat([op.reduce_mean(x, axes, True), op.reduce_max(x, axes, True)], 1)

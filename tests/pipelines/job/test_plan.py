@@ -56,12 +56,12 @@ def test_pools_that_the_spec_leaves_open_are_planned_by_their_cost(sample: Datas
 def test_the_steps_after_scoring_are_counted_and_the_drivers_do_not_shrink_with_more_nodes(sample: Dataset) -> None:
     boxed = {"width": 640, "height": 480, "frames": 100, "rate_fps": 25.0, "picture_area": 0.5, "crop_area": 0.5}
     boxed |= {"crop_left": 0.0, "crop_top": 0.25, "crop_right": 1.0, "crop_bottom": 0.75}
-    in_header = boxed | {"crop_top": 0.0, "codec": "h264"}
+    at_the_bottom = boxed | {"crop_top": 0.0, "codec": "h264"}
     first, second, *others = sample.clips().to_pylist()
-    rows = [first | boxed, second | in_header, *others]
+    rows = [first | boxed, second | at_the_bottom, *others]
     sample.storage.write("clips/part-00000.parquet", parquet_bytes(pa.Table.from_pylist(rows, CLIPS)))
     rates = measured(sample)
-    assert (rates.sources, rates.small_bytes, rates.cropped_pixels) == pytest.approx((0.01, 100, 640 * 240))
+    assert (rates.sources, rates.small_bytes, rates.cropped_pixels) == pytest.approx((0.01, 100, 640 * (240 + 360)))
     cropping = parse_spec({"input": {"uris": ["x"]}, "decision": {"crop": "auto"}}, "test")
     few, many = (make_plan(cropping, rates, 1e4, Node(), nodes=nodes) for nodes in (1, 10))
     for (step, long), (_, short) in zip(few.after, many.after, strict=True):

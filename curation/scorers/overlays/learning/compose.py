@@ -256,7 +256,8 @@ class Composer:
 
 def _degraded(frame: Luma, softness: float, quality: int) -> Luma:
     soft = cv2.GaussianBlur(frame, (0, 0), softness) if softness else frame
-    return cv2.imdecode(cv2.imencode(".jpg", soft, [cv2.IMWRITE_JPEG_QUALITY, quality])[1], cv2.IMREAD_GRAYSCALE)
+    jpeg = cv2.imencode(".jpg", soft, [cv2.IMWRITE_JPEG_QUALITY, quality])[1]
+    return np.asarray(cv2.imdecode(jpeg, cv2.IMREAD_GRAYSCALE), np.uint8)
 
 
 def _masks(labels: FrameLabels, frame: Box) -> NDArray[np.float32]:

@@ -178,10 +178,9 @@ class Scenes:
         for _ in range(random.randint(1, 3)):
             size = random.uniform(8, 36)
             sign = random.choice([self._sprites.emblem(1.5 * size), self._sprites.text(size, 2, random.randint(1, 3))])
-            corners = np.array([(0, 0), (1, 0), (1, 1), (0, 1)], np.float32) * np.float32(sign.shape[1::-1])
-            slanted = corners + np.float32([[random.uniform(0, 0.2) for _ in "xy"] for _ in corners]) * (
-                corners[2] - 2 * corners
-            )
+            corners = np.array([(0, 0), (1, 0), (1, 1), (0, 1)], np.float32) * np.array(sign.shape[1::-1], np.float32)
+            inward = np.array([[random.uniform(0, 0.2) for _ in "xy"] for _ in corners], np.float32)
+            slanted = corners + inward * (corners[2] - 2 * corners)
             sign = cv2.warpPerspective(sign, cv2.getPerspectiveTransform(corners, slanted), sign.shape[1::-1])
             sign = turned(sign, random.choice([-1, 1]) * random.uniform(4 if is_fixed else 0, 20))
             sign = cv2.GaussianBlur(sign, (0, 0), random.uniform(0.4, 1.1))
