@@ -199,7 +199,7 @@ def _ink(text: str, font: ImageFont.FreeTypeFont) -> NDArray[np.float32]:
     mask = font.getmask(text, "L")
     if min(mask.size) < 2:  # the font has no such letter
         return np.ones((_DRAWN_PX, _DRAWN_PX), np.float32)
-    return np.frombuffer(bytes(mask), np.uint8).reshape(mask.size[::-1]).astype(np.float32) / 255
+    return (np.frombuffer(bytes(mask), np.uint8).reshape(mask.size[::-1]) / 255).astype(np.float32)
 
 
 @functools.cache
