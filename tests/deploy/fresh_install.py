@@ -89,7 +89,7 @@ def main(forms: tuple[str, ...], python: str) -> None:
 def find_python(folder: Path, version: str) -> str:
     """An installed interpreter of that version, or else conda-forge's."""
     with suppress(subprocess.CalledProcessError):
-        return _uv(folder, "python", "find", "--no-python-downloads", version).strip()
+        return _uv(folder, "python", "find", "--system", "--no-python-downloads", version).strip()
     if not shutil.which("micromamba"):
         raise click.ClickException(f"no Python {version} is installed; get one with: uv python install {version}")
     channel = ("--override-channels", "-c", "conda-forge")
