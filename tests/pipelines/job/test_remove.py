@@ -154,7 +154,7 @@ def test_an_archive_member_and_a_video_with_spans_stay_out_and_the_card_loses_th
     listed, out = tmp_path / "list.csv", tmp_path / "out"
     listed.write_text(rows)
     curated(listed, out)
-    assert "license:\n- cc-by-4.0\n- cc0-1.0\n- mit\n" in (out / "shards/default/README.md").read_text()
+    assert "license: [cc-by-4.0, cc0-1.0, mit]\n" in (out / "shards/default/README.md").read_text()
     needles = traces(out)
     for archive in ("all.zip", str(tmp_path / "all.zip")):
         assert clipmill.remove(out, archive, dry_run=True).sources == (f"zip://takedown.mp4::{tmp_path}/all.zip",)
@@ -163,7 +163,7 @@ def test_an_archive_member_and_a_video_with_spans_stay_out_and_the_card_loses_th
     assert "a.mp4" not in listing
     assert "<b>takedown.mp4</b>" in (out / "report.html").read_text()
     assert len(clipmill.remove(out, ["takedown.mp4", "a.mp4"]).sources) == 2
-    assert "license:\n- cc-by-4.0\ntask" in (out / "shards/default/README.md").read_text()
+    assert "license: [cc-by-4.0]\ntask" in (out / "shards/default/README.md").read_text()
     listed.write_text(rows.replace("0,1,MIT", "0.5,1.5,MIT"))
     assert curated(listed, out).sources()["source_uri"].to_pylist() == [f"{original}/videos/c.mp4"]
     assert files_with(out, needles) == {"removed.jsonl"}

@@ -128,7 +128,8 @@ def test_no_kill_loses_a_score_or_has_it_measured_twice(
     monkeypatch.setattr("pipelines.job.score.told", lambda *_: nullcontext())
     monkeypatch.setattr("pipelines.job.score.finish", lambda *_, **__: None)  # tested with jobs
     monkeypatch.setattr(
-        "pipelines.job._stored_clips._measures", lambda *_, **__: {"motion_coarse": Measure("motion", "farneback")}
+        "pipelines.job._stored_clips.measures_of_tasks",
+        lambda *_, **__: {"motion_coarse": Measure("motion", "farneback")},
     )
 
     def run(out: Path) -> None:
