@@ -108,8 +108,13 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
         work = survey(named, dataset, spec.input.retry_failed)
     work = after(work, *changed_files(work, dataset, spec.input.fps, compared))
     duplicates = find_duplicates(work.alike, work.curated) if work.pending else {}
-    named.remarks += named.parts.borrow(work.stored_duplicates() | duplicates)
-    work = after(work, *named.parts.compare())
+    known = work.stored_duplicates() | duplicates
+    named.remarks += named.parts.borrow(known)
+    described_anew, remarks = named.parts.compare()
+    work = after(work, described_anew, remarks)
+    if described_anew:  # they are pending only now, and may be copies of each other
+        duplicates = find_duplicates(work.alike, work.curated)
+        named.remarks += named.parts.borrow({copy: first for copy, first in duplicates.items() if copy not in known})
     work.duplicates = duplicates
     return work
 
