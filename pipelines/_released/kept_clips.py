@@ -1,5 +1,7 @@
 """The clips of a decision as SQL relations. Exports now start from `pipelines.catalog.clips.Clips`."""
 
+from __future__ import annotations
+
 import duckdb
 
 from pipelines.catalog.clips import open_clips
