@@ -1,10 +1,10 @@
 """Released entry points that jobs no longer use, under their released names."""
 
-from pipelines.job.graph import plan_pools
 from pipelines.job.processes import suffice
 from pipelines.job.survey import gather, survey
 
 from pipelines.catalog.dataset import Dataset
+from pipelines.job.execution.pools import plan_pools
 from tests.pipelines.job.jobs import job
 
 
