@@ -149,7 +149,8 @@ class _Audio:
             start = round(self._start_s / self._reader.base)
             found = Sound(self._reader.stream, [(each, (each.pts or 0) - start) for each in self._packets])
         elif self._reader is not None:
-            found = self._reader.samples(self._start_s + start_s, self._start_s + end_s)
+            # Filled, because musubi-tuner stops at audio that ends 25 ms before the frames.
+            found = self._reader.samples(self._start_s + start_s, self._start_s + end_s, fill=True)
         return found or (_silence(end_s - start_s) if self._wanted in ("always", "silence") else None)
 
 

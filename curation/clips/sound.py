@@ -141,8 +141,11 @@ class SoundReader:
             copies.append((packet, max(0, math.floor(self._start(each) - start + 0.5))))
         return Sound(template=self.stream, packets=copies) if copies else None
 
-    def samples(self, start_s: Fraction, end_s: Fraction) -> Sound | None:
-        """Samples of exactly [start, end), as frames of 1024; None if there are none."""
+    def samples(self, start_s: Fraction, end_s: Fraction, *, fill: bool = False) -> Sound | None:
+        """Samples of exactly [start, end), as frames of 1024; None if there are none.
+
+        With `fill`, silence follows if they end early.
+        """
         context = self.stream.codec_context
         context.flush_buffers()
         heard: list[AudioFrame] = []
@@ -171,6 +174,8 @@ class SoundReader:
         samples = samples[:, begin : begin + int((end_s - start_s) * rate)]
         if samples.shape[1] == 0:
             return None
+        if fill:
+            samples = np.pad(samples, ((0, 0), (0, int((end_s - start_s) * rate) - samples.shape[1])))
         frames = []
         for at in range(0, samples.shape[1], 1024):
             frame = AudioFrame.from_ndarray(np.ascontiguousarray(samples[:, at : at + 1024]), "fltp", layout)

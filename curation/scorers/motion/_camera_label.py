@@ -21,9 +21,15 @@ _SPEEDS = np.array([0.003, 0.01, 0.04])  # short sides per second, above which t
 
 def tracked_label(frames: np.ndarray, times_s: np.ndarray) -> str:
     """One of `LABELS` for frames at about 2 fps. Takes and raises what `CoarseMotion.score` does."""
+    return label_and_confidence(frames, times_s)[0]
+
+
+def label_and_confidence(frames: np.ndarray, times_s: np.ndarray) -> tuple[str, float]:
+    """`tracked_label`, and the probability that the network gives it."""
     gaps_s = check_frames(frames, times_s)
     steps = [step_between(*pair) for pair in itertools.pairwise(grey_frames(frames, SHORT_SIDE_PX))]
-    return LABELS[int(perceptron.logits(features(steps, gaps_s), perceptron.load(WEIGHTS)).argmax())]
+    logits = perceptron.logits(features(steps, gaps_s), perceptron.load(WEIGHTS))
+    return LABELS[int(logits.argmax())], round(float(1 / np.exp(logits - logits.max()).sum()), 2)
 
 
 def features(steps: Sequence[Step], gaps_s: np.ndarray) -> np.ndarray:

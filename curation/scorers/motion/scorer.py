@@ -19,6 +19,7 @@ _FIT = (
     field("flow_curl", pa.float32(), "curl of the global fit", "1 per 0.5 s"),
     field("flow_residual", pa.float32(), "mean flow left after the global fit", FLOW_UNIT),
 )
+_CONFIDENCE = field("camera_confidence", pa.float32(), "how certain the camera label is", "probability")
 _COLUMNS = {
     "score": "motion_coarse",
     "mean_dx": "flow_dx",
@@ -40,7 +41,7 @@ class Motion(BuiltIn):
             "label",
             doc="static, horizontal, vertical, zooming, rotating or complex",
             labels=LABELS,
-            beside=_FIT,
+            beside=(*_FIT, _CONFIDENCE),
         ),
     )
 
@@ -56,11 +57,11 @@ class Motion(BuiltIn):
         self._motion = CoarseMotion()
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        from curation.scorers.motion._camera_label import tracked_label
+        from curation.scorers.motion._camera_label import label_and_confidence
 
         return [
             motion_values(self._motion.measure(clip.frames, clip.times))
-            | {"camera": tracked_label(clip.frames, clip.times)}
+            | dict(zip(("camera", _CONFIDENCE.name), label_and_confidence(clip.frames, clip.times), strict=True))
             for clip in clips
         ]
 
