@@ -6,6 +6,7 @@ from collections.abc import Sequence
 import cv2
 import pyarrow as pa
 
+from curation.dataset.media import Media
 from curation.dataset.scored_files import write_scored
 from curation.dataset.storage import Storage
 from curation.dataset.tracing import span
@@ -21,7 +22,7 @@ class StoredClipActor:
 
     def __init__(self, dataset: str, settings: SourceSettings) -> None:
         cv2.setNumThreads(1)
-        self._storage = Storage(dataset)
+        self._media = Media(Storage(dataset))
         self._stage = StoredClipStage(settings)
 
     def __call__(self, batch: pa.Table) -> pa.Table:
@@ -45,7 +46,7 @@ class StoredClipActor:
         return pa.concat_tables(answers)
 
     def _read(self, media_file: str, media_offset: int, media_size: int) -> bytes:
-        data = self._storage.read_range(f"media/{media_file}", media_offset, media_size)
+        data = self._media.read(media_file, media_offset, media_size)
         if len(data) < media_size:
             raise OSError(f"{media_file} ends before byte {media_offset + media_size}")
         return data

@@ -20,6 +20,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.extra_columns import conformed, merged_schema
+from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.storage import Storage
 from workers.tasks import each
@@ -36,6 +37,7 @@ class Dataset:
 
     def __init__(self, root: str | Path) -> None:
         self.storage = Storage(root)
+        self.media = Media(self.storage)
 
     def __str__(self) -> str:
         return self.storage.root
@@ -87,7 +89,7 @@ class Dataset:
 
     def clip_bytes(self, row: dict[str, Any]) -> bytes:
         """The mp4 of a clip, given its row."""
-        return self.storage.read_range(f"media/{row['media_file']}", row["media_offset"], row["media_size"])
+        return self.media.read(row["media_file"], row["media_offset"], row["media_size"])
 
     def committed_ids(self) -> set[str]:
         """Ids of the sources whose clips count."""

@@ -4,6 +4,7 @@ import tarfile
 from collections.abc import Mapping
 from typing import Any
 
+from curation.dataset.media import missing
 from curation.dataset.segment import PRUNED
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
@@ -20,7 +21,7 @@ def clip_media(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
     name, begin, size = row["media_file"], (row["media_offset"] or BLOCK) - BLOCK, row["media_size"] or 0
     found: bytes | Exception
     try:
-        found = checked_member(row, dataset.storage.read_range(f"media/{name}", begin, BLOCK + size))
+        found = checked_member(row, dataset.media.read(name, begin, BLOCK + size))
     except OSError as error:
         found = error
     if isinstance(found, Exception):
@@ -33,7 +34,7 @@ def why(media_file: str, error: Exception) -> tuple[str, str]:
     if media_file == PRUNED:
         return "media_missing", "its video was deleted by `clipmill prune`"
     if isinstance(error, FileNotFoundError):
-        return "media_missing", f"media/{media_file} is missing"
+        return "media_missing", missing(media_file)
     if isinstance(error, CannotDecode):
         return error.reason, str(error)
     if isinstance(error, MediaChanged):

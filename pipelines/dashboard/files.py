@@ -2,7 +2,7 @@
 
 A clip is served by HTTP range (RFC 9110, section 14): the range asked for becomes a range of the tar. A request names
 a dataset and a clip, never a path. The path comes from the clip's row; because a dataset is data too, it must be the
-plain name of a tar that lies in the dataset's own media folder.
+plain name of a tar that lies in the media folder of the dataset, or of a part that it was merged from.
 """
 
 import os
@@ -20,6 +20,7 @@ from pyarrow import csv
 from starlette.background import BackgroundTask
 
 from curation.clips.delivery import COLUMNS, Delivery, plan_delivery
+from curation.dataset.media import missing
 from curation.decisions.decide import TABLE
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError, ScoreTable
@@ -31,7 +32,7 @@ from pipelines.dashboard._delivered_media import DeliveredVideos
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.view import read_view
 
-_MEDIA = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*\.tar")
+_MEDIA = re.compile(r"(\d+/)*[A-Za-z0-9][A-Za-z0-9_.-]*\.tar")
 _RANGE = re.compile(r"bytes=(\d*)-(\d*)")
 _CHUNK = 1 << 20
 _Read = Callable[[int, int], bytes]
@@ -70,12 +71,13 @@ def routes(registry: Registry) -> APIRouter:
         try:
             return _piece(request, where, found, what, kind)
         except FileNotFoundError:
-            raise HTTPException(404, f"media/{found['media_file']} is missing") from None
+            raise HTTPException(404, missing(found["media_file"])) from None
 
     def planned(name: str, clip_id: str, place: int | None, limit: float | None) -> _Planned:
         where, found = row(name, clip_id, place)
         check_media(where, found["media_file"] or "")
-        if not where.dataset.storage.exists(f"media/{found['media_file']}"):  # moved, as in `piece`
+        storage, path = where.dataset.media.locate(found["media_file"])
+        if not storage.exists(path):  # moved, as in `piece`
             where, found = row(name, clip_id, place, anew=True)
         if not found.keys() >= set(COLUMNS):  # a tile of Browse, with fewer columns
             found = where.clip(clip_id, place) or found
@@ -119,7 +121,7 @@ def routes(registry: Registry) -> APIRouter:
             size, read = _member(where, found, "thumbnail")
             data = delivered_thumbnail(read(0, size), plan)
         except FileNotFoundError:
-            raise HTTPException(404, f"media/{found['media_file']} is missing") from None
+            raise HTTPException(404, missing(found["media_file"])) from None
         return _ranged(request, len(data), f"{clip_id}-{plan.key}", "image/jpeg", lambda at, n: data[at : at + n])
 
     @router.get("/d/{name}/download.{kind}")
@@ -182,10 +184,10 @@ def _member(where: OpenDataset, row: dict[str, Any], what: str) -> tuple[int, _R
     if not name or not size or offset is None or offset < 0 or size < 0:
         raise HTTPException(404, f"this clip has no {what}")
     check_media(where, name)
-    storage = where.dataset.storage
-    if offset + size > storage.fs.size(storage.path(f"media/{name}")):
+    storage, path = where.dataset.media.locate(name)
+    if offset + size > storage.fs.size(storage.path(path)):
         raise HTTPException(404, f"media/{name} is shorter than the clip's row says")
-    return size, lambda at, count: storage.read_range(f"media/{name}", offset + at, count)
+    return size, lambda at, count: storage.read_range(path, offset + at, count)
 
 
 def _ranged(request: Request, size: int, tag: str, kind: str, read: _Read) -> Response:
@@ -211,10 +213,13 @@ def check_media(where: OpenDataset, name: str) -> None:
     """Refuse (404) whatever is not a tar directly inside the dataset's media folder, links out of it included."""
     if not _MEDIA.fullmatch(name):
         raise HTTPException(404, "this clip's row does not name a media tar")
-    storage = where.dataset.storage
+    try:
+        storage, path = where.dataset.media.locate(name)
+    except OSError as error:
+        raise HTTPException(404, str(error)) from None
     if storage.is_local:
         folder = os.path.realpath(storage.path("media"))
-        if os.path.dirname(os.path.realpath(storage.path(f"media/{name}"))) != folder:
+        if os.path.dirname(os.path.realpath(storage.path(path))) != folder:
             raise HTTPException(404, "this clip's media lies outside the dataset")
 
 

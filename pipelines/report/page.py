@@ -161,7 +161,7 @@ def _thumbnail(dataset: Dataset, row: dict[str, Any], limit: float | None = None
     if not row["thumbnail_size"]:
         return None
     try:
-        data = dataset.storage.read_range(f"media/{row['media_file']}", row["thumbnail_offset"], row["thumbnail_size"])
+        data = dataset.media.read(row["media_file"], row["thumbnail_offset"], row["thumbnail_size"])
     except OSError:
         return None
     if not data.startswith(b"\xff\xd8"):

@@ -19,7 +19,6 @@ def fetch(dataset: Dataset, samples: list[Sample]) -> Generator[bytes | Exceptio
 
 def _pieces(dataset: Dataset, samples: list[Sample]) -> Iterator[tuple[Sample, bytes | Exception]]:
     """Each sample with its tar member. Fetches several ranges at once."""
-    storage = dataset.storage
     start = 0
     while start < len(samples):
         end, size = start, 0
@@ -27,13 +26,11 @@ def _pieces(dataset: Dataset, samples: list[Sample]) -> Iterator[tuple[Sample, b
             size += samples[end].row["media_size"] or 0
             end += 1
         chunk = samples[start:end]
-        pieces = storage.fs.cat_ranges(
-            [storage.path(f"media/{sample.row['media_file']}") for sample in chunk],
-            [(sample.row["media_offset"] or BLOCK) - BLOCK for sample in chunk],
-            [(sample.row["media_offset"] or BLOCK) + (sample.row["media_size"] or 0) for sample in chunk],
-            on_error="return",
-        )
-        yield from zip(chunk, pieces, strict=True)
+        ranges = [
+            (row["media_file"], (row["media_offset"] or BLOCK) - BLOCK, BLOCK + (row["media_size"] or 0))
+            for row in (sample.row for sample in chunk)
+        ]
+        yield from zip(chunk, dataset.media.read_many(ranges), strict=True)
         start = end
 
 

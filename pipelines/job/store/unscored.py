@@ -86,7 +86,7 @@ class Unscored:
         sources = dataset.sources()
         sources = sources.filter(pc.equal(sources["status"], "ok"))
         self._source_ids, self._film_frames = (sources[name].combine_chunks() for name in ("source_id", "frames"))
-        self._media = set(dataset.storage.list("media"))
+        self._media = dataset.media.names()
         self.all = self.stale = 0
         self.left_out: Counter[str] = Counter()
         parts: dict[int, Part] = {}

@@ -1,0 +1,79 @@
+"""Where the tar is that a clip's `media_file` names.
+
+A plain name lies in the dataset's own `media/`. In a merged dataset, `KEY/NAME` is the `media_file` NAME of the part
+with this key (`curation.dataset.parts`), which may be a merged dataset itself.
+"""
+
+import errno
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any
+
+from curation.dataset.parts import read_parts
+from curation.dataset.storage import Storage
+
+
+def is_in_part(media_file: str) -> bool:
+    return "/" in (media_file or "")
+
+
+class Media:
+    """The tars of one dataset. What goes wrong is an OSError."""
+
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
+        self._parts: dict[str, Media] = {}
+
+    def locate(self, media_file: str) -> tuple[Storage, str]:
+        """The dataset that holds the tar, and its path in there."""
+        key, slash, name = (media_file or "").partition("/")
+        if not slash:
+            return self._storage, f"media/{media_file}"
+        if key not in self._parts:  # a merge may have added it since
+            self._open_parts()
+        if key not in self._parts:
+            raise FileNotFoundError(errno.ENOENT, f"parts.json has no part {key}", self._storage.url("parts.json"))
+        return self._parts[key].locate(name)
+
+    def read(self, media_file: str, offset: int, size: int) -> bytes:
+        storage, path = self.locate(media_file)
+        return storage.read_range(path, offset, size)
+
+    def read_many(self, ranges: Sequence[tuple[str, int, int]]) -> list[bytes | Exception]:
+        """`read` of each, or why it failed. An object store gets the requests at once."""
+        found: dict[int, bytes | Exception] = {}
+        requests: dict[Any, list[tuple[int, str, int, int]]] = defaultdict(list)  # by file system
+        for number, (media_file, offset, size) in enumerate(ranges):
+            try:
+                storage, path = self.locate(media_file)
+                requests[storage.fs].append((number, storage.path(path), offset, offset + size))
+            except OSError as error:
+                found[number] = error
+        for fs, some in requests.items():
+            numbers, paths, starts, ends = map(list, zip(*some, strict=True))
+            found.update(zip(numbers, fs.cat_ranges(paths, starts, ends, on_error="return"), strict=True))
+        return [found[number] for number in range(len(ranges))]
+
+    def names(self) -> set[str]:
+        """Every `media_file` whose tar is there."""
+        self._open_parts()
+        found = set(self._storage.list("media"))
+        for key, part in self._parts.items():
+            found.update(f"{key}/{name}" for name in part.names())
+        return found
+
+    def _open_parts(self) -> None:
+        merged = read_parts(self._storage)
+        try:
+            parts = merged.parts if merged else ()
+            self._parts = {part.key: Media(Storage(part.location(self._storage))) for part in parts}
+        except (ValueError, ImportError) as error:  # the package of a part's store is not installed here
+            raise OSError(f"{self._storage.url('parts.json')}: {error}") from None
+
+
+def missing(media_file: str) -> str:
+    """What a user is told about a tar that is not there."""
+    if not is_in_part(media_file):
+        return f"media/{media_file} is missing"
+    key, _, name = media_file.partition("/")
+    return f"part {key} of parts.json has no media/{name}; if it has moved or changed, run `clipmill merge` again"

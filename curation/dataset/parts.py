@@ -1,0 +1,71 @@
+"""`parts.json`: the datasets that `clipmill merge` has joined into this one. Other datasets have no such file."""
+
+import json
+import os
+from dataclasses import asdict, dataclass, field
+
+from curation.dataset.storage import Storage
+from curation.fetch.location import local_path, local_uri
+
+NAME = "parts.json"
+
+
+@dataclass(frozen=True)
+class Part:
+    """One of the joined datasets.
+
+    Attributes:
+        key: what the `media_file` of its clips starts with, before a slash.
+        uri: where it was at the merge.
+        relative: the way there from the merged dataset, if both are local, so that they can be moved together.
+        models: by column, the models that its scores came from at the merge.
+    """
+
+    key: str
+    uri: str
+    relative: str | None = None
+    models: dict[str, list[str]] = field(default_factory=dict)
+
+    @classmethod
+    def at(cls, key: str, part: Storage, merged: Storage) -> "Part":
+        uri = canonical_uri(part)
+        if not (part.is_local and merged.is_local):
+            return cls(key, uri)
+        return cls(key, uri, os.path.relpath(os.path.realpath(part.path()), os.path.realpath(merged.path())))
+
+    def location(self, merged: Storage) -> str:
+        """Where it is now."""
+        if self.relative is not None and merged.is_local:
+            beside = os.path.normpath(os.path.join(os.path.realpath(merged.path()), self.relative))
+            if os.path.exists(f"{beside}/job.yaml"):
+                return local_uri(beside)
+        return self.uri
+
+
+@dataclass(frozen=True)
+class Parts:
+    """`copied`: the merged dataset has its own copy of the media."""
+
+    parts: tuple[Part, ...] = ()
+    copied: bool = False
+
+
+def canonical_uri(storage: Storage) -> str:
+    """The same for all names of one folder."""
+    path = local_path(storage.uri)
+    return storage.url() if path is None else local_uri(os.path.realpath(path))
+
+
+def read_parts(storage: Storage) -> Parts | None:
+    """None for a dataset that is not merged. Raises OSError, also for a damaged file."""
+    try:
+        data = json.loads(storage.read(NAME))
+        return Parts(tuple(Part(**each) for each in data["parts"]), data["copied"])
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except (ValueError, KeyError, TypeError):
+        raise OSError(f"{storage.url(NAME)} is damaged; restore it, or merge the parts into a new folder") from None
+
+
+def write_parts(storage: Storage, parts: Parts) -> None:
+    storage.write(NAME, (json.dumps(asdict(parts), indent=1) + "\n").encode())
