@@ -6,11 +6,15 @@ of 255), and 2 fps frames that the search for cuts had decoded without the loop 
 from the clip alone, without the evidence of the source's other shots.
 """
 
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
 
+from curation.clips.correction import CORRECTION, MANUAL_CROP, WHOLE_FRAME
 from curation.clips.delivery import plan_delivery
+from curation.clips.join import joined
+from curation.clips.render import render
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
 from curation.scoring.scorer import LumaFrames
@@ -57,6 +61,26 @@ class StoredClipStage:
             self._scorers.fail(clip, error.reason)
         except Exception as error:  # the boundary of one item, whatever it does to a library
             self._scorers.fail(clip, f"internal_error: {type(error).__name__}: {error}")
+
+
+def fill_in(clip: FinishedClip, stored: Sequence[bytes]) -> None:
+    """Give a clip its file, from those of its `stored_parts`.
+
+    Scorers know nothing of corrections: a corrected clip becomes a file and a row of just its delivered frames.
+    """
+    row = clip.row
+    if not row.get(CORRECTION):
+        (clip.data,) = stored
+        return
+    delivery = plan_delivery(row, None)
+    try:
+        clip.data = render(joined(stored), delivery)
+    except CannotDecode:
+        clip.data = b""  # every scorer records that it cannot be decoded
+    row[CORRECTION], (row["width"], row["height"]) = None, delivery.size
+    if row[MANUAL_CROP[0]] is not None:
+        for prefix in ("manual", "crop", "clean"):
+            row |= zip((name.replace("manual", prefix) for name in MANUAL_CROP), WHOLE_FRAME, strict=True)
 
 
 def _key_pts(info: VideoInfo, row: dict[str, Any]) -> list[int]:

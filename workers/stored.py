@@ -1,17 +1,19 @@
 """The actors at both ends of the graph when stored clips are scored: one fetches them, one stores their scores."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import cv2
 import pyarrow as pa
 
+from curation.clips.correction import stored_parts
 from curation.dataset.media import Media
 from curation.dataset.scored_files import write_scored
 from curation.dataset.storage import Storage
 from curation.dataset.tracing import span
 from curation.source import SourceSettings
-from curation.stored_clip import StoredClipStage
+from curation.stored_clip import StoredClipStage, fill_in
 from workers.wire import message, messages, pack, unpack
 
 _PLACE = ("media_file", "media_offset", "media_size")
@@ -34,18 +36,19 @@ class StoredClipActor:
             began = time.process_time()
             with span("fetch", uri, clips=len(segment.clips)):
                 try:
-                    for clip in segment.clips:
-                        clip.data = self._read(**{key: clip.row[key] for key in _PLACE})
+                    stored = [[self._read(part) for part in stored_parts(clip.row)] for clip in segment.clips]
                 except OSError as error:
                     answers.append(message("report", uri, {"reason": f"media_unreadable: {error.strerror or error}"}))
                     continue
-                for clip in segment.clips:
+                for clip, parts in zip(segment.clips, stored, strict=True):
+                    fill_in(clip, parts)
                     self._stage.take_up(clip, note.get("frames_of", {}).get(clip.row["source_id"], note["film_frames"]))
             note["timings"] = {"scores_s": time.process_time() - began}
             answers.append(message("segment", uri, note, pack(segment)))
         return pa.concat_tables(answers)
 
-    def _read(self, media_file: str, media_offset: int, media_size: int) -> bytes:
+    def _read(self, row: Mapping[str, Any]) -> bytes:
+        media_file, media_offset, media_size = (row[key] for key in _PLACE)
         data = self._media.read(media_file, media_offset, media_size)
         if len(data) < media_size:
             raise OSError(f"{media_file} ends before byte {media_offset + media_size}")

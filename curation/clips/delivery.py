@@ -15,6 +15,7 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 
 from curation.clips.clip import Stretch
+from curation.clips.correction import CORRECTION, MANUAL_CROP, correction_of
 
 MAX_LOSS = 0.4
 """Fraction of the image inside the bars that a crop may remove, unless a rule on `crop_loss` says otherwise."""
@@ -24,12 +25,13 @@ _SIDES = ("left", "top", "right", "bottom")
 BOX_COLUMNS = (
     *("width", "height", "crop_area", "picture_area"),
     *(f"{prefix}_{side}" for prefix in ("crop", "clean") for side in _SIDES),
+    *MANUAL_CROP,
 )
 """The columns that `boxes` reads."""
-COLUMNS = (*BOX_COLUMNS, "frames", "rate_fps", "duration_s", "true_fps", "codec", "tone_mapping")
+COLUMNS = (*BOX_COLUMNS, "frames", "rate_fps", "duration_s", "true_fps", "codec", "tone_mapping", CORRECTION)
 """The columns that `plan_delivery` reads."""
 _REPEATS = 0.97  # of the stored rate: 24 fps in 25 is below it, 29.97 in 30 is not
-_SMALLEST_PX = 16
+SMALLEST_PX = 16
 
 Size = tuple[int, int]
 """(width, height) in pixels."""
@@ -207,6 +209,8 @@ class Delivery:
     def words(self) -> str:
         """The repairs, for a person; empty if there are none."""
         said = []
+        if self.span and self.span.frames < self.stored.frames:
+            said.append(f"trimmed to {self._footage_s:.1f} s")
         if self.is_cropped:
             said.append(f"cropped to {self.box.width}×{self.box.height}")
         if self.distinct:
@@ -218,35 +222,43 @@ def plan_delivery(row: Mapping[str, Any], crop_limit: float | None, format: Outp
     """The delivery of the clip with this row. Of `COLUMNS`, those that were not measured may be missing.
 
     Args:
-        crop_limit: the largest `crop_loss` of a decision with `crop: auto`; None if nothing is repaired.
+        crop_limit: the largest `crop_loss` of a decision with `crop: auto`; None if only manual corrections apply.
     """
     stored = Stored._make(row.get(name) for name in Stored._fields)
-    if crop_limit is None:
-        return Delivery(stored, Box(0, 0, stored.width, stored.height), format=format)
+    used, span, correction = stored.frames, None, correction_of(row)
+    if correction and (footage := correction.footage):  # the row's frames and duration are those of the span
+        span = Stretch(footage.start, footage.frames)
+        stored = stored._replace(frames=footage.stored_frames, duration_s=correction.stored_s)
+    if crop_limit is None and row.get(MANUAL_CROP[0]) is None:
+        return Delivery(stored, Box(0, 0, stored.width, stored.height), span=span, format=format)
     numbers = {name: np.array([row.get(name)], np.float64) for name in (*BOX_COLUMNS, "true_fps")}  # None is NaN
     box = Box(*boxes(numbers, crop_limit)[0].tolist())
+    if crop_limit is None:
+        return Delivery(stored, box, span=span, format=format)
     rate_fps = float(delivered_rate(stored.rate_fps, numbers["true_fps"])[0])
-    frames = max(1, int(stored.frames * rate_fps / stored.rate_fps + 0.01))
-    distinct = Distinct(frames, rate_fps) if frames < stored.frames else None
-    return Delivery(stored, box, distinct, format=format)
+    frames = max(1, int(used * rate_fps / stored.rate_fps + 0.01))
+    distinct = Distinct(frames, rate_fps) if frames < used else None
+    return Delivery(stored, box, distinct, span, format)
 
 
 def boxes(columns: Mapping[str, np.ndarray], crop_limit: float | None) -> np.ndarray:
     """`Delivery.box` of many clips, int64 (clips, 4), from their `BOX_COLUMNS` with NaN for no value.
 
     A clip whose clean rectangle would exceed the limit, but is kept by a manual choice, loses only its bars.
+    A manual crop replaces both, and needs no limit.
     """
     width, height = (np.asarray(columns[name], np.float64) for name in ("width", "height"))
     whole = np.stack([np.zeros_like(width), np.zeros_like(height), width, height], axis=1)
-    if crop_limit is None:
-        return whole.astype(np.int64)
-    given = {name: np.asarray(columns[name], np.float64) for name in BOX_COLUMNS}
-    lost = crop_loss(given["crop_area"], given["picture_area"]).astype(np.float32)  # as a rule compares it
+    given = {name: np.asarray(columns.get(name, np.nan), np.float64) for name in BOX_COLUMNS}
+    rectangles = {}
+    if crop_limit is not None:
+        lost = crop_loss(given["crop_area"], given["picture_area"]).astype(np.float32)  # as a rule compares it
+        rectangles = {"crop": np.isfinite(lost), "clean": lost <= np.float32(crop_limit)}
     found = whole
-    for prefix, allowed in (("crop", np.isfinite(lost)), ("clean", lost <= np.float32(crop_limit))):
+    for prefix, allowed in (*rectangles.items(), ("manual", True)):
         left, its_width = even_span(width, given[f"{prefix}_left"], given[f"{prefix}_right"])
         top, its_height = even_span(height, given[f"{prefix}_top"], given[f"{prefix}_bottom"])
-        usable = allowed & (its_width >= _SMALLEST_PX) & (its_height >= _SMALLEST_PX)
+        usable = allowed & (its_width >= SMALLEST_PX) & (its_height >= SMALLEST_PX)
         found = np.where(usable[:, None], np.stack([left, top, its_width, its_height], axis=1), found)
     is_cropped = (found != whole).any(axis=1)
     return np.where(is_cropped[:, None], found // 2 * 2, whole).astype(np.int64)

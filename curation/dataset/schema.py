@@ -10,6 +10,7 @@ from typing import Any, get_args
 
 import pyarrow as pa
 
+from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.scorers.built_in import SCORERS
 from curation.scorers.captions.kinds import CAPTIONS as CAPTIONS
 from curation.scorers.captions.kinds import clip_caption as clip_caption
@@ -113,6 +114,16 @@ CLIPS: pa.Schema = _table(
         _field("gate", pa.string(), "the gate that stopped the clip before the later stages, if any"),
         *[field for each in _COLUMNS for field in all_fields(each)],
         _field("duplicate_of", pa.string(), "clip_id of the clip that is kept instead of this one"),
+        *(
+            _field(
+                name,
+                pa.float64(),
+                f"{name.removeprefix('manual_')} edge of a manual crop; null in the files",
+                "fraction",
+            )
+            for name in MANUAL_CROP
+        ),
+        _field(CORRECTION, pa.string(), "a corrected clip's frames and stale scores, as JSON; null in the files"),
     ]
 )
 

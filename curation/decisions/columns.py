@@ -7,6 +7,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import crop_loss, delivered_rate, even_span
 from curation.dataset import schema
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
@@ -70,6 +71,10 @@ def _bits_per_pixel(size: np.ndarray, width: np.ndarray, height: np.ndarray, fra
     return np.asarray(8 * size / (width * height * frames))
 
 
+def _automatic_loss(crop_area: np.ndarray, picture_area: np.ndarray, manual_left: np.ndarray) -> np.ndarray:
+    return np.where(np.isnan(manual_left), crop_loss(crop_area, picture_area), 0)
+
+
 DERIVED = (
     Column("aspect_ratio", "number", "", "width / height", inputs=("width", "height"), formula=np.divide),
     Column("short_side", "number", "px", "the smaller of width and height", inputs=("width", "height"),
@@ -77,16 +82,18 @@ DERIVED = (
     Column("bits_per_pixel", "number", "bit", "file size, audio included, per pixel and frame",
            inputs=("media_size", "width", "height", "frames"), formula=_bits_per_pixel),
     Column("crop_loss", "number", "fraction", "part of the image inside the bars that the crop removes", "low",
-           inputs=("crop_area", "picture_area"), formula=crop_loss),
+           inputs=("crop_area", "picture_area", "manual_left"), formula=_automatic_loss),
 )  # fmt: skip
 
 
 def _of_rectangle(name: str, unit: str, formula: Callable[[np.ndarray, np.ndarray], np.ndarray]) -> Column:
     def values(*given: np.ndarray) -> np.ndarray:
-        width, height = (np.fmin(side[0], even_span(*side)[1]) for side in (given[:3], given[3:]))
-        return formula(width, height)
+        width, height, clean, manual = *given[:2], given[2:6], given[6:]
+        left, top, right, bottom = np.where(np.isnan(manual), clean, manual)
+        sides = (width, left, right), (height, top, bottom)
+        return formula(*(np.fmin(side[0], even_span(*side)[1]) for side in sides))
 
-    inputs = ("width", "clean_left", "clean_right", "height", "clean_top", "clean_bottom")
+    inputs = ("width", "height", "clean_left", "clean_top", "clean_right", "clean_bottom", *MANUAL_CROP)
     return Column(f"{name}.cropped", "number", unit, f"{name} after `crop: auto`", inputs=inputs, formula=values)
 
 

@@ -25,17 +25,25 @@ def was_compared(scores: ScoreTable) -> bool:
 
 
 def worse_copies(scores: ScoreTable, competing: np.ndarray, crop: bool) -> np.ndarray:
-    """Which of the competing clips, bool (clips,), have a better copy among these: more pixels, then more bytes."""
+    """Which of the competing clips, bool (clips,), have a better copy among these: more pixels, then more bytes.
+
+    A clip that a person has corrected is better than any other, and stays.
+    """
     places, groups = scores.once("copies", lambda: _groups(scores))
     places, groups = places[competing[places]], groups[competing[places]]
     worse = np.zeros(scores.clips, bool)
     if len(places):
         sides = ("width.cropped", "height.cropped") if crop else ("width", "height")
         width, height, size = (scores.column(scores.score(name).name)[places] for name in (*sides, "media_size"))
-        order = np.lexsort((places, -size, -width * height, groups))
+        is_plain = ~np.isin(places, scores.once("corrected", lambda: _corrected(scores)))
+        order = np.lexsort((places, -size, -width * height, is_plain, groups))
         is_best = np.append(True, np.diff(groups[order]) != 0)
-        worse[places[order[~is_best]]] = True
+        worse[places[order[~is_best & is_plain[order]]]] = True
     return worse
+
+
+def _corrected(scores: ScoreTable) -> np.ndarray:
+    return np.asarray(scores.con.execute("SELECT place FROM clips WHERE correction IS NOT NULL").fetchnumpy()["place"])
 
 
 def _groups(scores: ScoreTable) -> tuple[np.ndarray, np.ndarray]:
@@ -58,7 +66,8 @@ def _candidates(scores: ScoreTable) -> np.ndarray:
     found = scores.con.execute(
         f"""SELECT a.place AS copy, b.place AS nearest FROM clips a JOIN clips b ON a.nearest_clip = b.clip_id
         WHERE a.near_duplicate >= {COPY}::FLOAT AND a.source_id != b.source_id
-        AND a.fingerprint_model = b.fingerprint_model AND abs(a.duration_s - b.duration_s) <= {_SAME_LENGTH_S}"""
+        AND a.fingerprint_model = b.fingerprint_model
+        AND (abs(a.duration_s - b.duration_s) <= {_SAME_LENGTH_S} OR coalesce(a.correction, b.correction) IS NOT NULL)"""
     ).fetchnumpy()
     return np.array([found["copy"], found["nearest"]], np.int64)
 

@@ -1,4 +1,4 @@
-"""Stale scores: those that saw another crop of a clip than a decision delivers.
+"""Stale scores: those that saw another crop of a clip than a decision delivers, or saw it before a correction.
 
 A score records its crop in `<column>_scored_on`. Null is the whole frame, which is what releases without that field
 showed to every scorer.
@@ -12,9 +12,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.clips.correction import CORRECTION, correction_of
 from curation.clips.delivery import BOX_COLUMNS, boxes
 from curation.dataset.schema import CLIPS
 from curation.scoring.column import SCORED_ON
+
+_NAMED = 12  # scores in a warning
 
 
 def recorded(clips: pa.Schema) -> list[str]:
@@ -24,16 +27,21 @@ def recorded(clips: pa.Schema) -> list[str]:
 
 def columns_to_read(scores: Iterable[str]) -> list[str]:
     """Those that tell whether these scores are stale."""
-    return [*BOX_COLUMNS, *(score + end for score in scores for end in (SCORED_ON, "_model", "_error"))]
+    return [*BOX_COLUMNS, CORRECTION, *(score + end for score in scores for end in (SCORED_ON, "_model", "_error"))]
 
 
 def stale_scores(clips: pa.Table, scores: Iterable[str], crop_limit: float | None) -> dict[str, np.ndarray]:
-    """For each of these `recorded` scores, a bool (clips,) that is true where it saw another crop."""
+    """For each of these `recorded` scores, a bool (clips,) that is true where it saw another crop; and for
+    any score, where it was measured before a correction."""
     delivered = _delivered_crops(clips, crop_limit)
     found = {}
     for score in scores:
         seen = pc.fill_null(clips[score + SCORED_ON].cast(pa.string()), "")
-        found[score] = np.asarray(pc.and_(pc.is_valid(clips[f"{score}_model"]), pc.not_equal(seen, delivered)))
+        found[score] = np.array(pc.and_(pc.is_valid(clips[f"{score}_model"]), pc.not_equal(seen, delivered)))
+    for place in np.flatnonzero(clips[CORRECTION].is_valid()).tolist() if CORRECTION in clips.column_names else ():
+        correction = correction_of({CORRECTION: clips[CORRECTION][place].as_py()})
+        for score in correction.stale if correction else ():
+            found.setdefault(score, np.zeros(clips.num_rows, bool))[place] = True
     return found
 
 
@@ -55,7 +63,7 @@ def stale_warnings(
     for clips in parts(columns_to_read(checked)):
         any_stale = np.zeros(clips.num_rows, bool)
         for score, stale in stale_scores(clips, checked, crop_limit).items():
-            with_value = stale & np.asarray(pc.is_null(clips[f"{score}_error"]))
+            with_value = stale & np.asarray(pc.is_null(clips[f"{score}_error"])) if score in checked else stale
             scores[score] += int(with_value.sum())
             any_stale |= with_value
         affected += int(any_stale.sum())
@@ -63,9 +71,10 @@ def stale_warnings(
         return []
     command = f"clipmill score {shlex.quote(dataset)} --decision {shlex.quote(decision)}"
     own = [score for score in +scores if score not in CLIPS.names]
+    named = ", ".join(list(+scores)[:_NAMED]) + (", ..." if len(+scores) > _NAMED else "")
     return [
-        f"{affected} {'clip has' if affected == 1 else 'clips have'} stale scores, measured on another crop than the "
-        f"exported one ({', '.join(+scores)}); update them with `{command}`"
+        f"{affected} {'clip has' if affected == 1 else 'clips have'} stale scores, measured on another crop or time "
+        f"range than the exported one ({named}); update them with `{command}`"
         + (f", adding --scorer for {', '.join(own)}" if own else "")
     ]
 
@@ -74,6 +83,6 @@ def _delivered_crops(clips: pa.Table, crop_limit: float | None) -> pa.Array:
     """Each clip's crop as a score records it; empty for the whole frame."""
     numbers = {name: np.asarray(clips[name].cast(pa.float64())) for name in BOX_COLUMNS}
     found = boxes(numbers, crop_limit)
-    is_cropped = (found != boxes(numbers, None)).any(axis=1)
+    is_cropped = (found[:, 2] != numbers["width"]) | (found[:, 3] != numbers["height"])
     written = pc.binary_join_element_wise(*(pa.array(side).cast(pa.string()) for side in found.T), ",")
     return pc.if_else(pa.array(is_cropped), written, "")

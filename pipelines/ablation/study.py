@@ -24,6 +24,7 @@ from pipelines.ablation.draws import Draw, DrawError, draw
 from pipelines.ablation.subsets import SHARES, ablate
 from pipelines.ablation.trials import Load, Progress, Start, TrialError, last_word, run_trials
 from pipelines.ablation.verdict import Verdict, judge
+from pipelines.catalog.corrected_rows import corrected_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision, read_rows
 from pipelines.export.shards.write import export
@@ -126,7 +127,7 @@ def prepare(asked: Asked, folder: Path, start: Start, say: Callable[[str], None]
     say("timing a few steps")
     survey = _survey(asked.train, list(places.values()), folder, start)
     usable = frozenset(survey["usable"])
-    table = dataset.clips(["clip_id"])
+    table = corrected_clips(dataset, [])
     film = dict(zip(table["clip_id"].to_pylist(), table["source_id"].to_pylist(), strict=True))
     laid_out = []
     for each in comparisons:

@@ -8,7 +8,7 @@ from typing import Any
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import Edits
-from pipelines.catalog.snapshot import Snapshot, table_files
+from pipelines.catalog.snapshot import Snapshot, current_files
 
 
 class Catalog:
@@ -32,7 +32,7 @@ class Catalog:
         with self.lock:
             known = self._snapshot
             # Without any file, the stamps do not tell an empty dataset from a deleted one.
-            if known is None or not known.files or known.files != table_files(self.dataset):
+            if known is None or not known.files or known.files != current_files(self.dataset, self.edits):
                 known = self._snapshot = Snapshot(self.dataset, self.edits, self.lock)
             return known
 

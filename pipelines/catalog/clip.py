@@ -19,7 +19,7 @@ class Clip(Mapping[str, Any]):
     """A clip: its columns (`clip["height"]` or `clip.height`), its MP4 file and its frames. It plays in a notebook.
 
     File and frames are the delivered ones: tone-mapped, and repaired in a selection with `crop: auto`. The columns
-    describe the stored clip.
+    describe the stored clip, with the times of a manual correction.
     """
 
     def __init__(self, dataset: Dataset, row: dict[str, Any], crop_limit: float | None = None) -> None:

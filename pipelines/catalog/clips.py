@@ -20,7 +20,7 @@ from curation.decisions.crop import limit_of
 from curation.decisions.decide import resolve
 from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rules
-from pipelines.catalog import _columns, _saving, editing, formatting, listing, selection
+from pipelines.catalog import _columns, _saving, correcting, editing, formatting, listing, selection
 from pipelines.catalog.cache import Catalog, open_catalog
 from pipelines.catalog.clip import Clip
 from pipelines.catalog.dataset import Dataset
@@ -338,8 +338,30 @@ class Clips:
             originals = listing.originals(scores, listing.places_of(scores, list(captions)))
         return _changed(editing.set_captions(self.catalog.edits, captions, originals))
 
+    def trim_clip(self, clip_id: str, start: float | None = None, end: float | None = None) -> Clip:
+        """Set where a clip starts and ends, in seconds of the stored clip; None leaves that side as it is."""
+        return self._corrected(correcting.trim(self.catalog, clip_id, start, end))[0]
+
+    def split_clip(self, clip_id: str, at: float) -> tuple[Clip, Clip]:
+        """Make two clips of one, at a time in seconds of the stored clip. The first keeps the id."""
+        first, second = self._corrected(correcting.split(self.catalog, clip_id, at))
+        return first, second
+
+    def join_clips(self, clip_id: str, other_id: str) -> Clip:
+        """Make one clip of two neighbours. It has the id of the earlier one."""
+        return self._corrected(correcting.join(self.catalog, clip_id, other_id))[0]
+
+    def crop_clip(self, clip_id: str, rectangle: correcting.Rectangle) -> Clip:
+        """Crop a clip to (left, top, right, bottom), as fractions of the stored frame; or `"none"`, or `"auto"`."""
+        return self._corrected(correcting.crop(self.catalog, clip_id, rectangle))[0]
+
+    def _corrected(self, done: correcting.Corrected) -> list[Clip]:
+        with self.current() as (snapshot, selected):
+            places = listing.places_of(snapshot.scores, done.clip_ids)
+            return self._clips(snapshot, places, _crop_limit(snapshot, selected))
+
     def undo_edit(self, change: int | None = None) -> str:
-        """Undo the dataset's last caption or tag change, or the one with that number. Returns what was undone."""
+        """Undo the dataset's last edit or correction, or the one with that number. Returns what was undone."""
         return editing.undo(self.catalog.edits, change)
 
     @contextmanager

@@ -10,6 +10,8 @@ from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rules
 from curation.decisions.score_table import ScoreTable
 from curation.scorers.captions.kinds import EDITED
+from pipelines.catalog import correcting
+from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import (
     DatasetError,
@@ -117,11 +119,14 @@ def undo(edits: Edits, number: int | None = None) -> str:
         open_ = (key for key in reversed(changes) if changes[key].undoes is None and key not in undone)
         number = next((key for key in open_ if edits.inverse(key)), None)
         if number is None:
-            raise DatasetError("there is no caption or tag change to undo")
+            raise DatasetError("there is no change to undo")
     if number not in changes:
         raise DatasetError(f"there is no change {number}; `clipmill edit history` lists them")
     change = changes[number]
-    made = edits.commit(f"undo {number}", lambda: edits.inverse(change.number), number)
+    if change.is_correction:
+        made = correcting.undo(open_catalog(edits.dataset), number)
+    else:
+        made = edits.commit(f"undo {number}", lambda: edits.inverse(change.number), number)
     since = change.clips - (made.clips if made else 0)
     left = f"; left alone, because changed again since: {since}" * bool(since)
     return f"undone: {change.action} ({counted(change.clips - since)}){left}"

@@ -1,8 +1,9 @@
-"""Manual caption edits and tags: an append-only journal beside the clips, which no job or rescoring touches.
+"""Manual caption edits, tags and corrections: an append-only journal beside the clips, which no job or rescoring touches.
 
     edits/00000001.parquet ...    one change each: clip_id, field, value, before; what it was and when in the metadata
 
-A field is `caption` or `tag:NAME`; a null value removes it. The last row of a clip and field counts. A change is worked
+A field is `caption`, `tag:NAME`, or `footage` and `crop` (`pipelines.catalog.corrected_rows`); a null value removes it.
+The last row of a clip and field counts. A change is worked
 out from the journal so far and can only take the next number, so of two writers at once the later one starts over and
 nothing is overwritten. Undo is a change too.
 """
@@ -24,10 +25,12 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import SchemaError
 from curation.scorers.captions.kinds import EDITED
+from pipelines.catalog import corrected_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.formatting import count
 
 CAPTION, TAG = "caption", "tag:"
+FOOTAGE, CROP = "footage", "crop"
 TAGS = "manual_tags"  # in a clip's row; `tags` is a common column of the lists that videos come with
 _ROWS = pa.schema([(name, pa.string()) for name in ("clip_id", "field", "value", "before")])
 _FILE = re.compile(r"\d{8}\.parquet")
@@ -46,6 +49,7 @@ class Change:
     time: str
     clips: int
     undoes: int | None = None
+    is_correction: bool = False
 
     @property
     def words(self) -> str:
@@ -57,22 +61,30 @@ def counted(clips: int) -> str:
 
 
 class Edits:
-    """A dataset's edits as of the last `refresh`. Safe to share between threads."""
+    """A dataset's edits as of the last `refresh`. Safe to share between threads.
+
+    Attributes:
+        corrected: ids of the clips that a correction has ever touched.
+        corrections_stamp: is different once the corrections or their scores are; empty without any.
+    """
 
     def __init__(self, dataset: Dataset) -> None:
-        self._dataset, self._lock = dataset, threading.RLock()
+        self.dataset, self._lock = dataset, threading.RLock()
         self._stamps: dict[str, tuple[Any, ...]] = {}
         self._fields: dict[str, dict[str, str]] = {}
         self.changes: list[Change] = []
+        self.corrected: frozenset[str] = frozenset()
+        self.corrections_stamp: tuple[Any, ...] = ()
 
     def refresh(self) -> "Edits":
         """Read the changes that are new. Raises SchemaError for a damaged file."""
         with self._lock:
-            stamps = {name: each for name, each in self._dataset.storage.stamps("edits").items() if _FILE.match(name)}
+            listed = self.dataset.storage.stamps("edits")
+            stamps = {name: each for name, each in listed.items() if _FILE.match(name)}
             if not self._stamps.items() <= stamps.items():  # `forget` has rewritten some
-                self._stamps, self._fields, self.changes = {}, {}, []
+                self._stamps, self._fields, self.changes, self.corrected = {}, {}, [], frozenset()
             new = [name for name in stamps if name not in self._stamps]
-            for name, table in zip(new, self._dataset.storage.each(self.read_change, new), strict=True):
+            for name, table in zip(new, self.dataset.storage.each(self.read_change, new), strict=True):
                 columns = (table[key].to_pylist() for key in ("clip_id", "field", "value"))
                 for clip_id, field, value in zip(*columns, strict=True):
                     values = self._fields.setdefault(field, {})
@@ -81,23 +93,33 @@ class Edits:
                     else:
                         values[clip_id] = value
                 about = json.loads(table.schema.metadata[_ABOUT])
-                self.changes.append(Change(int(name[:8]), about["action"], about["time"], len(table), about["undoes"]))
+                corrected = table.filter(pc.is_in(table["field"], pa.array([FOOTAGE, CROP])))["clip_id"].to_pylist()
+                self.corrected = self.corrected.union(corrected)
+                said = about["action"], about["time"], len(table["clip_id"].unique()), about["undoes"]
+                self.changes.append(Change(int(name[:8]), *said, is_correction=bool(corrected)))
                 self._stamps[name] = stamps[name]
+            files = [stamps[f"{each.number:08d}.parquet"] for each in self.changes if each.is_correction]
+            self.corrections_stamp = (*files, listed.get(corrected_scores.NAME)) if files else ()
         return self
 
     def read_change(self, name: str) -> pa.Table:
         """The rows of one file of the journal. Raises SchemaError if it is damaged."""
-        data = self._dataset.storage.read(f"edits/{name}")
+        data = self.dataset.storage.read(f"edits/{name}")
         try:
             table = pq.ParquetFile(arrow_file(data)).read(_ROWS.names, use_threads=False)
             if table.schema.equals(_ROWS) and _ABOUT in (table.schema.metadata or {}):
                 return table
         except (ValueError, OSError):
             pass
-        raise SchemaError(f"{self._dataset}: edits/{name} is damaged; restore it, or delete it to lose that one change")
+        raise SchemaError(f"{self.dataset}: edits/{name} is damaged; restore it, or delete it to lose that one change")
 
     def value(self, field: str, clip_id: str) -> str | None:
         return self._fields.get(field, {}).get(clip_id)
+
+    def values(self, *fields: str) -> list[dict[str, str]]:
+        """For each of these fields, its values by clip id."""
+        with self._lock:
+            return [dict(self._fields.get(field, {})) for field in fields]
 
     def captions(self) -> pa.Table:
         """`clip_id` and `caption_edited` of the edited clips."""
@@ -149,7 +171,7 @@ class Edits:
 
     def _create(self, name: str, data: bytes) -> None:
         """Write a whole file where there is none. Raises FileExistsError."""
-        storage = self._dataset.storage
+        storage = self.dataset.storage
         if not storage.is_local:
             storage.create(name, data)
             return
@@ -178,4 +200,5 @@ def forget(dataset: Dataset, clip_ids: Sequence[str] | pa.Array) -> None:
         rest = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))
         if len(rest) < len(table):
             dataset.storage.write(f"edits/{name}", parquet_bytes(rest))
+    corrected_scores.forget_scores(dataset, gone.to_pylist())
     dataset.storage.remove_leftovers("edits")

@@ -2,8 +2,13 @@
 
 import tarfile
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
+from curation.clips.clip import Stretch
+from curation.clips.correction import correction_of
+from curation.clips.correction import stored_parts as stored_parts
+from curation.clips.delivery import plan_delivery
 from curation.dataset.media import missing
 from curation.dataset.segment import PRUNED
 from curation.errors import CannotDecode
@@ -17,7 +22,48 @@ class MediaChanged(Exception):
 
 
 def clip_media(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
-    """The mp4 of one clip, which is surely that clip. Raises CannotDecode with a reason of `ERRORS`."""
+    """The mp4 that a clip's `Delivery` starts from: its stored clip, or its stored clips as one.
+
+    Raises CannotDecode with a reason of `ERRORS`.
+    """
+    parts = [_stored_media(dataset, part) for part in stored_parts(row)]
+    if len(parts) == 1:
+        return parts[0]
+    from curation.clips.join import joined  # brings the codecs, which deciding does not need
+
+    return joined(parts)
+
+
+def frame_times(dataset: Dataset, *rows: Mapping[str, Any]) -> list[float]:
+    """Seconds at which each frame of `clip_media` begins, and the last one ends. Raises CannotDecode."""
+    from curation.clips.join import frame_edges
+
+    return frame_edges([_stored_media(dataset, part) for row in rows for part in stored_parts(row)])
+
+
+def clip_thumbnail(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
+    """A JPEG of the whole middle frame of a clip as it is corrected; empty if it has none. Raises CannotDecode."""
+    correction = correction_of(row)
+    if correction is None or correction.footage is None:
+        name, offset, size = row["media_file"], row["thumbnail_offset"], row["thumbnail_size"]
+        try:
+            return dataset.media.read(name, offset, size) if size else b""
+        except OSError as error:
+            raise CannotDecode(*why(name, error)) from None
+    from curation.clips.render import render_frames
+    from curation.source import THUMBNAIL_SHORT_SIDE_PX
+    from curation.video.frames import jpeg
+
+    footage = correction.footage
+    stored_id, frame, _ = next(footage._replace(start=footage.start + footage.frames // 2).ranges())
+    part = next(each for each in correction.parts if each["clip_id"] == stored_id)
+    whole = plan_delivery({name: row[name] for name in ("width", "height", "frames")}, None)
+    data, delivery = _stored_media(dataset, part), replace(whole, span=Stretch(frame, 1))
+    return jpeg(render_frames(data, delivery, short_side_px=THUMBNAIL_SHORT_SIDE_PX)[0])
+
+
+def _stored_media(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
+    """The mp4 of one stored clip, which is surely that clip."""
     name, begin, size = row["media_file"], (row["media_offset"] or BLOCK) - BLOCK, row["media_size"] or 0
     found: bytes | Exception
     try:

@@ -1,4 +1,4 @@
-"""A dataset's tables at one moment. Nothing else opens them for queries.
+"""A dataset's tables at one moment, with its manual corrections applied. Nothing else opens them for queries.
 
 A clip's *place* is its row number in a snapshot. It means nothing in another one.
 """
@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import os
 import re
+import tempfile
 import threading
 import weakref
+from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -23,6 +25,7 @@ import pyarrow.parquet as pq
 from curation.dataset.schema import SCORES
 from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
 from curation.decisions.statistics import open_sources
+from pipelines.catalog.corrected_rows import CorrectedRows
 from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
 from pipelines.catalog.decide import DatasetError, check_is_dataset
 from pipelines.catalog.edits import Edits
@@ -30,6 +33,10 @@ from pipelines.catalog.sets import read_set
 
 _T = TypeVar("_T")
 _COMPACTED = re.compile(r"part-\d{5}\.parquet")
+_CORRECTIONS = "edits"
+_CORRECTED_PARTS: dict[tuple[int, str], deque[tempfile.TemporaryDirectory[str]]] = {}
+"""By process and dataset, the folders of its latest snapshots. They outlast these, because a connection can."""
+_SNAPSHOTS_KEPT = 4
 
 Stamps = dict[str, tuple[Any, ...]]
 """Files by name, each with what is different once it is replaced."""
@@ -61,6 +68,12 @@ def table_files(dataset: Dataset) -> Stamps:
     return {name: stamp for name, stamp in listed.items() if name.startswith(tables)}
 
 
+def current_files(dataset: Dataset, edits: Edits) -> Stamps:
+    """`table_files`, and the corrections as one more."""
+    stamp = edits.refresh().corrections_stamp
+    return table_files(dataset) | ({_CORRECTIONS: stamp} if stamp else {})
+
+
 class Snapshot:
     """The clips and sources as of its creation; each view of them is read on first use and kept.
 
@@ -72,8 +85,12 @@ class Snapshot:
         self.dataset = dataset
         self.edits = edits or Edits(dataset)
         self.lock = lock or threading.RLock()
-        self.files = table_files(dataset)
+        self.files = current_files(dataset, self.edits)
         self._clips, self._sources = _tables(dataset)
+        if _CORRECTIONS in self.files:
+            self._folder = _temporary_folder(dataset)
+            with _readable(dataset):
+                self._clips = _corrected(dataset, self._clips, self.edits, self._folder.name)
         self._identities = [] if isinstance(self._clips, pa.Table) else list(map(_identity, self._clips))
         self._kept: dict[str, Any] = {}
         weakref.finalize(self, self._kept.clear)  # also at exit, where DuckDB reports a live connection as leaked
@@ -157,8 +174,12 @@ class Snapshot:
             raise DatasetError(f"{self.dataset} changed while its clips were being read; try again")
 
     def is_readable(self) -> bool:
-        """Whether its rows can still be read: they are in memory, or no file of them was replaced or deleted."""
-        return not self._identities or self.files.items() <= table_files(self.dataset).items()
+        """Whether its rows can still be read: they are in memory, or no file of them was replaced or deleted.
+        After a correction they are never those of now."""
+        now = current_files(self.dataset, self.edits)
+        if now.get(_CORRECTIONS) != self.files.get(_CORRECTIONS):
+            return False
+        return not self._identities or self.files.items() <= now.items()
 
 
 def _identity(path: str) -> tuple[int, ...]:
@@ -178,6 +199,27 @@ def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Tabl
         return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
     with _readable(dataset):
         return dataset.clips(), dataset.sources()
+
+
+def _temporary_folder(dataset: Dataset) -> tempfile.TemporaryDirectory[str]:
+    folder = tempfile.TemporaryDirectory(prefix="clipmill-")
+    _CORRECTED_PARTS.setdefault((os.getpid(), dataset.storage.uri), deque(maxlen=_SNAPSHOTS_KEPT)).append(folder)
+    return folder
+
+
+def _corrected(dataset: Dataset, clips: list[str] | pa.Table, edits: Edits, folder: str) -> list[str] | pa.Table:
+    """Only the files that hold a corrected clip are written again, into `folder`."""
+    corrections = CorrectedRows(dataset, edits)
+    if isinstance(clips, pa.Table):
+        return corrections.applied(clips)
+    schema, found = dataset.clip_schema(), []
+    for path in clips:
+        name = os.path.basename(path)
+        is_changed = corrections.changes(pq.read_table(path, columns=["clip_id"])["clip_id"])
+        found.append(os.path.join(folder, name) if is_changed else path)
+        if is_changed:
+            pq.write_table(corrections.applied(dataset.clip_part(name, schema=schema)), found[-1])
+    return found
 
 
 @contextmanager

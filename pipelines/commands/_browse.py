@@ -20,6 +20,7 @@ from pipelines.catalog.edits import TAGS, Change, Edits, counted
 from pipelines.catalog.find import finder_of, read_columns
 from pipelines.catalog.formatting import clock, score
 from pipelines.catalog.selection import Where
+from pipelines.commands import _correct
 from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.find import _MIN_SIMILARITY
 
@@ -127,17 +128,23 @@ def _line(clip: dict[str, Any], manual: bool) -> str:
 
 @click.group("edit")
 def edit() -> None:
-    """Keep, drop and tag clips, and edit their captions.
+    """Keep, drop, tag and correct clips, and edit their captions.
 
     \b
         clipmill edit drop out CLIP_ID CLIP_ID
         clipmill edit tag out small --where 'height<480'
         clipmill edit caption out CLIP_ID "A red fox crosses a road."
         clipmill edit replace out "The video shows " "" --all
+        clipmill edit trim out CLIP_ID --start 1 --end 7
+        clipmill edit crop out CLIP_ID 0,0,0.5,1
         clipmill edit undo out
 
     Export again to bring changes into shards and trainers' folders.
     """
+
+
+for _command in _correct.COMMANDS:
+    edit.add_command(_command)
 
 
 def _on_selection(name: str, *arguments: str) -> Callable[[Callable[..., None]], click.Command]:
@@ -252,7 +259,7 @@ def _journal(path: str) -> Edits:
 @click.argument("change", type=int, required=False)
 @plainly
 def _undo(dataset: str, change: int | None) -> None:
-    """Undo the last caption or tag change, or the one numbered CHANGE."""
+    """Undo the last edit or correction, or the one numbered CHANGE."""
     click.echo(editing.undo(_journal(dataset), change))
 
 
@@ -260,6 +267,6 @@ def _undo(dataset: str, change: int | None) -> None:
 @click.argument("dataset")
 @plainly
 def _history(dataset: str) -> None:
-    """List the caption and tag changes."""
+    """List the edits and corrections."""
     lines = [f"{each.number:>5}  {each.time}  {each.words}" for each in _journal(dataset).changes]
-    click.echo("\n".join(lines) or "no caption or tag was changed")
+    click.echo("\n".join(lines) or "nothing was changed")

@@ -19,7 +19,7 @@ from pipelines.job.spec.changes import named_scorers, resolve
     metavar="KEY=VALUE",
     help="Turn on what was off, e.g. models.profile=offline, models.roles.quality=niqe or scores.text=ppocr.",
 )
-@click.option("--decision", metavar="NAME", help="Score only the clips that this decision keeps, as it crops them.")
+@click.option("--decision", metavar="NAME", help="Score only the clips that this decision keeps, and corrected ones.")
 @click.option("--address", metavar="ADDRESS", help="Run on this Ray cluster (default: RAY_ADDRESS, else this machine).")
 @_scorer_option
 def command(
@@ -34,9 +34,10 @@ def command(
         clipmill score DATASET --set models.profile=paper --decision moving
 
     A score that a clip has from the same model is kept, one from another model is measured again. So is a stale
-    one, which saw another crop than the decision (by default the job's) delivers. DATASET/job.yaml asks for the new
-    scores from then on, so sources that are added later get them too. A run that was stopped is resumed by the same
-    command. `clipmill submit DATASET --score` hands it to a cluster, with the same options.
+    one, which saw another crop or time range than the decision (by default the job's) delivers. DATASET/job.yaml
+    asks for the new scores from then on, so sources that are added later get them too. A run that was stopped is
+    resumed by the same command.
+    `clipmill submit DATASET --score` hands it to a cluster, with the same options.
     """
     changes += tuple(f"scorers={json.dumps([each])}" for each in scorers)
     try:

@@ -3,7 +3,9 @@
 from typing import Any, NamedTuple
 
 from curation.decisions.stale import stale_warnings
+from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.clips import Clips, open_clips
+from pipelines.catalog.correcting import finish_correction
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, check_name
 from pipelines.catalog.splits import splits_of
@@ -27,6 +29,8 @@ class Kept(NamedTuple):
 
 def open_kept(dataset: str | Dataset, name: str) -> Kept:
     """Raises DatasetError if there is no such dataset or decision, or if some of its clips are gone."""
+    catalog = open_catalog(dataset)
+    finish_correction(catalog)
     clips = open_clips(dataset, check_name(name))
     record = clips.record
     assert record is not None

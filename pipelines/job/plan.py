@@ -21,6 +21,7 @@ from curation.decisions.statistics import COSTS
 from curation.scorers.built_in import SCORERS
 from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import by_stage
+from pipelines.catalog.corrected_rows import corrected_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import read_decision, read_rows
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, steps
@@ -157,7 +158,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
     spent = {stage: _sum(sources[column]) for column, stage in COSTS.items()} | custom_timings(sources)
     tokens = [_sum(sources[f"caption_tokens_{way}"]) for way in ("in", "out")]
     models = [f"{column}_model" for columns in _SCORED_BY.values() for column in columns]
-    clips = dataset.clips(["clip_id", "media_size", *COLUMNS, *models])
+    clips = corrected_clips(dataset, ["media_size", *COLUMNS, *models])
     sizes = clips.group_by("source_id").aggregate([("media_size", "sum")])["media_size_sum"]
     number, kept_s = _sum(sources["clips"]), _sum(sources["kept_s"])
     if decision is not None:

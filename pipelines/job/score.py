@@ -13,6 +13,8 @@ import pyarrow as pa
 from curation.clips.delivery import BOX_COLUMNS
 from curation.dataset.schema import BY_HAND
 from curation.decisions.crop import limit_of
+from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.correcting import finish_correction, update_decisions
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision, read_rows
 from pipelines.job._inputs import with_stored_inputs
@@ -40,10 +42,11 @@ def score(
 ) -> Dataset:
     """Measure the scores of `spec` that the clips of the dataset `spec.output` lack. Returns the finished dataset.
 
-    Scores that saw another crop than the decision delivers are measured again.
+    Scores that saw another crop or time range than the decision delivers are measured again.
 
     Args:
-        decision: score only the clips that it keeps, as it crops them. By default all, as the job's decision does.
+        decision: score only the clips that it keeps, as it crops them, and the stale scores of corrected clips that it
+            drops. By default all, as the job's decision crops them.
         scorers: those of the spec's that may be imported. The spec is a dataset's, which may be somebody else's.
 
     Raises:
@@ -55,6 +58,8 @@ def score(
     check_weights(spec, fetch=True)
     dataset = Dataset(spec.output)
     spec = with_stored_inputs(spec, dataset)
+    catalog = open_catalog(dataset)
+    finish_correction(catalog)
     decided = None if decision is None else _decided(dataset, decision)
     crop_limit = _crop_limit(spec, dataset, decision)
     with locked(dataset.storage):
@@ -67,10 +72,14 @@ def score(
             with Workplace(spec, address, dataset, progress) as place:
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)
-                if crop_limit is not None and _finds_crops(unscored):  # what has seen the former ones is stale now
+                update_decisions(catalog)
+                before, decided = decided, None if decision is None else _decided(dataset, decision)
+                # What has seen the former crops is stale now, and a corrected clip may be kept now.
+                if (crop_limit is not None and _finds_crops(unscored)) or decided != before:
                     unscored = unscored_or_stale(spec, dataset, decided, crop_limit)
                     if unscored.parts:
                         score_clips(spec, dataset, unscored, place, progress, show)
+                        update_decisions(catalog)
                 dataset.storage.write("job.yaml", asked.as_yaml().encode())
                 _compact(spec, dataset, progress, show)
                 finish(spec, dataset, progress, show, rules=_rules(dataset, spec.decision.name))
@@ -109,7 +118,8 @@ def _said(unscored: Unscored, decision: str) -> list[str]:
     numbers = unscored.left_out
     lines = [f"left out ({numbers[key]}): clips {which}" for key, which in _LEFT_OUT.items() if numbers[key]]
     if unscored.stale:
-        lines.append(f"scored again ({unscored.stale}): clips whose scores saw another crop than {decision!r} delivers")
+        seen = f"another crop or time range than {decision!r} delivers"
+        lines.append(f"scored again ({unscored.stale}): clips whose scores saw {seen}")
     if not unscored.parts:
         have = unscored.all - unscored.left_out["gate"] - unscored.left_out["media"]
         lines.append(f"nothing to score: {have} of {unscored.all} clips have all of these scores")

@@ -11,6 +11,7 @@ from typing import Any
 import duckdb
 import pyarrow as pa
 
+from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
 from curation.dataset import schema
 from curation.decisions.crop import limit_of
@@ -19,7 +20,7 @@ from pipelines.catalog.media import BLOCK
 from pipelines.export.shards.video_format import as_json
 
 POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
-NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint")
+NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint", CORRECTION, *MANUAL_CROP)
 ADDED = (
     pa.field("decision", pa.string()),
     pa.field("crop_box", pa.list_(pa.int64())),
@@ -57,6 +58,7 @@ def samples(
     `texts`: columns that are "" where they have no value. `blank`: columns that are always null.
     """
     limit = limit_of(decision)
+    is_any_cropped = bool(con.sql("SELECT 1 FROM clips WHERE manual_left IS NOT NULL LIMIT 1").fetchall())
     reader = con.sql(
         "SELECT c.* EXCLUDE (place, embedding, fingerprint), p.shard AS _shard "
         "FROM clips c LEFT JOIN placed p USING (clip_id) ORDER BY p.shard NULLS LAST, c.clip_id"
@@ -66,7 +68,7 @@ def samples(
             shard = row.pop("_shard")
             delivery = plan_delivery(row, limit, video)
             row |= delivery.columns()
-            if limit is not None or video.size:
+            if limit is not None or video.size or is_any_cropped:
                 row["crop_box"] = list(delivery.shown)
             if video != AS_STORED:
                 row["shard_format"] = as_json(video)  # shards are rewritten when their JSON changes

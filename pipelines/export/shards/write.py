@@ -20,7 +20,7 @@ that every sample has the same three members and `to_tuple("mp4", "txt")` works 
 The JSON is strict. A missing number is null. A missing text is "" where other clips of the export have one, for readers
 that take the type of a key from the first samples; the card declares all types.
 
-No frame is decoded, except of HDR clips, of those that `crop: auto` repairs, and where one codec, size or rate is asked
+No frame is decoded, except of HDR, corrected and repaired clips, and where one codec, size or rate is asked
 for. Those are re-encoded; their `.json` has the delivered size and rate, and `crop_box` (left, top, width, height)
 says where they lie in the stored frame.
 
@@ -154,8 +154,8 @@ def export(
         codecs[sample.row["codec"]] += 1
         return sample
 
-    hdr = con.sql(f"SELECT 1 FROM clips WHERE tone_mapping IN {TONE_MAPPED} LIMIT 1").fetchall()
-    copies = limit_of(decision) is None and video == AS_STORED and not hdr
+    changed = f"SELECT 1 FROM clips WHERE tone_mapping IN {TONE_MAPPED} OR correction IS NOT NULL LIMIT 1"
+    copies = limit_of(decision) is None and video == AS_STORED and not con.sql(changed).fetchall()
     for split, folder in folders.items():
         connections[split].register("placed", there := placed(storage, folder, append))
         first = pc.max(there["shard"]).as_py() + 1 if len(there) else 0

@@ -5,6 +5,7 @@ import io
 from collections.abc import Collection, Mapping
 
 from curation.dataset.entries import types_of
+from pipelines.catalog.corrected_rows import corrected_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.trainers._destination import Destination
 
@@ -21,7 +22,7 @@ def write_input_columns(
     kept = {f"{name}.mp4" for name in files}
     rows = {row["file_name"]: row for row in csv.DictReader(io.StringIO(before or "")) if row.get("file_name") in kept}
     asked = ["clip_id", "source_uri", *names]
-    clips = {row["clip_id"]: row for row in dataset.clips(asked).select(asked).to_pylist()}
+    clips = {row["clip_id"]: row for row in corrected_clips(dataset, asked).select(asked).to_pylist()}
     for name, clip_id in clip_ids.items():
         row = {"source_file_name" if key == "file_name" else key: value for key, value in clips[clip_id].items()}
         rows[f"{name}.mp4"] = {"file_name": f"{name}.mp4"} | row

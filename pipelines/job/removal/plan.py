@@ -10,8 +10,10 @@ import pyarrow.compute as pc
 
 from curation.dataset.segment import PRUNED
 from curation.fetch.member import member_of
+from pipelines.catalog.corrected_rows import CorrectedRows, split_origins
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.edits import Edits
 from pipelines.export.trainers.locations import holding
 from pipelines.job.removal import shards
 from pipelines.job.removal.media import with_strays
@@ -63,7 +65,8 @@ def plan_removal(dataset: Dataset, asked: Sequence[str]) -> Removal:
     clips = dataset.clips(
         ["clip_id", "source_uri", "duplicate_of", "duration_s", "media_file", "media_size", "thumbnail_size"]
     )
-    uris = {uri for name in asked for uri in _named(dataset, name, known, clips)}
+    every = _with_corrected(dataset, clips)
+    uris = {uri for name in asked for uri in _named(dataset, name, known, every)}
     copies = sources.filter(pc.is_valid(sources["duplicate_of"])).to_pylist()
     uris |= {row["duplicate_of"] for row in copies if row["source_uri"] in uris}
     uris |= {row["source_uri"] for row in copies if row["duplicate_of"] in uris}
@@ -71,13 +74,14 @@ def plan_removal(dataset: Dataset, asked: Sequence[str]) -> Removal:
     videos = [each for each in known if each.source_uri in uris or each.source_id in ids]
     uris = {each.source_uri for each in videos}
     theirs = clips.filter(pc.is_in(clips["source_id"], pa.array(ids, pa.string())))
-    seconds = dict(zip(theirs["clip_id"].to_pylist(), theirs["duration_s"].to_pylist(), strict=True))
+    named = every.filter(pc.is_in(every["source_id"], pa.array(ids, pa.string())))
+    seconds = dict(zip(named["clip_id"].to_pylist(), named["duration_s"].to_pylist(), strict=True))
     of_uri: dict[str, set[str]] = {uri: set() for uri in uris}
     uri_of = {each.source_id: each.source_uri for each in videos}
-    for row in theirs.select(["clip_id", "source_id"]).to_pylist():
+    for row in named.select(["clip_id", "source_id"]).to_pylist():
         of_uri[uri_of[row["source_id"]]].add(row["clip_id"])
     in_shards: dict[str, int] = {}
-    current = set(clips["clip_id"].to_pylist())
+    current = set(every["clip_id"].to_pylist())
     for folder in shards.folders(storage):
         for stem, held in shards.contents(storage, folder):
             if stale := set(held) - current:  # such as those of a file that was replaced after the export
@@ -93,6 +97,20 @@ def plan_removal(dataset: Dataset, asked: Sequence[str]) -> Removal:
     deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, _similar(clips, theirs), done)
     media = {*pc.unique(theirs["media_file"].drop_null()).to_pylist(), *with_strays(storage, clips, seconds)}
     return Removal(videos, seconds, sorted(media), deletion)
+
+
+def _with_corrected(dataset: Dataset, stored: pa.Table) -> pa.Table:
+    """`clip_id`, `source_id` and `duration_s` of every id that may be in use; of two rows, the later one counts.
+
+    A part of a split that was undone is among them: its edits, choices and exported files can outlive it.
+    """
+    stored, edits = stored.select(["clip_id", "source_id", "duration_s"]), Edits(dataset).refresh()
+    if not edits.corrected:
+        return stored
+    origins = split_origins(edits)
+    sources = stored["source_id"].take(pc.index_in(pa.array(origins.values(), pa.string()), stored["clip_id"]))
+    former = pa.table([list(origins), sources, [0.0] * len(origins)], stored.schema)
+    return pa.concat_tables([former, stored, CorrectedRows(dataset, edits).applied(stored)])
 
 
 def _similar(clips: pa.Table, theirs: pa.Table) -> dict[str, int]:

@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
+from pipelines.catalog.corrected_rows import CorrectedRows
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_rows
 from pipelines.job.removal.decisions import readable
@@ -36,14 +37,18 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
             storage.remove(_UNFINISHED)
         clips = dataset.clips(["clip_id", "duration_s", "media_file", "media_size", "thumbnail_size"])
         doomed = clips = clips.filter(pc.field("media_file") != PRUNED)
+        corrections = CorrectedRows(dataset)
+        current = corrections.applied(clips)["clip_id"]
         for name in names:  # a clip that came after a decision has no row in it, and stays
-            doomed = doomed.filter(pc.is_in(doomed["clip_id"], _decided(dataset, name, keep=False)))
+            staying = current.filter(pc.invert(pc.is_in(current, _decided(dataset, name, keep=False))))
+            doomed = doomed.filter(pc.invert(pc.is_in(doomed["clip_id"], corrections.made_of(staying))))
         if doomed.num_rows and doomed.num_rows == clips.num_rows:
             raise DatasetError(
                 f"{', '.join(names)} keeps no clip, so all media would be deleted; name another decision"
             )
         others = (record["name"] for record in readable(dataset) if record["name"] not in names)
-        kept = {name: pc.sum(pc.is_in(doomed["clip_id"], _decided(dataset, name, keep=True))) for name in others}
+        needed = {name: corrections.made_of(_decided(dataset, name, keep=True)) for name in others}
+        kept = {name: pc.sum(pc.is_in(doomed["clip_id"], clip_ids)) for name, clip_ids in needed.items()}
         deletion = Deletion((), *totals(doomed), decisions={name: n.as_py() for name, n in kept.items() if n.as_py()})
         if confirm(deletion) and doomed.num_rows and not dry_run:
             storage.write(_UNFINISHED, b"")

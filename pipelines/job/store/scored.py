@@ -14,6 +14,7 @@ from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.timings import add_timings
+from pipelines.catalog.corrected_scores import add_scores
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.job.store._dependent_scores import without_outdated
 from pipelines.job.store.commit import ROWS_PER_FILE, compact
@@ -37,7 +38,9 @@ def take_in(dataset: Dataset) -> None:
                 spent[name] = json.loads((table.schema.metadata or {}).get(b"timings", b"{}"))
                 by_columns.setdefault(tuple(table.column_names), []).append(table)
         for tables in by_columns.values():
-            clips = _replaced(clips, pa.concat_tables(tables))
+            scored = pa.concat_tables(tables)
+            add_scores(dataset, scored)
+            clips = _replaced(clips, scored)
         return clips
 
     compact(dataset, complete, spent=files)

@@ -12,12 +12,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import FinishedClip, Segment
 from curation.decisions.lacking import Measure, lacking, read_columns, roles_of, written_columns
 from curation.decisions.stale import columns_to_read, recorded, stale_scores
 from curation.weights.registry import Choice
+from pipelines.catalog.corrected_rows import CorrectedRows
+from pipelines.catalog.corrected_scores import scoring_id
 from pipelines.catalog.dataset import SCORED, Dataset
 from workers.wire import message, pack
 
@@ -54,7 +57,7 @@ class Unscored:
         all: clips of the dataset, or those of them that the decision keeps.
         left_out: how many clips lack scores and cannot get them: because of a `gate`, without their `media`, or
             `undecided`, which came after the decision.
-        stale: how many of the clips in `parts` have a score that saw another crop.
+        stale: how many of the clips in `parts` have a score that saw another crop or time range.
     """
 
     def __init__(
@@ -76,12 +79,13 @@ class Unscored:
             most_bytes: of a segment.
             schema: with the columns of users' scorers, which the dataset may not have yet.
             crop_limit: of the decision whose crops the scorers are to see.
-            with_stale: a score that saw another crop counts as lacking.
+            with_stale: a score that saw another crop or time range counts as lacking.
         """
         self._dataset, self._wanted, self._most_bytes = dataset, wanted, most_bytes
         self.crop_limit = crop_limit
         self._schema = merged_schema([dataset.clip_schema(), schema])
         self._checked = [score for score in recorded(self._schema) if with_stale and score in wanted]
+        self._with_stale, self._corrections = with_stale, CorrectedRows(dataset)
         self._decision = None if decision is None else decision.combine_chunks()
         sources = dataset.sources()
         sources = sources.filter(pc.equal(sources["status"], "ok"))
@@ -149,18 +153,22 @@ class Unscored:
         columns = [*_LOOKED_AT, *read_columns(self._wanted), *columns_to_read(self._checked), *more]
         for name in self._dataset.part_files("clips"):
             table = self._dataset.clip_part(name, list(dict.fromkeys(columns)), self._schema)
+            table = self._corrections.applied(table)
             table = table.filter(pc.is_in(table["source_id"], value_set=self._source_ids))
-            left_out = Counter[str]()
+            left_out, dropped = Counter[str](), np.zeros(table.num_rows, bool)
             if self._decision is not None:
                 ids, keep = (self._decision[name].combine_chunks() for name in ("clip_id", "keep"))
                 places = pc.index_in(table["clip_id"], value_set=ids)
                 left_out["undecided"] = places.null_count
-                table = table.filter(pc.fill_null(keep.take(places.combine_chunks()), False))
+                kept = np.asarray(pc.fill_null(keep.take(places.combine_chunks()), False))
+                # A correction may have removed the flaw for which a clip was dropped.
+                counts = kept | (np.asarray(table[CORRECTION].is_valid()) & self._with_stale)
+                table, dropped = table.filter(counts), ~kept[counts]
             lacks = np.zeros(table.num_rows, np.int64 if len(self._wanted) < 64 else object)
             gates, stopped = pc.replace_substring(table["gate"], ".", "_"), np.array(pc.is_valid(table["gate"]))
             stale = self._stale_scores(table)
             for place, (column, missing) in enumerate(lacking(table, self._wanted, stale).items()):
-                lacks |= missing.astype(lacks.dtype) << place
+                lacks |= (missing & (~dropped | stale.get(column, False))).astype(lacks.dtype) << place
                 stopped &= ~(missing & np.asarray(pc.fill_null(pc.equal(gates, column), False)))  # by an outdated value
             there = pa.array([name for name in pc.unique(table["media_file"]).to_pylist() if name in self._media])
             reasons = {
@@ -173,13 +181,17 @@ class Unscored:
             yield table, lacks, left_out
 
     def _stale_scores(self, table: pa.Table) -> dict[str, np.ndarray]:
-        return stale_scores(table, self._checked, self.crop_limit) if self._checked else {}
+        found = stale_scores(table, self._checked, self.crop_limit) if self._with_stale else {}
+        return {score: stale for score, stale in found.items() if score in self._wanted}
 
     def _columns(self, code: int) -> tuple[str, ...]:
         return tuple(column for place, column in enumerate(self._wanted) if code >> place & 1)
 
 
 def _segment(rows: list[dict[str, Any]], schema: pa.Schema) -> StoredSegment:
+    for row in rows:
+        if correction := correction_of(row):
+            row["clip_id"] = scoring_id(row["clip_id"], correction.key)
     source, first = rows[0]["source_id"], rows[0]["clip_id"]
     name = f"clips/{SCORED}{source}-{first}.parquet"
     note = {"source_id": source, "index": 0, "film_frames": rows[0]["film_frames"]}

@@ -1,0 +1,193 @@
+"""The rows of `clips/` with the manual corrections applied: what every reader of a dataset sees.
+
+In the journal (`pipelines.catalog.edits`), a clip's field `footage` is a `Footage` as JSON, or `JOINED` for a stored
+clip that has become part of another one. Its field `crop` is a JSON list of left, top, right and bottom.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
+from curation.clips.delivery import BOX_COLUMNS, plan_delivery
+from curation.dataset.extra_columns import conformed
+from curation.dataset.segment import PRUNED
+from curation.scoring.column import SCORED_ON
+from pipelines.catalog.corrected_scores import read_scores
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.edits import CROP, FOOTAGE, Edits
+
+JOINED = "joined"
+_OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
+"""Scores that no correction makes stale: a trimmed copy is still a copy."""
+_RECTANGLES = {"picture_area": "crop", "crop_area": "clean"}
+_FRAMES_PER_FILM_FRAME = 5 / 4  # of a telecined source
+
+Row = dict[str, Any]
+
+
+def read_footage(value: str | None) -> Footage | None:
+    """From the journal's field `footage`; None for a clip that has its stored frames, or is `JOINED`."""
+    return None if value in (None, JOINED) else Footage(**json.loads(value or ""))
+
+
+def split_origins(edits: Edits) -> dict[str, str]:
+    """For each clip that ever had a footage, a stored clip of the same video."""
+    found = {}
+    for change in edits.changes:
+        for row in edits.read_change(f"{change.number:08d}.parquet").to_pylist() if change.is_correction else ():
+            if row["field"] == FOOTAGE and (footage := read_footage(row["value"])):
+                found[row["clip_id"]] = next(iter(footage.clips))
+    return found
+
+
+class CorrectedRows:
+    """The corrections of a dataset, as of now. False if there are none.
+
+    Attributes:
+        stored_ids: by the id of each corrected clip, those of the stored clips that it is made of.
+    """
+
+    def __init__(self, dataset: Dataset, edits: Edits | None = None) -> None:
+        footages, crops = (edits or Edits(dataset)).refresh().values(FOOTAGE, CROP)
+        self._replaced = pa.array([*footages.keys() | crops.keys()], pa.string())
+        self.stored_ids: dict[str, list[str]] = {}
+        if not self:
+            return
+        clips = {key: read_footage(footages.get(key)) for key in (*footages, *crops) if footages.get(key) != JOINED}
+        made_of = {key: list(footage.clips) if footage else [key] for key, footage in clips.items()}
+        schema, measured = dataset.clip_schema(), read_scores(dataset)
+        stored = _stored_rows(dataset, schema, {each for ids in made_of.values() for each in ids})
+        self.stored_ids = {key: ids for key, ids in made_of.items() if stored.keys() >= set(ids)}
+        rows = [
+            _corrected(key, [stored[each] for each in ids], clips[key], crops.get(key), measured.get(key, {}))
+            for key, ids in self.stored_ids.items()
+        ]
+        self._rows = pa.Table.from_pylist(rows, schema)
+
+    def __bool__(self) -> bool:
+        return bool(len(self._replaced))
+
+    def made_of(self, clip_ids: pa.ChunkedArray) -> pa.ChunkedArray:
+        """Ids of the stored clips that these clips need."""
+        is_corrected = pc.is_in(clip_ids, self._replaced)
+        parts = [each for key in clip_ids.filter(is_corrected).to_pylist() for each in self.stored_ids.get(key, ())]
+        return pa.chunked_array([*clip_ids.filter(pc.invert(is_corrected)).chunks, pa.array(parts, pa.string())])
+
+    def changes(self, clip_ids: pa.ChunkedArray) -> bool:
+        """Whether `applied` changes a table with these clips."""
+        firsts = pa.array([ids[0] for ids in self.stored_ids.values()], pa.string())
+        return bool(pc.any(pc.is_in(clip_ids, pa.concat_arrays([self._replaced, firsts]))).as_py())
+
+    def applied(self, stored: pa.Table) -> pa.Table:
+        """Any columns of some stored clips, `clip_id` among them, as they are after the corrections.
+
+        A corrected clip stands where its first stored clip does.
+        """
+        if not self:
+            return stored
+        firsts = pa.array([ids[0] for ids in self.stored_ids.values()], pa.string())
+        places = pc.index_in(firsts, stored["clip_id"].combine_chunks())
+        rows, places = self._rows.filter(places.is_valid()), np.asarray(places.drop_null())
+        stays = np.flatnonzero(~np.asarray(pc.is_in(stored["clip_id"], self._replaced)))
+        starts = np.concatenate([np.zeros(len(stays), np.int64), np.asarray(rows["start_pts"])])
+        both = pa.concat_tables([stored.take(stays), conformed(rows, stored.schema)])
+        return both.take(np.lexsort((starts, np.concatenate([stays, places]))))
+
+
+def corrected_clips(dataset: Dataset, columns: Sequence[str]) -> pa.Table:
+    """`Dataset.clips` after the corrections."""
+    return CorrectedRows(dataset).applied(dataset.clips(["clip_id", *columns]))
+
+
+def _stored_rows(dataset: Dataset, schema: pa.Schema, clip_ids: Iterable[str]) -> dict[str, Row]:
+    wanted, found = pa.array(clip_ids, pa.string()), {}
+    for name in dataset.part_files("clips"):
+        is_wanted = pc.is_in(dataset.clip_part(name, ["clip_id"], schema)["clip_id"], wanted)
+        if pc.any(is_wanted).as_py():
+            part = dataset.clip_part(name, schema=schema)
+            found |= {row["clip_id"]: row for row in part.filter(pc.is_in(part["clip_id"], wanted)).to_pylist()}
+    return found
+
+
+def _corrected(
+    clip_id: str, parts: list[Row], footage: Footage | None, crop: str | None, measured: Mapping[str, Row]
+) -> Row:
+    """`measured`: the clip's scores by the key of the correction that they saw, the latest last."""
+    key = hashlib.blake2b(repr((footage, crop)).encode(), digest_size=8).hexdigest()
+    row = dict(next((each for each in parts if each["clip_id"] == clip_id), parts[0]), clip_id=clip_id)
+    for scores in measured.values():  # until it is scored again, the latest values are the nearest
+        row |= scores
+    if footage:
+        row |= _retimed(parts, footage)
+    rectangle = json.loads(crop) if crop else None
+    if rectangle:
+        row |= dict(zip(MANUAL_CROP, rectangle, strict=True))
+    current = measured.get(key, {})
+    row |= current
+    if rectangle:
+        row |= _in_stored_frame(row, parts[0], current)
+    if footage and footage.is_joined and row["continuity"] is not None:
+        row["continuity"] = 1.0  # a person has said that there is no cut
+    stale = set() if footage is None and rectangle == WHOLE_FRAME else _scores_in(row) - _scores_in(current)
+    stale -= _OF_STORED_CLIP | (_RECTANGLES.keys() if rectangle else set())
+    pointers = [{name: each[name] for name in PART} for each in parts]
+    stored_s = sum(each["duration_s"] for each in parts)
+    return row | {CORRECTION: Correction(footage, pointers, stored_s, key, sorted(stale)).as_json()}
+
+
+def _scores_in(row: Row) -> set[str]:
+    """The scores that were measured, with or without success."""
+    named = (name.removesuffix("_model") for name, model in row.items() if name.endswith("_model") and model)
+    return {name for name in named if f"{name}_error" in row}
+
+
+def _retimed(parts: list[Row], footage: Footage) -> Row:
+    """The columns that follow from a clip's footage."""
+    first, duration_s = parts[0], footage.end_s - footage.start_s
+    used = {clip_id for clip_id, _, _ in footage.ranges()}
+    step = _FRAMES_PER_FILM_FRAME if first["scan"] == "detelecined" else 1
+    is_pruned = any(each["media_file"] == PRUNED for each in parts)
+    row = {
+        "start_pts": first["start_pts"] + round(footage.start_s / first["time_base"]),
+        "end_pts": first["start_pts"] + round(footage.end_s / first["time_base"]),
+        "start_s": first["start_s"] + footage.start_s,
+        "duration_s": duration_s,
+        "start_frame": first["start_frame"] + round(footage.start * step),
+        "frames": footage.frames,
+        "rate_fps": footage.frames / duration_s,
+        "has_audio": any(each["has_audio"] for each in parts),
+        "copied_s": 0.0,
+        "media_file": PRUNED if is_pruned else first["media_file"],
+        # Its fraction of the bytes, which keeps `bits_per_pixel`. No offset: only `stored_parts` finds them.
+        "media_size": sum(each["media_size"] for each in parts) * footage.frames // footage.stored_frames,
+    } | dict.fromkeys(("media_offset", "thumbnail_offset", "thumbnail_size"))
+    if footage.is_joined:
+        row |= _common_rectangles([each for each in parts if each["clip_id"] in used])
+    return row
+
+
+def _common_rectangles(parts: list[Row]) -> Row:
+    """What lies inside the bars, and inside the clean rectangle, in all of these clips."""
+    row = {}
+    for area, prefix in _RECTANGLES.items():
+        names = [f"{prefix}_{side}" for side in ("left", "top", "right", "bottom")]
+        sides = np.array([[each[name] for name in names] for each in parts], np.float64)
+        if np.isfinite(sides).all():
+            left, top, right, bottom = *sides[:, :2].max(axis=0).tolist(), *sides[:, 2:].min(axis=0).tolist()
+            row |= dict(zip(names, (left, top, right, bottom), strict=True))
+            row[area] = max(0.0, right - left) * max(0.0, bottom - top)
+    return row
+
+
+def _in_stored_frame(row: Row, stored: Row, measured: Row) -> Row:
+    """The scorers of a manual crop were shown it as a whole frame. These columns refer to the stored frame instead."""
+    delivery = plan_delivery(row, None)
+    seen = ",".join(map(str, delivery.box)) if delivery.is_cropped else None
+    rectangles = {name: stored[name] for name in BOX_COLUMNS if name not in MANUAL_CROP}
+    return rectangles | {name: seen for name in measured if name.endswith(SCORED_ON)}

@@ -1,0 +1,93 @@
+"""`clipmill edit trim`, `split`, `join` and `crop`."""
+
+import shlex
+from contextlib import suppress
+
+import click
+import pyarrow.compute as pc
+
+from curation.clips.correction import correction_of
+from pipelines.catalog import correcting
+from pipelines.catalog.clips import Clips, open_clips
+from pipelines.catalog.decide import read_rows
+from pipelines.catalog.reason_words import reasons_words
+from pipelines.commands.decide import plainly
+
+
+@click.command("trim")
+@click.argument("dataset")
+@click.argument("clip_id")
+@click.option("--start", type=float, metavar="SECONDS", help="The first frame's time [default: unchanged].")
+@click.option("--end", type=float, metavar="SECONDS", help="Where the last frame ends [default: unchanged].")
+@plainly
+def _trim(dataset: str, clip_id: str, start: float | None, end: float | None) -> None:
+    """Set where a clip starts and ends.
+
+    Times are seconds in the stored clip, also after an earlier trim, and go to the nearest frame.
+    """
+    clips = open_clips(dataset)
+    _report(clips, correcting.trim(clips.catalog, clip_id, start, end))
+
+
+@click.command("split")
+@click.argument("dataset")
+@click.argument("clip_id")
+@click.option("--at", type=float, metavar="SECONDS", required=True, help="In the stored clip.")
+@plainly
+def _split(dataset: str, clip_id: str, at: float) -> None:
+    """Make two clips of one. The first keeps the id."""
+    clips = open_clips(dataset)
+    _report(clips, correcting.split(clips.catalog, clip_id, at))
+
+
+@click.command("join")
+@click.argument("dataset")
+@click.argument("clip_ids", nargs=2, metavar="CLIP_ID CLIP_ID")
+@plainly
+def _join(dataset: str, clip_ids: tuple[str, str]) -> None:
+    """Make one clip of two neighbours, across a false cut. It has the earlier one's id."""
+    clips = open_clips(dataset)
+    _report(clips, correcting.join(clips.catalog, *clip_ids))
+
+
+@click.command("crop", context_settings={"ignore_unknown_options": True})  # a negative edge is no option
+@click.argument("dataset")
+@click.argument("clip_id")
+@click.argument("rectangle")
+@plainly
+def _crop(dataset: str, clip_id: str, rectangle: str) -> None:
+    """Set the part of a clip that every export shows.
+
+    RECTANGLE is LEFT,TOP,RIGHT,BOTTOM as fractions of the stored frame, such as 0,0,0.5,1 for its left half; `none`
+    for the whole frame; or `auto` to leave the crop to the decision again.
+    """
+    clips = open_clips(dataset)
+    sides: correcting.Rectangle = rectangle
+    with suppress(ValueError):
+        sides = [float(side) for side in rectangle.split(",")]
+    _report(clips, correcting.crop(clips.catalog, clip_id, sides))
+
+
+COMMANDS = (_trim, _split, _join, _crop)
+
+
+def _report(clips: Clips, done: correcting.Corrected) -> None:
+    """The change, and each clip as it is now with its verdicts."""
+    click.echo(f"change {done.change.number}: {done.change.action}" if done.change else "nothing to change")
+    dataset, is_stale = shlex.quote(str(clips.dataset)), False
+    for clip in (clips[clip_id] for clip_id in done.clip_ids):
+        correction = correction_of(clip)
+        is_stale |= bool(correction and correction.stale)
+        verdicts = "; ".join(_verdict(clips, name, clip.clip_id) for name in clips.decisions)
+        click.echo(f"{clip.clip_id}  {clip.duration_s:.2f} s, {clip['frames']} frames  {verdicts}".rstrip())
+    if is_stale:
+        decision = " --decision default" if "default" in clips.decisions else ""
+        click.echo(
+            f"Scores and captions are from before the correction; update them: clipmill score {dataset}{decision}"
+        )
+
+
+def _verdict(clips: Clips, decision: str, clip_id: str) -> str:
+    rows = read_rows(clips.dataset, decision).filter(pc.field("clip_id") == clip_id).to_pylist()
+    reasons = rows[0]["reasons"] if rows else []
+    return f"{decision}: dropped ({reasons_words(reasons)})" if reasons else f"{decision}: kept"
