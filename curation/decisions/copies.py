@@ -67,7 +67,8 @@ def _candidates(scores: ScoreTable) -> np.ndarray:
         f"""SELECT a.place AS copy, b.place AS nearest FROM clips a JOIN clips b ON a.nearest_clip = b.clip_id
         WHERE a.near_duplicate >= {COPY}::FLOAT AND a.source_id != b.source_id
         AND a.fingerprint_model = b.fingerprint_model
-        AND (abs(a.duration_s - b.duration_s) <= {_SAME_LENGTH_S} OR coalesce(a.correction, b.correction) IS NOT NULL)"""
+        AND (abs(a.duration_s - b.duration_s) <= {_SAME_LENGTH_S}
+            OR coalesce(a.correction, b.correction) IS NOT NULL)"""
     ).fetchnumpy()
     return np.array([found["copy"], found["nearest"]], np.int64)
 

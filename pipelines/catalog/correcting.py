@@ -111,16 +111,14 @@ def undo(catalog: Catalog, number: int) -> Change | None:
     """Take back a change that is a correction. Its footage goes back as a whole or not at all."""
     with _locked(catalog) as snapshot:
         edits = snapshot.edits
-        values = edits.inverse(number)
-        rows = edits.read_change(f"{number:08d}.parquet").to_pylist()
-        changed = [
-            row["clip_id"] for row in rows if row["field"] == FOOTAGE and (FOOTAGE, row["clip_id"]) not in values
-        ]
-        if changed and values:
+        rows = [row for row in edits.read_change(f"{number:08d}.parquet").to_pylist() if row["field"] == FOOTAGE]
+        is_undone = all(edits.value(FOOTAGE, row["clip_id"]) == row["before"] for row in rows)
+        changed = [row["clip_id"] for row in rows if edits.value(FOOTAGE, row["clip_id"]) != row["value"]]
+        if changed and not is_undone:
             raise DatasetError(
                 f"cannot undo change {number}: clip {changed[0]} was trimmed, split or joined since; undo that first"
             )
-        return _commit(catalog, f"undo {number}", values, undoes=number)
+        return _commit(catalog, f"undo {number}", edits.inverse(number), undoes=number)
 
 
 def neighbours(snapshot: Snapshot, clip_id: str) -> tuple[str | None, str | None]:
@@ -242,7 +240,7 @@ def _written(clip_id: str, footage: Footage) -> str | None:
 
 
 def _unused_id(edits: Edits, stored_id: str, frame: int) -> str:
-    """The same split gives the same id, unless a clip that started at this frame has been trimmed to start elsewhere."""
+    """The same split gives the same id, unless another clip still has it."""
     ids = (id_of(stored_id, frame, attempt, "split") for attempt in count())
     return next(each for each in ids if edits.value(FOOTAGE, each) in (None, JOINED))
 

@@ -1,4 +1,4 @@
-"""Manual caption edits, tags and corrections: an append-only journal beside the clips, which no job or rescoring touches.
+"""Manual caption edits, tags and corrections: an append-only journal beside the clips, which no job touches.
 
     edits/00000001.parquet ...    one change each: clip_id, field, value, before; what it was and when in the metadata
 

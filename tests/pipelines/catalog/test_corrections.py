@@ -311,9 +311,10 @@ def test_an_export_finishes_a_correction_that_was_interrupted(out, clips, ids, m
     def interrupt(*_):
         raise KeyboardInterrupt
 
-    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
+    with monkeypatch.context() as patched:
         patched.setattr(correcting, "judge_again", interrupt)
-        clips.split_clip(ids[0], 1)
+        with pytest.raises(KeyboardInterrupt):
+            clips.split_clip(ids[0], 1)
     assert len(exported(out)) == 4
 
 
@@ -356,5 +357,6 @@ def test_the_commands_say_what_a_clip_is_now(out, ids):
 def test_a_wrong_correction_is_explained_and_changes_nothing(out, ids, arguments, said):
     name, *rest = arguments.format(*ids).split()
     result = edit(name, out, *rest)
-    assert result.exit_code and said in result.output
+    assert result.exit_code
+    assert said in result.output
     assert not (out / "edits").exists()
