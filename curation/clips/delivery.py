@@ -25,10 +25,19 @@ _SIDES = ("left", "top", "right", "bottom")
 BOX_COLUMNS = (
     *("width", "height", "crop_area", "picture_area"),
     *(f"{prefix}_{side}" for prefix in ("crop", "clean") for side in _SIDES),
-    *MANUAL_CROP,
 )
-"""The columns that `boxes` reads."""
-COLUMNS = (*BOX_COLUMNS, "frames", "rate_fps", "duration_s", "true_fps", "codec", "tone_mapping", CORRECTION)
+"""The columns that `boxes` reads, besides `MANUAL_CROP`."""
+COLUMNS = (
+    *BOX_COLUMNS,
+    *MANUAL_CROP,
+    "frames",
+    "rate_fps",
+    "duration_s",
+    "true_fps",
+    "codec",
+    "tone_mapping",
+    CORRECTION,
+)
 """The columns that `plan_delivery` reads."""
 _REPEATS = 0.97  # of the stored rate: 24 fps in 25 is below it, 29.97 in 30 is not
 SMALLEST_PX = 16
@@ -231,7 +240,7 @@ def plan_delivery(row: Mapping[str, Any], crop_limit: float | None, format: Outp
         stored = stored._replace(frames=footage.stored_frames, duration_s=correction.stored_s)
     if crop_limit is None and row.get(MANUAL_CROP[0]) is None:
         return Delivery(stored, Box(0, 0, stored.width, stored.height), span=span, format=format)
-    numbers = {name: np.array([row.get(name)], np.float64) for name in (*BOX_COLUMNS, "true_fps")}  # None is NaN
+    numbers = {name: np.array([row.get(name)], np.float64) for name in (*BOX_COLUMNS, *MANUAL_CROP, "true_fps")}
     box = Box(*boxes(numbers, crop_limit)[0].tolist())
     if crop_limit is None:
         return Delivery(stored, box, span=span, format=format)
@@ -249,7 +258,7 @@ def boxes(columns: Mapping[str, np.ndarray], crop_limit: float | None) -> np.nda
     """
     width, height = (np.asarray(columns[name], np.float64) for name in ("width", "height"))
     whole = np.stack([np.zeros_like(width), np.zeros_like(height), width, height], axis=1)
-    given = {name: np.asarray(columns.get(name, np.nan), np.float64) for name in BOX_COLUMNS}
+    given = {name: np.asarray(columns.get(name, np.nan), np.float64) for name in (*BOX_COLUMNS, *MANUAL_CROP)}
     rectangles = {}
     if crop_limit is not None:
         lost = crop_loss(given["crop_area"], given["picture_area"]).astype(np.float32)  # as a rule compares it

@@ -111,19 +111,11 @@ CLIPS: pa.Schema = _table(
         _field("media_size", pa.int64(), "bytes of the mp4", "B"),
         _field("thumbnail_offset", pa.int64(), "first byte of the JPEG thumbnail in the tar", "B"),
         _field("thumbnail_size", pa.int64(), "bytes of the thumbnail", "B"),
+        *(_field(name, pa.float64(), "edge of a manual crop; null in the files", "fraction") for name in MANUAL_CROP),
+        _field(CORRECTION, pa.string(), "a corrected clip's frames and stale scores, as JSON; null in the files"),
         _field("gate", pa.string(), "the gate that stopped the clip before the later stages, if any"),
         *[field for each in _COLUMNS for field in all_fields(each)],
         _field("duplicate_of", pa.string(), "clip_id of the clip that is kept instead of this one"),
-        *(
-            _field(
-                name,
-                pa.float64(),
-                f"{name.removeprefix('manual_')} edge of a manual crop; null in the files",
-                "fraction",
-            )
-            for name in MANUAL_CROP
-        ),
-        _field(CORRECTION, pa.string(), "a corrected clip's frames and stale scores, as JSON; null in the files"),
     ]
 )
 

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.clips.correction import CORRECTION, correction_of
+from curation.clips.correction import CORRECTION, MANUAL_CROP, correction_of
 from curation.clips.delivery import BOX_COLUMNS, boxes
 from curation.dataset.schema import CLIPS
 from curation.scoring.column import SCORED_ON
@@ -27,7 +27,8 @@ def recorded(clips: pa.Schema) -> list[str]:
 
 def columns_to_read(scores: Iterable[str]) -> list[str]:
     """Those that tell whether these scores are stale."""
-    return [*BOX_COLUMNS, CORRECTION, *(score + end for score in scores for end in (SCORED_ON, "_model", "_error"))]
+    records = (score + end for score in scores for end in (SCORED_ON, "_model", "_error"))
+    return [*BOX_COLUMNS, *MANUAL_CROP, CORRECTION, *records]
 
 
 def stale_scores(clips: pa.Table, scores: Iterable[str], crop_limit: float | None) -> dict[str, np.ndarray]:
@@ -81,7 +82,8 @@ def stale_warnings(
 
 def _delivered_crops(clips: pa.Table, crop_limit: float | None) -> pa.Array:
     """Each clip's crop as a score records it; empty for the whole frame."""
-    numbers = {name: np.asarray(clips[name].cast(pa.float64())) for name in BOX_COLUMNS}
+    names = {*BOX_COLUMNS, *MANUAL_CROP}.intersection(clips.column_names)
+    numbers = {name: np.asarray(clips[name].cast(pa.float64())) for name in names}
     found = boxes(numbers, crop_limit)
     is_cropped = (found[:, 2] != numbers["width"]) | (found[:, 3] != numbers["height"])
     written = pc.binary_join_element_wise(*(pa.array(side).cast(pa.string()) for side in found.T), ",")

@@ -189,5 +189,5 @@ def _in_stored_frame(row: Row, stored: Row, measured: Row) -> Row:
     """The scorers of a manual crop were shown it as a whole frame. These columns refer to the stored frame instead."""
     delivery = plan_delivery(row, None)
     seen = ",".join(map(str, delivery.box)) if delivery.is_cropped else None
-    rectangles = {name: stored[name] for name in BOX_COLUMNS if name not in MANUAL_CROP}
+    rectangles = {name: stored[name] for name in BOX_COLUMNS}
     return rectangles | {name: seen for name in measured if name.endswith(SCORED_ON)}
