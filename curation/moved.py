@@ -160,6 +160,7 @@ MOVED = {
     "pipelines.curate_cli": "pipelines.commands.curate",
     "pipelines.cuts_cli": "pipelines.commands.cuts",
     "pipelines.cuts_lines": "pipelines.commands.cuts_lines",
+    "pipelines.dashboard.find_page": "pipelines._released.find_page",
     "pipelines.dashboard_cli": "pipelines.commands.dashboard",
     "pipelines.dataset": "pipelines.catalog.dataset",
     "pipelines.decide": "pipelines.catalog.decide",

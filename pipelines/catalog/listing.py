@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
 from curation.decisions.columns import BOOLEAN, Column, precision
-from curation.decisions.decide import marked, outcome
+from curation.decisions.decide import marked, outcome, repairs
 from curation.decisions.reasons import OCCASIONAL, Bound, judged_score, passes_and_breaks
 from curation.decisions.rules import Rule
 from curation.decisions.score_table import ScoreTable, high_column
@@ -33,10 +33,11 @@ class Query:
     Attributes:
         where: conditions such as `height>=720`, `camera=static`, `caption~dog`; all must hold.
         source: a source's id, URI or file name.
-        verdict: `kept`, `dropped` or one reason, such as `text_area above`.
+        verdict: `kept`, `dropped`, `repaired` or one reason, such as `text_area above`.
         search: text; only clips above the search's cut-off are listed, by default the most similar first.
         sort: a column, descending with `-` before it. Clips without a value come last.
         min_similarity: replaces the search's cut-off.
+        question: a search that is more than text, in place of `search`.
     """
 
     where: Sequence[str] = ()
@@ -45,6 +46,7 @@ class Query:
     search: str = ""
     sort: str = ""
     min_similarity: float | None = None
+    question: Question | None = None
 
 
 @dataclass
@@ -77,8 +79,8 @@ def listed(
     if query.verdict:
         wanted &= _with_verdict(scores, bounds, query.verdict)
     result = Listing(np.flatnonzero(wanted), crop=crop)
-    if query.search.strip():
-        matches = find(Question(query.search), max(1, scores.clips)).matching(query.min_similarity)
+    if query.question or query.search.strip():
+        matches = find(query.question or Question(query.search), max(1, scores.clips)).matching(query.min_similarity)
         places = np.asarray(matches.places, np.int64)
         similarity = np.full(scores.clips, np.nan, np.float32)
         similarity[places] = matches.likeness
@@ -261,17 +263,27 @@ def of_source(scores: ScoreTable, source: str) -> np.ndarray:
 
 
 def verdicts(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, int]:
-    """The number of clips that are kept, are dropped, and have each reason."""
+    """The number of clips that are kept, are dropped, are kept and repaired, and have each reason."""
     result = outcome(scores, bounds)
     counts = {"kept": result.kept[0], "dropped": result.all[0] - result.kept[0]}
+    counts["repaired"] = int(np.count_nonzero(_with_verdict(scores, bounds, "repaired")))
     return counts | {each.text: result.total(result.has([each]))[0] for each in result.reasons}
+
+
+def _repaired(scores: ScoreTable, bounds: Sequence[Bound]) -> np.ndarray:
+    """Which clips would be exported with fewer pixels or frames than are stored."""
+    if not any(bound.crop for bound in bounds):
+        return np.zeros(scores.clips, bool)
+    return np.asarray(np.logical_or.reduce(list(repairs(scores).values())))
 
 
 def _with_verdict(scores: ScoreTable, bounds: Sequence[Bound], verdict: str) -> np.ndarray:
     with marked(scores, bounds) as marks:
         if verdict in ("kept", "dropped"):
             return np.asarray(marks.keeps == (verdict == "kept"))
+        if verdict == "repaired":
+            return np.asarray(marks.keeps & _repaired(scores, bounds))
         reasons = {each.text: each for each in marks.reasons}
         if verdict not in OCCASIONAL:
-            _check(verdict, ["kept", "dropped", *reasons], "verdict")
+            _check(verdict, ["kept", "dropped", "repaired", *reasons], "verdict")
         return marks.has(reasons[verdict]) if verdict in reasons else np.zeros(scores.clips, bool)

@@ -42,7 +42,7 @@ _REASONS = {
     "overlay_area above": "logo or subtitles",
     "watermark above": "watermark",
     "text_area above": "too much text",
-    "crop_loss above": "crop would remove too much",
+    "crop_loss above": "overlay cannot be cropped",
     "picture_area below": "wide black bars",
     "title_card above": "title card",
     "graphics above": "title card",
@@ -100,8 +100,9 @@ def reason_words(reason: str) -> str:
 
 
 def reasons_words(reasons: Iterable[str]) -> str:
-    """All reasons of one clip, each wording once."""
-    return ", ".join(dict.fromkeys(map(reason_words, reasons)))
+    """All reasons of one clip, each wording once. The crop comes last: a title card also fails that, and says more."""
+    ordered = sorted(reasons, key=lambda reason: reason.startswith("crop_loss "))
+    return ", ".join(dict.fromkeys(map(reason_words, ordered)))
 
 
 def drops(outcome: Outcome) -> list[Drop]:

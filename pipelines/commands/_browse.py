@@ -19,6 +19,7 @@ from pipelines.catalog.decide import DatasetError, bounds_of, read_decision
 from pipelines.catalog.edits import TAGS, Change, Edits, counted
 from pipelines.catalog.find import finder_of, read_columns
 from pipelines.catalog.formatting import clock, score
+from pipelines.catalog.reason_words import reasons_words
 from pipelines.catalog.selection import Where
 from pipelines.commands import _correct
 from pipelines.commands.decide import as_table, plainly
@@ -33,7 +34,7 @@ _QUERY = [
         help="Such as 'height>=720', 'camera=static', 'caption~dog', 'tag=blurry' or 'edited=true'; repeatable.",
     ),
     click.option("--source", default="", metavar="NAME", help="A source's id, URI or file name."),
-    click.option("--verdict", default="", help="kept, dropped, or a reason such as 'text_area above'."),
+    click.option("--verdict", default="", help="kept, dropped, repaired, or a reason such as 'text_area above'."),
     click.option("--search", default="", metavar="TEXT", help="Clips that match, as in `clipmill find`."),
     _MIN_SIMILARITY,
     click.option("--decision", metavar="NAME", help="The decision for verdicts and manual choices [default: default]."),
@@ -120,7 +121,7 @@ def _plain(number: np.floating) -> float | None:
 
 
 def _line(clip: dict[str, Any], manual: bool) -> str:
-    verdict = ", ".join(clip["reasons"]) or ("kept by hand" if manual else "kept")
+    verdict = reasons_words(clip["reasons"]) or ("kept by hand" if manual else "kept")
     origin = f"{file_name(clip['source_uri'])}  {clock(clip['start_s'])} + {clock(clip['duration_s'])}"
     caption = " ".join((clip["caption"] or "").split())
     return "  ".join([clip["clip_id"], origin, verdict, *(f"#{tag}" for tag in clip["tags"]), caption]).rstrip()

@@ -1,28 +1,32 @@
 """The Browse page and its requests. It is plain HTML and JSON: a NiceGUI page takes most of a second to start."""
 
-from collections.abc import Iterator
+import hashlib
+import io
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
 import numpy as np
 from fastapi import APIRouter, HTTPException, Query, Request
-from fastapi.responses import HTMLResponse, JSONResponse
-from pydantic import BaseModel, ConfigDict
+from fastapi.responses import HTMLResponse, JSONResponse, RedirectResponse
+from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
 
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import editing, listing
+from pipelines.catalog import editing, formatting, listing
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Change
-from pipelines.catalog.find import Question
+from pipelines.catalog.find import Found, Question, read_picture
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.page import _links, head
-from pipelines.dashboard.view import read_view, write_rules
+from pipelines.dashboard.save_dialog import replaced
+from pipelines.dashboard.view import read_view, search_in_browse, write_rules
 from pipelines.report import figures
 
 _LONGEST_RULES = 20_000  # characters; they are escaped in the link, and servers refuse much longer ones
+_IMAGES, _IMAGE_BYTES = 32, 1 << 20  # kept for searches; the browser sends them scaled down
 _Choice = Literal["keep", "drop", ""]
 
 
@@ -45,8 +49,19 @@ class _Edit(BaseModel):
     change: int | None = None
 
 
+class _Image(BaseModel):
+    jpeg: Base64Bytes = Field(max_length=_IMAGE_BYTES)
+
+
+class _Save(BaseModel):
+    listing: str
+    name: str
+    replace: bool = False
+
+
 def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
-    router = APIRouter(prefix="/d/{name}/browse", include_in_schema=False)
+    router = APIRouter(prefix="/d/{name}", include_in_schema=False)
+    images: dict[str, np.ndarray] = {}
 
     @contextmanager
     def opened(name: str, latest: bool = False) -> Iterator[OpenDataset]:
@@ -63,7 +78,11 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
         except (DatasetError, RulesError, SchemaError, OSError) as error:
             raise HTTPException(400, str(error)) from None
 
-    @router.get("")
+    @router.get("/find")
+    def find(request: Request, name: str) -> RedirectResponse:
+        return RedirectResponse(f"{base}/d/{name}/browse?{search_in_browse(request.query_params)}")
+
+    @router.get("/browse")
     def page(request: Request, name: str) -> HTMLResponse:
         settings = {"link": f"{base}/d/{name}", "page": PAGE, "mayChange": request.scope.get("may_change", True)}
         template = figures.environment().get_template("dashboard/browse.html.j2")
@@ -71,7 +90,7 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
         content = template.render(name=name, head=head(), links=links, settings=settings)
         return HTMLResponse(content, 200 if registry.get(name) else 404)
 
-    @router.get("/clips")
+    @router.get("/browse/clips")
     def clips(
         request: Request,
         name: str,
@@ -81,11 +100,12 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
     ) -> JSONResponse:
         """The first tiles of the link's query; with `key`, any page of its result, with captions and scores."""
         asked = request.query_params
-        source, verdict, search, sort = (asked.get(each, "") for each in ("source", "verdict", "q", "sort"))
-        query = listing.Query(asked.getlist("where"), source, verdict, search, sort, cutoff)
+        source, verdict, sort = (asked.get(each, "") for each in ("source", "verdict", "sort"))
         with opened(name, latest=not key) as data:
-            if query.search and not key:
-                data.prepare_finding(Question(query.search))  # outside the lock: it may load a model
+            question = None if key else _question(asked, images)
+            query = listing.Query(asked.getlist("where"), source, verdict, "", sort, cutoff, question)
+            if question:
+                data.prepare_finding(question)  # outside the lock: it may load a model
             with data.lock:
                 browser, first = Browser(data, read_view(data, asked)), not key
                 key = key or browser.start(query)
@@ -93,18 +113,33 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
                 shown |= {"timeline": browser.timeline(query.source) if query.source else None}
                 return JSONResponse(shown | ({"columns": browser.columns()} if first else {}))
 
-    @router.get("/sources")
+    @router.get("/browse/sources")
     def sources(name: str, q: str = "") -> list[str]:
         sql = "SELECT source_uri FROM sources WHERE status = 'ok' AND contains(lower(source_uri), lower(?))"
         with opened(name) as data:
             return [uri for (uri,) in data.ask(f"{sql} ORDER BY 1 LIMIT 20", [q])]
 
-    @router.post("/edit")
+    @router.post("/browse/image")
+    def image(name: str, sent: _Image) -> dict[str, str]:
+        """Remember an image to search with. A link names it by the key that is returned."""
+        key = hashlib.sha256(sent.jpeg).hexdigest()[:16]
+        with opened(name):
+            images[key] = read_picture(io.BytesIO(sent.jpeg), "the image")
+        for oldest in list(images)[:-_IMAGES]:
+            images.pop(oldest, None)
+        return {"image": key}
+
+    @router.post("/browse/save")
+    def save(request: Request, name: str, asked: _Save) -> dict[str, str]:
+        _check_may_change(request)
+        with opened(name) as data, data.lock:
+            if not asked.replace and (lost := replaced(data.dataset, asked.name)):
+                raise HTTPException(409, lost)
+            return _save(Browser(data, read_view(data, request.query_params)), asked)
+
+    @router.post("/browse/edit")
     def edit(request: Request, name: str, change: _Edit) -> JSONResponse:
-        if not request.scope.get("may_change", True):
-            raise HTTPException(403, "this token is read-only: editing needs the role submit")
-        if (origin := request.headers.get("origin")) and urlsplit(origin).netloc != request.headers.get("host"):
-            raise HTTPException(403, "edits must come from the dashboard's own page")
+        _check_may_change(request)
         with opened(name) as data, data.lock:
             try:
                 return JSONResponse(_apply(Browser(data, read_view(data, request.query_params)), change))
@@ -112,6 +147,34 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
                 return JSONResponse({"detail": str(conflict), "caption": conflict.caption}, 409)
 
     return router
+
+
+def _check_may_change(request: Request) -> None:
+    if not request.scope.get("may_change", True):
+        raise HTTPException(403, "this token is read-only: editing needs the role submit")
+    if (origin := request.headers.get("origin")) and urlsplit(origin).netloc != request.headers.get("host"):
+        raise HTTPException(403, "edits must come from the dashboard's own page")
+
+
+def _question(asked: Mapping[str, str], images: Mapping[str, np.ndarray]) -> Question | None:
+    """The search of a link, if it has one."""
+    words, like, image, without = (asked.get(each, "").strip() for each in ("q", "like", "image", "not"))
+    if image and image not in images:
+        raise DatasetError("the dashboard no longer has the image of this search; choose it again")
+    if not (words or like or image):
+        return None
+    return Question(words, [like] if like else [], [images[image]] if image else [], [without] if without else [])
+
+
+def _save(browser: Browser, asked: _Save) -> dict[str, str]:
+    """Save the clips of a listing as a decision."""
+    result = browser.result(asked.listing)
+    if not len(result.places):
+        raise DatasetError("this view has no clips to save")
+    similarity = np.ones(len(result.places)) if result.similarity is None else result.similarity[result.places]
+    found, ids = Found(result.places.tolist(), similarity.tolist()), listing.clip_ids(browser.scores, result.places)
+    record = browser.data.save_found(found, asked.name, ids, browser.view.rules)
+    return {"message": f"saved {asked.name}: {formatting.clip_count(record['clips']['kept'])} kept"}
 
 
 def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:

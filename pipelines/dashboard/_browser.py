@@ -21,6 +21,7 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
 from pipelines.catalog.edits import TAGS
 from pipelines.catalog.find import read_columns
+from pipelines.catalog.reason_words import menu_words, reasons_words
 from pipelines.catalog.timeline import timeline
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import look
@@ -34,6 +35,7 @@ _TILE = (
     *("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size"),
 )
 _DETAILS = ("width", "height", "rate_fps", *(f"caption_{kind}" for kind in CAPTIONS))
+_WITHOUT_CLIPS = "SELECT count(*) FROM sources WHERE clips = 0"
 _LOSSES = ("lost_transition", "lost_short", "lost_keyframe", "lost_error")
 
 
@@ -98,7 +100,8 @@ class Browser:
             tile |= {"tags": row[TAGS], "badge": _shown(value) if text or numbers is not None else ""}
             tile |= {"details": self._details(row, limit)} if details else {}
             if planned:
-                tile["media"] = display.shown_as_delivered(row, limit)["_media"]
+                shown = display.shown_as_delivered(row, limit)
+                tile |= {"media": shown["_media"], "repair": shown["_repair"]}
         return tiles
 
     def _judged(self, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -107,7 +110,7 @@ class Browser:
         whys = [[] if row["clip_id"] in chosen else why for row, why in zip(rows, whys, strict=True)]
         return [
             {"id": row["clip_id"], "place": row["place"], "start": row["start_s"], "duration": row["duration_s"]}
-            | {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
+            | {"why": reasons_words(why), "look": look(why), "choice": chosen.get(row["clip_id"], "")}
             for row, why in zip(rows, whys, strict=True)
         ]
 
@@ -118,21 +121,21 @@ class Browser:
                 value = scores.column(high_column(score, "any"))[row["place"]].item()
                 value = [None, *scores.labels[score.name]][value] if score.kind == "label" else value
                 values.append((score.name, _shown(value)))
-        stored = f"{row['width']}×{row['height']}, {formatting.value(row['rate_fps'])} fps"
-        repair = plan_delivery(row, limit).words()
+        delivery = plan_delivery(row, limit)
+        rate = "" if delivery.distinct else f"{row['rate_fps']:.4g} fps"  # else the repair names both rates
         return {
             "caption": clip_caption(row) or "",
             "original": original(row) or "",
             "edited": bool(row["caption_edited"]),
             "captions": [(kind, text) for kind in CAPTIONS if (text := row[f"caption_{kind}"])],
-            "format": f"{stored}; {repair}" if repair else stored,
+            "format": ", ".join(filter(None, (f"{row['width']}×{row['height']}", delivery.words(), rate))),
             "scores": values,
         }
 
     def summary(self, key: str) -> dict[str, Any]:
         """What surrounds the grid: counts, and the options of its menus."""
         result, changes = self.result(key), self.edits.changes
-        undone = {each.undoes for each in changes}
+        undone, verdicts = {each.undoes for each in changes}, listing.verdicts(self.scores, self.bounds)
         return {
             "listing": key,
             "total": len(result.places),
@@ -142,7 +145,8 @@ class Browser:
             "cutoff": result.cutoff,
             "decision": self.view.saved,
             "decisions": self.data.decisions(),
-            "verdicts": listing.verdicts(self.scores, self.bounds),
+            "verdicts": [(name, words, verdicts[name]) for name, words in menu_words(list(verdicts)).items()],
+            "without_clips": self.scores.once("without clips", lambda: self.data.ask(_WITHOUT_CLIPS)[0][0]),
             "tags": self.edits.tags(),
             "history": [asdict(each) | {"undone": each.number in undone} for each in changes[:-31:-1]],
         }

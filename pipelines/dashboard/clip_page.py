@@ -12,6 +12,7 @@ from curation.decisions.columns import Column, is_joined
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit, judged_score
 from pipelines.catalog import formatting
 from pipelines.catalog.display import shown_as_delivered
+from pipelines.catalog.reason_words import reasons_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, figure, html, look, notice, part
 from pipelines.dashboard.view import View
@@ -80,32 +81,28 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
                 html(part("about", "This dataset has the clip's scores, but not its video."))
             kept = KEPT_BY_HAND if row["clip_id"] in view.by_hand.keep else "kept"
             kept = ", ".join(filter(None, (kept, row.get("_repair"))))
-            verdict = ui.label(", ".join(found.reasons) or kept).classes("verdict")
+            verdict = ui.label(reasons_words(found.reasons) or kept).classes("verdict")
             verdict.classes(look(found.reasons)).style("margin-top: 12px; width: fit-content")
             by = f"by decision {view.saved}" if view.saved else "by the rules in this link"
             ui.label(by).classes("hint").style("display: inline-block; margin: 0 10px")
             with ui.element("div").classes("chips").style("gap: 6px 18px"):
-                for choice, text in (("keep", "Keep (K)"), ("drop", "Drop (D)"), ("", "Leave to the rules (U)")):
-                    chosen = view.with_choice(row["clip_id"], choice)
-                    target = f"/d/{dataset.name}/clip/{row['clip_id']}?place={row['place']}&{chosen.query()}"
-                    ui.link(text, target).classes("choice").props(f'data-choice="{choice}"')
+                browse = f"/d/{dataset.name}/browse?{view.query()}"
+                ui.link("Keep, drop or edit in Browse", f"{browse}&source={row['source_id']}&clip={clip_id}")
+                if row["embedding_model"] and not row["embedding_error"]:
+                    ui.link("Find similar clips", f"{browse}&like={clip_id}")
+                ui.link("Back to deciding", f"/d/{dataset.name}?{view.query()}")
             html('<h2 style="margin-top:16px">In its source</h2>')
             html(part("timeline", found.around, row["clip_id"], found.length_s, link, view.query()))
             here = next(i for i, each in enumerate(found.around) if each["clip_id"] == row["clip_id"])
             html(part("clips", found.around[max(0, here - 2) : here] + found.around[here + 1 : here + 3], link))
         with ui.element("section").classes("panel"):
+            if found.captions:
+                html("<h2>Captions</h2>")
+                html(part("pairs", found.captions)).style("margin-bottom: 16px")
             html("<h2>Scores</h2>")
             html(part("scores", found.scores))
-            if found.captions:
-                html('<h2 style="margin-top:16px">Captions</h2>')
-                html(part("pairs", found.captions))
             html('<h2 style="margin-top:16px">Where it comes from</h2>')
             html(part("pairs", [(label, _plain(key, row[key])) for key, label in _PROVENANCE.items()]))
-    with ui.element("div").classes("top"):
-        ui.link("Back to deciding", f"/d/{dataset.name}?{view.query()}")
-        ui.link("Edit in Browse", f"/d/{dataset.name}/browse?source={row['source_id']}&clip={clip_id}&{view.query()}")
-        if row["embedding_model"] and not row["embedding_error"]:
-            ui.link("Find clips like this", f"/d/{dataset.name}/find?like={row['clip_id']}")
 
 
 def _players(row: dict[str, Any], address: str) -> None:

@@ -14,6 +14,7 @@ from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.catalog.diff import UNSAVED, diff
 from pipelines.catalog.display import shown_with_outline
+from pipelines.catalog.reason_words import menu_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, notice, part
 from pipelines.dashboard.view import View
@@ -80,10 +81,12 @@ class ComparePage:
         for key, keeps, drops in (("only_first", first, second), ("only_second", second, first)):
             if found[key]:
                 rows = self._rows([clip for clip in found["clips"] if clip["kept_by"] == keeps], keeps)
+                words = menu_words(list(found["reasons"][key]))
+                counts = [(words[reason], clips) for reason, clips in found["reasons"][key].items()]
                 pieces.append(
                     f'<section class="panel"><h2>Kept by {keeps}, dropped by {drops}</h2>'
                     f'<p class="hint">The reasons of {drops}; a clip can have several.</p>'
-                    f"{part('bars', list(found['reasons'][key].items()))}"
+                    f"{part('bars', counts)}"
                     f'<div style="height:16px"></div>{part("clips", rows, self.link)}</section>'
                 )
         if not found["only_first"] and not found["only_second"]:

@@ -16,6 +16,7 @@ import numpy as np
 from curation.dataset.schema import BY_HAND
 from curation.decisions import decide as decisions
 from curation.decisions import distributions, reasons, statistics
+from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.rules import Rules, parse_rules
@@ -270,13 +271,23 @@ class OpenDataset:
             self._check_files()
             return self.snapshot.edits.refresh().overlay(told(self.scores, found.places))
 
-    def save_found(self, found: Found, name: str, clip_ids: Sequence[str] | None = None) -> dict[str, Any]:
+    def save_found(
+        self, found: Found, name: str, clip_ids: Sequence[str] | None = None, shown: Rules | None = None
+    ) -> dict[str, Any]:
         """Save what was found as a set of clips and a decision. Returns the decision's record.
 
-        `clip_ids`: of those clips, as they were shown. After `reopen`, their places are other clips'.
+        Args:
+            clip_ids: of those clips, as they were shown. After `reopen`, their places are other clips'.
+            shown: the rules under which they were shown. The decision crops as those do, but has no other filter.
         """
         ids = [row["clip_id"] for row in self.told(found)] if clip_ids is None else clip_ids
-        return self.save(save_set(self.dataset, name, ids, found.likeness), name)
+        rules = save_set(self.dataset, name, ids, found.likeness)
+        if shown and shown.crop:
+            limit = tuple(rule for rule in shown.rules if rule.score == "crop_loss")
+            manual = choices_of(shown)
+            kept = {clip_id: "keep" for clip_id in ids if manual.get(clip_id) == "keep"}
+            rules = with_changes(Rules(rules.rules + limit, crop=True), kept)
+        return self.save(rules, name)
 
     def ask(self, sql: str, parameters: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         """Rows of a query over `scores`, `clips` and `sources`."""

@@ -19,6 +19,7 @@ from curation.decisions.score_table import SchemaError
 from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.catalog.display import shown_with_outline
+from pipelines.catalog.reason_words import menu_words
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.export_dialog import Cancelled, Export
 from pipelines.dashboard.page import background, dressed, figure, html, may_change, part
@@ -48,7 +49,6 @@ class DecidePage:
         self._redraw = True  # the clips, too, are others once the page has answered
         self._drawn = ""  # which clips are shown
         self._build()
-        ui.on("chosen", self._chosen)
 
     def _build(self) -> None:
         scores = self.data.scores
@@ -96,10 +96,7 @@ class DecidePage:
             self.which.props('dense outlined options-dense aria-label="Which clips"')
             self.more = ui.button("Show more", on_click=self._show_more).props("flat no-caps")
             self.clips = html().classes("choosing")
-            html(
-                '<p class="hint">While a clip plays: <kbd>K</kbd> keep, <kbd>D</kbd> drop, <kbd>U</kbd> leave to the '
-                "rules, <kbd>Tab</kbd> next.</p>"
-            )
+            html(part("to_browse", self.link))
 
     def _filter_bar(self) -> None:
         scores = self.data.scores
@@ -155,12 +152,6 @@ class DecidePage:
         if self.view.show.startswith("near:"):  # the clips shown are those at the threshold that is being moved
             self.view = replace(self.view, show=f"near:{rule.score}")
         await self.refresh()
-
-    async def _chosen(self, event: Any) -> None:
-        """Take a choice by hand. The clips stay where they are, so that the person can go on with the next."""
-        self.view = self.view.with_choice(str(event.args["clip"]), str(event.args["choice"]))
-        self._link()
-        await self.refresh(redraw=False)
 
     async def refresh(self, redraw: bool = True) -> None:
         """Bring everything up to the rules of now. While one answer is in work, only the newest wish is remembered."""
@@ -265,11 +256,12 @@ class DecidePage:
         for bound in self.what.bounds:
             if bound.low is not None or bound.high is not None:
                 options[f"near:{bound.rule.score}"] = f"Around the threshold of {bound.rule.score}"
+        words = menu_words([reason.text for reason in self.what.outcome.reasons])
         for reason in self.what.outcome.reasons:
             n, _ = self.what.outcome.total(self.what.outcome.has([reason]))
             by_hand = reason.filter == BY_HAND.name
             if n and (reason.drops or by_hand):
-                text = reason.text.capitalize() if by_hand else f"Dropped: {reason.text}"
+                text = reason.text.capitalize() if by_hand else f"Dropped: {words[reason.text]}"
                 options[f"reason:{reason.text}"] = f"{text} ({formatting.count(n)})"
         options["kept"] = f"Kept ({formatting.count(self.what.outcome.kept[0])})"
         options["all"] = f"All ({formatting.count(self.what.outcome.all[0])})"

@@ -1,4 +1,4 @@
-"""What went wrong, grouped by reason, with examples: sources that could not be read, scores that could not be made."""
+"""What went wrong, grouped by reason, with examples: videos that gave no clip, scores that could not be made."""
 
 from typing import Any
 
@@ -6,10 +6,12 @@ from nicegui import ui
 
 from curation.decisions.score_table import quote
 from curation.fetch.member import file_name
+from pipelines.catalog.reason_words import no_clip_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import html, notice, part
 
 _EXAMPLES = 5
+_VIDEOS = 200  # listed per reason
 
 
 def read_errors(dataset: OpenDataset, base: str) -> list[dict[str, Any]]:
@@ -20,7 +22,7 @@ def read_errors(dataset: OpenDataset, base: str) -> list[dict[str, Any]]:
 def show_errors(groups: list[dict[str, Any]]) -> None:
     """Build the page."""
     if not groups:
-        notice("Nothing went wrong: every source was read, and every clip has every score that was asked for.")
+        notice("Nothing went wrong: every video gave a clip, and every clip has every score that was asked for.")
         return
     with ui.element("div").classes("below"), ui.element("section").classes("panel"):
         html("<h2>What went wrong</h2><p class='hint'>None of this is counted as filtered.</p>")
@@ -30,23 +32,25 @@ def show_errors(groups: list[dict[str, Any]]) -> None:
 def _sources(dataset: OpenDataset) -> list[dict[str, Any]]:
     rows = dataset.ask(
         "SELECT status, coalesce(reason, status), count(*), "
-        f"list({{'uri': source_uri, 'message': coalesce(message, duplicate_of)}} ORDER BY source_uri)[:{_EXAMPLES}] "
-        "FROM sources WHERE status != 'ok' GROUP BY 1, 2 ORDER BY 3 DESC, 2"
+        "list({'source_uri': source_uri, 'reason': reason, 'message': message, 'duplicate_of': duplicate_of} "
+        f"ORDER BY source_uri)[:{_VIDEOS}] "
+        "FROM sources WHERE status != 'ok' OR clips = 0 GROUP BY 1, 2 ORDER BY 3 DESC, 2"
     )
     return [
         {
-            "where": "source",
+            "where": "video without a clip",
             "reason": reason,
             "count": count,
-            "examples": [{"text": _about(each["uri"], each["message"] or ""), "href": None} for each in examples],
+            "examples": [{"text": _about(each), "href": None} for each in examples],
         }
         for _, reason, count, examples in rows
     ]
 
 
-def _about(uri: str, message: str) -> str:
-    """The message, with the file's name before it unless it says it already."""
-    return message if uri in message else ": ".join(filter(None, (uri, message)))
+def _about(source: dict[str, Any]) -> str:
+    """Why it gave no clip, with its URI in front unless the message has it already."""
+    uri, why = source["source_uri"], no_clip_words(source)
+    return why if uri in why else f"{uri}: {why}"
 
 
 def _scores(dataset: OpenDataset, link: str) -> list[dict[str, Any]]:

@@ -1,9 +1,10 @@
 """What all pages share: the frame around them, and how a fault becomes a sentence instead of a blank page."""
 
+import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, ParamSpec, TypeVar, cast
 
-from nicegui import run, ui
+from nicegui import Client, app, run, ui
 
 from curation.dataset.schema import BY_HAND
 from curation.decisions.reasons import Bound, choices, crop_limit, judged_score
@@ -18,7 +19,6 @@ PAGES = {
     "/browse": "Browse",
     "/balance": "Balance",
     "/statistics": "Statistics",
-    "/find": "Find",
     "/compare": "Compare",
     "/errors": "Errors",
     "/live": "Live",
@@ -89,8 +89,16 @@ def _links(registry: Registry, name: str, here: str, base: str, home: str) -> st
 
 
 async def background(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-    """Do work in a thread, so that other browsers need not wait for it."""
-    return cast(_T, await run.io_bound(work, *args, **kwargs))
+    """Do work in a thread, so that other browsers need not wait for it.
+
+    If the tab is closed meanwhile, the work is finished and the caller is cancelled: it has no page to update.
+    """
+    client_id = ui.context.client.id
+    try:
+        return cast(_T, await run.io_bound(work, *args, **kwargs))
+    finally:
+        if client_id not in Client.instances or app.is_stopping:
+            raise asyncio.CancelledError
 
 
 def may_change() -> bool:

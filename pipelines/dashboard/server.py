@@ -21,7 +21,6 @@ from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.decide_page import DecidePage
 from pipelines.dashboard.errors_page import read_errors, show_errors
 from pipelines.dashboard.files import routes
-from pipelines.dashboard.find_page import FindPage
 from pipelines.dashboard.live_page import LivePage
 from pipelines.dashboard.page import background, fault, frame, head, notice
 from pipelines.dashboard.statistics_page import read_statistics, show_statistics
@@ -109,7 +108,7 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
         finally:
             if waiting is not None:
                 waiting.delete()
-        if not scores.clips and here in ("", "/balance", "/find", "/compare", "/statistics"):
+        if not scores.clips and here in ("", "/balance", "/compare", "/statistics"):
             notice(_nothing(dataset))
             return None
         return dataset
@@ -165,14 +164,6 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
             page = BalancePage(dataset, await asked(dataset, request), base)
             await ui.context.client.connected()
             await page.refresh()
-
-    @ui.page("/d/{name}/find", response_timeout=_PATIENCE_S)
-    async def find(request: Request, name: str) -> None:
-        dataset = await opened(name, "/find")
-        if dataset is not None:
-            page = FindPage(dataset, request.query_params, base)
-            await ui.context.client.connected()
-            await page.start()
 
     @ui.page("/d/{name}/compare", response_timeout=_PATIENCE_S)
     async def compare(request: Request, name: str, first: str | None = None, second: str | None = None) -> None:

@@ -21,6 +21,7 @@ from pipelines.catalog.formatting import (
     score,
     value,
 )
+from pipelines.catalog.reason_words import filter_words, no_clip_words, reason_words, reasons_words
 
 WORDS = {
     "sources": "Video in",
@@ -47,10 +48,18 @@ def step_name(step: dict[str, Any]) -> str:
     """How a step of the funnel is called on a page."""
     name = str(step["step"])
     if step["kind"] == "unscored":
-        return f"{name} could not be scored"
-    if step["kind"] == "gate":
-        return f"Gate {name.removeprefix('gate:')}"
-    return WORDS.get(name, name)
+        return _capitalized(f"{filter_words(name)} could not be scored")
+    return _filter_title(name)
+
+
+def _filter_title(name: str) -> str:
+    """Of a filter, a gate, or `NAME unscored`."""
+    is_reason = name.startswith("gate:") or name.endswith(" unscored")
+    return WORDS.get(name) or _capitalized(reason_words(name) if is_reason else filter_words(name))
+
+
+def _capitalized(text: str) -> str:
+    return text[:1].upper() + text[1:]
 
 
 def funnel(steps: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -158,4 +167,6 @@ def environment() -> jinja2.Environment:
     found.filters |= {"clock": clock, "count": count, "percent": percent, "file_name": file_name}
     found.filters["shell"] = lambda word: shlex.quote(str(word))
     found.filters |= {"value": value, "score": score, "rule": rule_words}
+    found.filters |= {"reasons": reasons_words, "no_clip": no_clip_words}
+    found.filters |= {"filter_title": _filter_title, "capitalized": _capitalized}
     return found

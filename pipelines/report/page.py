@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 
 from curation.clips.delivery import plan_delivery
-from curation.decisions.decide import Marked, marked, repairs
+from curation.decisions.decide import Marked, marked, outcome_of, repairs
 from curation.decisions.reasons import Bound, crop_limit
 from curation.decisions.score_columns import spread
 from curation.decisions.score_table import ScoreTable
@@ -26,12 +26,14 @@ from pipelines.catalog import display
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import bounds_of, outdated, read_decision, write_parquet
+from pipelines.catalog.reason_words import drops
 from pipelines.report import figures
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
 _NUMBERS = re.compile(r"\[(\n(?:\s*(?:-?[\d.eE+-]+|null),?\s*)+\n\s*)\]")
-_SHOWN_KEPT = 24
-_SHOWN_PER_REASON = 12
+_SHOWN = 12  # of the kept clips, and of each kind of repair
+_SHOWN_DROPPED = 16  # over all reasons: what fits beside them on a laptop
+_FEWEST_PER_REASON = 2
 SHOWN_SOURCES = 200
 
 
@@ -93,7 +95,7 @@ def render(
         row |= display.shown_as_delivered(row, limit) | {"thumbnail": _thumbnail(dataset, row, limit)}
     for row in (row for group in repaired for row in group["shown"]):
         row |= display.shown_with_outline(row, limit)
-    for row in (row for group in dropped for row in group["shown"]):
+    for row in (row for group in dropped if "crop_loss" in group["filters"] for row in group["shown"]):
         row["_box"] = display.shown_with_outline(row, limit, exported=False)["_box"]
     return (
         figures.environment()
@@ -114,6 +116,7 @@ def render(
             repaired=repaired,
             dropped=dropped,
             sources=sources_of(scores, bounds, SHOWN_SOURCES),
+            without_clips=scores.con.execute("SELECT count(*) FROM sources WHERE clips = 0").fetchall()[0][0],
             sources_left_out=max(0, found["sources"]["total"] - SHOWN_SOURCES),
         )
     )
@@ -124,7 +127,7 @@ def _kept_and_dropped(
 ) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
     """Some of the clips that are kept; and per reason, how many clips it drops, and some of them."""
     with marked(scores, bounds) as marks:
-        kept = _thumbnails(dataset, scores, marks.keeps, _SHOWN_KEPT)
+        kept = _thumbnails(dataset, scores, marks.keeps, _SHOWN)
         return kept, _dropped(dataset, scores, marks)
 
 
@@ -133,20 +136,19 @@ def _repaired(dataset: Dataset, scores: ScoreTable, bounds: Sequence[Bound]) -> 
     with marked(scores, bounds) as marks:
         kinds = {kind: where & marks.keeps for kind, where in repairs(scores).items()}
     return [
-        {"kind": kind, "clips": int(where.sum()), "shown": _thumbnails(dataset, scores, where, _SHOWN_PER_REASON)}
+        {"kind": kind, "clips": int(where.sum()), "shown": _thumbnails(dataset, scores, where, _SHOWN)}
         for kind, where in kinds.items()
         if where.any()
     ]
 
 
 def _dropped(dataset: Dataset, scores: ScoreTable, marks: Marked) -> list[dict[str, Any]]:
-    groups = []
-    for reason in marks.reasons:
-        where = marks.has(reason)
-        if reason.drops and where.any():
-            shown = _thumbnails(dataset, scores, where, _SHOWN_PER_REASON)
-            clips = int(np.count_nonzero(where))
-            groups.append({"reason": reason.text, "filter": reason.filter, "clips": clips, "shown": shown})
+    found, groups = drops(outcome_of(scores, marks.reasons, marks.masks)), []
+    for drop in found:
+        where = np.logical_or.reduce([marks.has(reason) for reason in drop.reasons])
+        shown = _thumbnails(dataset, scores, where, max(_FEWEST_PER_REASON, _SHOWN_DROPPED // len(found)))
+        filters = [reason.filter for reason in drop.reasons]
+        groups.append({"words": drop.words, "filters": filters, "clips": drop.clips, "shown": shown})
     return groups
 
 
@@ -171,10 +173,11 @@ def _thumbnail(dataset: Dataset, row: dict[str, Any], limit: float | None = None
 
 
 def sources_of(scores: ScoreTable, bounds: Sequence[Bound], most: int) -> list[dict[str, Any]]:
-    """The first sources by name, failed ones first, with what the decision keeps of each."""
+    """The first sources by name, those without a clip first, with what the decision keeps of each."""
     result = scores.con.execute(
-        "SELECT source_id, source_uri, status, reason, duplicate_of, duration_s, clips, hash(source_id) AS source "
-        f"FROM sources ORDER BY status = 'ok', source_uri LIMIT {int(most)}"
+        "SELECT source_id, source_uri, status, reason, message, duplicate_of, duration_s, clips, "
+        "hash(source_id) AS source FROM sources "
+        f"ORDER BY status = 'ok', clips > 0, source_uri LIMIT {int(most)}"
     )
     names = [column[0] for column in result.description or []]
     rows = [dict(zip(names, row, strict=True)) for row in result.fetchall()]

@@ -1,4 +1,4 @@
-"""The page Find: by words, and by a picture that is chosen, dropped or pasted."""
+"""Searching in Browse: by text, by a clip, and by an image that is chosen, dropped or pasted."""
 
 import io
 from pathlib import Path
@@ -8,6 +8,7 @@ import pytest
 from PIL import Image
 from playwright.sync_api import Page, expect
 
+import clipmill
 from tests.pipelines.dashboard.pages import ATTACK
 
 NOTHING = "cannot search by similarity: no clip has an embedding"
@@ -31,61 +32,63 @@ def picture(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
-def test_clips_are_found_by_words_and_kept_as_a_decision(page: Page, server: str, root: Path) -> None:
-    page.goto(f"{server}/d/films/find")
-    page.get_by_label("What the clip shows").fill("dogs")
-    page.get_by_role("button", name="Find", exact=True).click()
-    expect(page.locator("a.clip")).to_have_count(1)
-    expect(page.locator("a.clip")).to_contain_text(f"a dog {ATTACK}")
+def test_a_link_to_find_leads_to_browse_where_the_result_is_saved(page: Page, server: str, root: Path) -> None:
+    page.goto(f"{server}/d/films/find?words=dogs")
+    page.wait_for_url("**/browse?q=dogs")
+    expect(page.locator(".tile")).to_contain_text([f"a dog {ATTACK}"])
     expect(page.get_by_role("status")).to_contain_text("searched in captions: no clip has an embedding")
-    page.wait_for_url("**/find?words=dogs")
     page.get_by_role("button", name="Save as").click()
-    page.get_by_label("Name").fill("dogs")
+    page.get_by_label("Name", exact=True).fill("strict")
+    page.keyboard.press("Enter")
+    expect(page.locator("#replaces")).to_contain_text("This replaces strict, which keeps")
+    page.get_by_label("Name", exact=True).fill("dogs")
     page.get_by_role("button", name="Save", exact=True).click()
-    expect(page.get_by_text("saved dogs: 1 clips kept")).to_be_visible()
+    expect(page.get_by_text("saved dogs: 1 clip kept")).to_be_visible()
+    assert [clip.clip_id for clip in clipmill.open(root, "dogs")] == [page.locator(".tile").get_attribute("data-clip")]
     for path in ("decisions/dogs.parquet", "decisions/dogs.yaml", "sets/dogs.parquet"):
         (root / path).unlink()  # other tests count the decisions
+    page.get_by_label("But not").fill("dog")
+    page.keyboard.press("Enter")
+    expect(page.locator("#empty")).to_contain_text("No clip matches")
 
 
-def test_the_cut_off_is_shown_and_can_be_moved(page: Page, server: str) -> None:
-    page.goto(f"{server}/d/films/find?words=dog+zebra")
-    expect(page.get_by_role("status")).to_contain_text("0 of these 1 reach the cut-off 0.6")
-    expect(page.locator("a.clip")).to_contain_text("below the cut-off")
-    expect(page.get_by_role("button", name="Save as")).to_be_disabled()
-    page.get_by_label("Cut-off").fill("0.4")
-    page.get_by_role("button", name="Find", exact=True).click()
-    expect(page.get_by_role("button", name="Save as")).to_be_enabled()
+def test_clips_below_the_cut_off_are_shown_on_request(page: Page, server: str) -> None:
+    page.goto(f"{server}/d/films/browse?q=dog+zebra")
+    expect(page.get_by_label("cut-off")).to_have_value("0.6")
+    page.get_by_role("button", name="Show the closest clips").click()
+    expect(page.locator(".tile")).to_have_count(1)
 
 
-def test_a_picture_is_chosen_with_the_keyboard_dropped_or_pasted(page: Page, server: str, picture: Path) -> None:
+def test_similar_clips_are_found_from_an_open_one(page: Page, server: str) -> None:
+    page.goto(f"{server}/d/topics/browse")
+    clip_id = page.locator(".tile").nth(3).get_attribute("data-clip")
+    page.locator(".frame").nth(3).click()
+    page.get_by_role("button", name="Find similar").click()
+    expect(page.locator("#chips")).to_contain_text(f"similar to clip {clip_id}")
+    expect(page.locator(".tile").first).to_have_attribute("data-clip", clip_id)
+
+
+def test_an_image_is_chosen_dropped_or_pasted(page: Page, server: str, picture: Path) -> None:
     buffer = io.BytesIO()
     Image.new("RGB", (64, 48), "red").save(buffer, "PNG")
-    small = list(buffer.getvalue())
-    page.once("filechooser", lambda chooser: chooser.set_files(picture))
-    page.goto(f"{server}/d/films/find")
-    asked, status = page.get_by_role("img", name="asked: holiday.png"), page.get_by_role("status")
-    expect(page.get_by_label("What the clip shows")).to_be_focused()  # by itself, once the page stands
-    page.keyboard.press("Tab")
-    page.keyboard.press("Tab")
-    expect(page.get_by_label("Search by image")).to_be_focused()
-    page.keyboard.press("Enter")
-    expect(asked).to_be_visible()
-    expect(status).to_contain_text(NOTHING)
+    page.goto(f"{server}/d/films/browse")
+    page.get_by_label("Similar to an image").set_input_files(picture)
     for how in ("drop", "paste"):
-        page.get_by_role("button", name="Remove the image").press("Enter")
-        expect(asked).to_have_count(0)
-        expect(status).to_be_empty()
-        page.evaluate(BRING, [how, picture.name, small])
-        expect(asked).to_be_visible()
-        expect(status).to_contain_text(NOTHING)
+        expect(page.locator("#empty")).to_contain_text(NOTHING)
+        page.get_by_role("button", name="Remove the filter similar to an image").press("Enter")
+        expect(page.locator("#empty")).to_be_hidden()
+        page.evaluate(BRING, [how, picture.name, list(buffer.getvalue())])
+    expect(page.locator("#empty")).to_contain_text(NOTHING)
+    page.goto(f"{server}/d/films/browse?image=forgotten")
+    expect(page.locator("#empty")).to_contain_text("choose it again")
 
 
-def test_what_is_no_picture_or_too_large_is_said(page: Page, server: str, tmp_path: Path) -> None:
-    page.goto(f"{server}/d/films/find")
+def test_what_is_no_image_or_too_large_is_said(page: Page, server: str, tmp_path: Path) -> None:
+    page.goto(f"{server}/d/films/browse")
     (tmp_path / "notes.txt").write_text("no image")
-    page.get_by_label("Search by image").set_input_files(tmp_path / "notes.txt")
-    expect(page.get_by_role("status")).to_have_text("notes.txt is not an image that can be read")
+    page.get_by_label("Similar to an image").set_input_files(tmp_path / "notes.txt")
+    expect(page.locator("#toast")).to_contain_text("notes.txt is not an image that can be read")
     with open(tmp_path / "scan.tif", "wb") as file:
         file.truncate(51_000_000)
-    page.get_by_label("Search by image").set_input_files(tmp_path / "scan.tif")
-    expect(page.get_by_role("status")).to_have_text("scan.tif is larger than 50 MB")
+    page.get_by_label("Similar to an image").set_input_files(tmp_path / "scan.tif")
+    expect(page.locator("#toast")).to_contain_text("scan.tif is larger than 50 MB")

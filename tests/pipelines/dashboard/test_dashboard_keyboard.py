@@ -49,30 +49,3 @@ def test_a_decision_is_made_saved_and_exported_with_the_keyboard_alone(page: Pag
     page.wait_for_function("() => document.activeElement.querySelector('video').currentTime > 0")  # focus plays it too
     page.keyboard.press("Enter")
     page.wait_for_url("**/clip/**")
-
-
-def test_clips_are_kept_and_dropped_by_hand_and_the_choice_is_saved(page: Page, server: str, root: Path) -> None:
-    opened(page, server, "?decision=strict&show=kept")
-    before = int(page.locator('[data-test="kept-clips"]').inner_text())
-    clips = page.locator(".choosing a.clip")
-    first, second, third = (clips.nth(i).get_attribute("data-clip") for i in range(3))
-    clips.first.focus()
-    for key in "ddk":  # the focus goes on to the next clip by itself
-        page.keyboard.press(key)
-    expect(page.locator('[data-test="kept-clips"]')).to_have_text(str(before - 2))
-    clips.nth(1).focus()
-    page.keyboard.press("u")
-    expect(page.locator('[data-test="kept-clips"]')).to_have_text(str(before - 1))
-    clips.nth(1).click()  # the clip's own page takes the choices along, and has the same keys
-    page.wait_for_url(f"**/clip/{second}**")
-    page.keyboard.press("d")
-    expect(page.get_by_text("dropped by hand", exact=True).first).to_be_visible()
-    page.get_by_role("link", name="Back to deciding").click()
-    expect(page.locator('[data-test="kept-clips"]')).to_have_text(str(before - 2))
-    page.get_by_role("button", name="Save as").click()
-    page.get_by_label("Name", exact=True).fill("by-hand")
-    page.keyboard.press("Enter")
-    page.wait_for_url("**decision=by-hand**")
-    saved = yaml.safe_load((root / "decisions/by-hand.yaml").read_text())
-    assert saved["clips"]["kept"] == before - 2
-    assert saved["rules"]["by_hand"]["rule"] == {"keep": [third], "drop": [first, second], "on_error": "drop"}

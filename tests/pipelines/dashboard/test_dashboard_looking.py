@@ -43,7 +43,7 @@ def test_a_clips_own_page_says_why_and_from_where(page: Page, server: str) -> No
     page.locator(".choosing a.clip").first.click()
     page.wait_for_url("**/clip/**")
     body = page.locator("body")
-    expect(body).to_contain_text("text_area above")
+    expect(body).to_contain_text("too much text")
     expect(page.locator("tr", has_text="text_area")).to_contain_text("dropped, because the rule is: at most 0.07")
     expect(body).to_contain_text("by decision default")
     expect(body).to_contain_text("(farneback)")
@@ -80,13 +80,13 @@ def test_two_decisions_are_compared(page: Page, server: str, root: Path) -> None
 def test_errors_are_grouped_and_hostile_text_stays_text(page: Page, server: str) -> None:
     page.goto(f"{server}/d/films/errors")
     table = page.locator("table.list")
-    expect(table).to_contain_text("too_short")
+    expect(table).to_contain_text("too short")
     expect(table).to_contain_text("<script>alert(1)</script>.mp4")
     expect(table).to_contain_text(f"odd: {ATTACK}")
     table.get_by_text("odd:").click()
     page.wait_for_url("**/clip/**")
     expect(page.locator("body")).to_contain_text("could not be scored: odd:")
-    expect(page.locator("body")).to_contain_text(f"a dog {ATTACK}")
+    expect(page.get_by_text(f"a dog {ATTACK}")).to_be_in_viewport()
     assert page.locator("img[src=x]").count() == 0
     assert page.title() == "Clipmill"
 
@@ -143,7 +143,6 @@ def test_every_page_fits_the_screen_and_gets_the_thresholds_that_nobody_has_save
     assert page.locator(".q-btn").first.evaluate("each => getComputedStyle(each).transitionProperty") == "none"
     whole = {
         "Decide": ".edge a.clip",
-        "Find": "input",
         "Statistics": "table",
         "Compare": ".facts.four",
         "Errors": "table.list",
@@ -178,7 +177,7 @@ def fits(page: Page, name: str, width: int) -> None:
     """Nothing is cut off, out of sight or broken over two lines."""
     assert page.evaluate("document.documentElement.scrollWidth") <= width, (name, width)
     ends = page.locator(".top nav a").evaluate_all("all => all.map(each => each.getBoundingClientRect().right)")
-    assert len(ends) == 9
+    assert len(ends) == 8
     assert max(ends) <= width, (name, width)
     if name == "Decide":
         inside = "all => all.every(each => each.scrollWidth <= each.clientWidth)"

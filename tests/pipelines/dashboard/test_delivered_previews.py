@@ -31,7 +31,7 @@ def test_browse_shows_and_plays_the_delivered_clip(page: Page, server: str, othe
     clip = clipmill.open(others / "flawed").filter(CROP)[0]
     rules = urlencode({"rules": write_rules(parse_rules(CROP))})
     page.goto(f"{server}/d/flawed/browse?{rules}&clip={clip.clip_id}")
-    expect(page.locator("#inspector")).to_contain_text("cropped to 224×108, 30 → 25 fps")
+    expect(page.locator("#clip-format")).to_have_text(re.compile("s · 256×144, cropped to 224×108, 30 → 25 fps$"))
     image = page.locator(f'.tile[data-clip="{clip.clip_id}"] img').evaluate("image => image.src")
     assert shape_of(fetch(image)[2]) == pytest.approx(224 / 108, rel=0.05)
     played = fetch(page.locator("#player").evaluate("video => video.src"))[2]
@@ -41,6 +41,16 @@ def test_browse_shows_and_plays_the_delivered_clip(page: Page, server: str, othe
     page.goto(f"{server}/d/flawed/clip/{clip.clip_id}?{rules}")
     assert fetch(page.get_by_label("As exported").evaluate("video => video.src"))[2] == played
     assert fetch(page.get_by_label("The clip").evaluate("video => video.src"))[2] == clip.read_bytes(stored=True)
+
+
+def test_browse_lists_the_repaired_clips(page: Page, server: str, others: Path) -> None:
+    clips = clipmill.open(others / "flawed").filter(CROP)
+    repaired = [clip.clip_id for clip in clips if clip.read_bytes() != clip.read_bytes(stored=True)]
+    assert 0 < len(repaired) < len(clipmill.open(others / "flawed"))
+    page.goto(f"{server}/d/flawed/browse?{urlencode({'rules': write_rules(parse_rules(CROP))})}")
+    page.get_by_label("Verdict").select_option(label=f"Repaired ({len(repaired)})")
+    expect(page.locator(".tile")).to_have_count(len(repaired))
+    assert page.locator(".tile").evaluate_all("tiles => tiles.map(tile => tile.dataset.clip)") == repaired
 
 
 def test_the_report_shows_kept_clips_cropped(tmp_path: Path) -> None:

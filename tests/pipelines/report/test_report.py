@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser
+from playwright.sync_api import Browser, expect
 
 from curation.dataset import schema
 from pipelines.catalog.decide import decide
@@ -43,14 +43,26 @@ def test_the_page_loads_nothing_and_says_what_the_statistics_say(root: Path, bro
     assert complaints == []
     statistics = json.loads((root / "statistics/default.json").read_text())
     kept = statistics["funnel"]["steps"][-1]
+    page.get_by_text("where the footage went").click()
     body = page.inner_text("body")
-    assert f"{kept['clips']}\nclips kept, {clock(kept['seconds'])}" in body
+    assert f"{kept['clips']}clips kept, {clock(kept['seconds'])}" in body
     assert "The sum closes." in body
     rows = page.locator(".funnel .row.kept .number").all_inner_texts()
     assert rows == [str(kept["clips"]), clock(kept["seconds"]), percent(statistics["yield"]["kept_share"])]
     shown = page.locator("article.clip.kept img")
-    assert shown.count() == min(24, kept["clips"])
+    assert shown.count() == min(12, kept["clips"])
     assert shown.first.evaluate("image => image.naturalWidth") == 160
+    page.close()
+
+
+def test_the_first_screen_shows_kept_clips_and_each_reason_with_examples(root: Path, browser: Browser) -> None:
+    page = browser.new_page(viewport={"width": 1366, "height": 650})  # a laptop's screen without the browser's bars
+    page.goto((root / "report.html").as_uri())
+    expect(page.locator(".clip.kept img").first).to_be_in_viewport(ratio=1)
+    for reason in ("Too little motion", "Too much text"):
+        expect(page.locator(".reasons > div", has_text=reason).locator("img").first).to_be_in_viewport(ratio=1)
+    expect(page.locator("section", has_text="Videos without a clip").locator("tr")).to_have_count(2)
+    assert page.evaluate("document.documentElement.scrollHeight") < 1500
     page.close()
 
 
@@ -61,7 +73,7 @@ def test_names_and_messages_are_data_never_markup(root: Path, browser: Browser) 
     assert page.title() == "data · default · Clipmill"
     assert page.locator("main img[src=x]").count() == 0
     assert page.locator("script").count() == 0
-    text = page.inner_text("body")
+    text = page.text_content("body")
     assert "<script>alert(1)<" in text
     assert "onerror=" in text
     page.close()
@@ -75,6 +87,7 @@ def test_the_page_fits_the_screen_and_follows_the_colour_scheme(
     context = browser.new_context(viewport={"width": width, "height": 900}, color_scheme=scheme)
     page = context.new_page()
     page.goto((root / "report.html").as_uri())
+    page.locator("details").evaluate_all("all => all.forEach(each => each.open = true)")
     assert page.evaluate("document.documentElement.scrollWidth") <= width
     colour = page.evaluate("getComputedStyle(document.body).backgroundColor")
     brightness = sum(int(part) for part in re.findall(r"\d+", colour)[:3]) / 3
