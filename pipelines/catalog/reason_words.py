@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import Reason
+from curation.decisions.score_table import ScoreTable
 from curation.fetch.member import file_name
 
 _FILTERS = {
@@ -122,6 +123,12 @@ def menu_words(reasons: Sequence[str]) -> dict[str, str]:
         reason: text if words.count(text) == 1 else f"{text}, by {reason.partition(' ')[0]}"
         for reason, text in zip(reasons, words, strict=True)
     }
+
+
+def videos_without_clips(scores: ScoreTable) -> int:
+    """How many videos failed, are duplicates, or have no usable shot."""
+    sql = "SELECT count(*) FROM sources WHERE coalesce(clips, 0) = 0"
+    return int(scores.once(sql, lambda: scores.con.execute(sql).fetchall()[0][0]))
 
 
 def no_clip_words(source: Mapping[str, Any]) -> str:

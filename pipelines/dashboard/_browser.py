@@ -21,7 +21,7 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
 from pipelines.catalog.edits import TAGS
 from pipelines.catalog.find import read_columns
-from pipelines.catalog.reason_words import menu_words, reasons_words
+from pipelines.catalog.reason_words import menu_words, reasons_words, videos_without_clips
 from pipelines.catalog.timeline import timeline
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import look
@@ -35,7 +35,6 @@ _TILE = (
     *("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size"),
 )
 _DETAILS = ("width", "height", "rate_fps", *(f"caption_{kind}" for kind in CAPTIONS))
-_WITHOUT_CLIPS = "SELECT count(*) FROM sources WHERE clips = 0"
 _LOSSES = ("lost_transition", "lost_short", "lost_keyframe", "lost_error")
 
 
@@ -146,7 +145,7 @@ class Browser:
             "decision": self.view.saved,
             "decisions": self.data.decisions(),
             "verdicts": [(name, words, verdicts[name]) for name, words in menu_words(list(verdicts)).items()],
-            "without_clips": self.scores.once("without clips", lambda: self.data.ask(_WITHOUT_CLIPS)[0][0]),
+            "without_clips": videos_without_clips(self.scores),
             "tags": self.edits.tags(),
             "history": [asdict(each) | {"undone": each.number in undone} for each in changes[:-31:-1]],
         }

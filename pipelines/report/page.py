@@ -26,7 +26,7 @@ from pipelines.catalog import display
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import bounds_of, outdated, read_decision, write_parquet
-from pipelines.catalog.reason_words import drops
+from pipelines.catalog.reason_words import drops, videos_without_clips
 from pipelines.report import figures
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
@@ -116,7 +116,7 @@ def render(
             repaired=repaired,
             dropped=dropped,
             sources=sources_of(scores, bounds, SHOWN_SOURCES),
-            without_clips=scores.con.execute("SELECT count(*) FROM sources WHERE clips = 0").fetchall()[0][0],
+            without_clips=videos_without_clips(scores),
             sources_left_out=max(0, found["sources"]["total"] - SHOWN_SOURCES),
         )
     )
