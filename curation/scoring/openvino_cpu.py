@@ -2,6 +2,7 @@
 
 import os
 import sys
+from functools import cache
 from typing import Any
 
 
@@ -25,4 +26,14 @@ def compiled(model: Any, threads: int, *, exact: bool = True) -> Any:
     options = {"INFERENCE_NUM_THREADS": threads, "NUM_STREAMS": 1} | (
         {"INFERENCE_PRECISION_HINT": "f32"} if exact else {}
     )
-    return openvino().Core().compile_model(model, "CPU", options)
+    return _core().compile_model(model, "CPU", options)
+
+
+@cache
+def _core() -> Any:
+    """One for the life of the process.
+
+    Each core installs a stack for signal handlers, and restores the previous one when it is destroyed. If two are
+    destroyed out of order, that stack is unmapped, and the next signal (Ctrl-C, a child's end) is a segmentation fault.
+    """
+    return openvino().Core()
