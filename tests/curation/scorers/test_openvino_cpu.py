@@ -8,7 +8,7 @@ import signal
 from curation.scoring.openvino_cpu import compiled, openvino
 
 def network():
-    value = openvino().opset13.parameter([1], "f32")
+    value = openvino().opset13.parameter([1])
     return compiled(openvino().Model([openvino().opset13.relu(value)], [value]), 1)
 
 first, second = network(), network()
