@@ -22,6 +22,7 @@ _FRAMES, _CHECKED_FRAMES = 20, 3
 _MARGIN_PX = 6
 _SURE_TEXT = 0.6
 _FACE, _SMALLEST_FACE = 0.35, 0.002  # probability, and fraction of the image
+_MAIN_FACE = 1 / 3  # of the largest one's area
 _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
 
 
@@ -50,12 +51,14 @@ class Findings:
         rectangle: the one to keep; empty if there is none.
         left: the probability of the likeliest overlay inside the rectangle.
         kinds: the probability of each of the network's `KINDS`.
+        faces: the box around the main faces; None without any.
     """
 
     overlays: list[Box]
     rectangle: Box
     left: float
     kinds: dict[str, float]
+    faces: Box | None = None
 
 
 class OverlaySearch:
@@ -70,14 +73,16 @@ class OverlaySearch:
         seen, regions = self.look(frames, shared, picture, range(len(frames)))
         certain = (each.box for each in regions if each.probability >= _CERTAIN)
         overlays = [box.grown(_MARGIN_PX, _MARGIN_PX).within(picture) for box in certain]
-        rectangle = best_rectangle(picture, overlays, _faces(seen, picture))
+        faces = _faces(seen, picture)
+        rectangle = best_rectangle(picture, overlays, faces)
         left = [each for each in regions if 2 * each.box.within(rectangle).area > each.box.area]
         if overlays and rectangle.area > _SMALLEST_CHECKED * picture.area:
             # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
             numbers = evenly(np.arange(len(frames)), _CHECKED_FRAMES).tolist()
             left += self.look(frames, shared, rectangle, numbers)[1]
         kinds = dict(zip(KINDS, seen.kinds.mean(axis=0).tolist(), strict=True))
-        return Findings(overlays, rectangle, max((each.probability for each in left), default=0.0), kinds)
+        likeliest = max((each.probability for each in left), default=0.0)
+        return Findings(overlays, rectangle, likeliest, kinds, _around_main(faces, picture))
 
     def look(
         self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]
@@ -94,3 +99,11 @@ def _faces(seen: Prediction, picture: Box) -> list[Box]:
     found = patches(seen.face, seen.face.mean(axis=0) / _FACE, picture)
     faces = (box for box, _ in found if box.area > _SMALLEST_FACE * picture.area)
     return [box.grown(box.width // 8, box.height // 8) for box in faces]  # the mask is smaller than the head
+
+
+def _around_main(faces: Sequence[Box], picture: Box) -> Box | None:
+    if not faces:
+        return None
+    least = _MAIN_FACE * max(face.area for face in faces)
+    lefts, tops, rights, bottoms = zip(*(face for face in faces if face.area >= least), strict=True)
+    return Box(min(lefts), min(tops), max(rights), max(bottoms)).within(picture)

@@ -50,7 +50,7 @@ class Overlays(BuiltIn):
             unit="fraction of the frame",
             doc="rectangle without bars and overlays that keeps the faces; `crop: auto` delivers it",
             better="high",
-            beside=_edges("clean", "the clean rectangle"),
+            beside=(*_edges("clean", "the clean rectangle"), *_edges("face", "the box around the main faces")),
         ),
         Column("overlay_area", "number", "fraction of the image", "area under a logo, watermark or subtitle", "low"),
         Column("overlay_left", "number", "probability", "an overlay is left inside the clean rectangle", "low"),
@@ -85,4 +85,7 @@ class Overlays(BuiltIn):
         safe = Box(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
         rectangle = found.rectangle.within(safe) if found.rectangle.area else found.rectangle
         columns = seen.columns(rectangle, "crop_area", "clean") | found.kinds
+        if found.faces:
+            edges = zip(Box._fields, found.faces, (width, height) * 2, strict=True)
+            columns |= {f"face_{name}": at / side for name, at, side in edges}
         return columns | {"overlay_area": seen.picture.of(covered).mean(), "overlay_left": found.left}
