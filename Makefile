@@ -70,7 +70,7 @@ system: setup
 
 models: $(MODELS) ; @:
 
-$(MODELS): $(READY) curation/weights/implementations.py
+$(MODELS): $(READY) $(wildcard curation/weights/*.py)
 	@echo "fetching models from the Hugging Face hub (once; 970 MB)"
 	@$(BIN)/clipmill models pull >/dev/null && \
 	$(BIN)/clipmill models pull --role similarity --implementation conse >/dev/null && touch $@ || \

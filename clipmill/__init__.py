@@ -14,7 +14,7 @@ if _typing.TYPE_CHECKING:
     from curation.errors import CannotScore
     from curation.scoring.column import Column
     from curation.scoring.function import scorer
-    from curation.scoring.scorer import ClipInput, Context, Frames, Scorer
+    from curation.scoring.scorer import Audio, ClipInput, Context, Frames, Scorer
     from pipelines.api.clips import Clip, Clips
     from pipelines.api.clips import open_clips as open
     from pipelines.api.jobs import curate, score
@@ -25,6 +25,7 @@ if _typing.TYPE_CHECKING:
     from pipelines.job.spec import SpecError
 
 __all__ = [
+    "Audio",
     "CannotScore",
     "Clip",
     "ClipInput",
@@ -51,7 +52,7 @@ __all__ = [
 _MODULES = {
     "curation.scoring.column": "Column",
     "curation.scoring.function": "scorer",
-    "curation.scoring.scorer": "ClipInput Context Frames Scorer",
+    "curation.scoring.scorer": "Audio ClipInput Context Frames Scorer",
     "curation.decisions.rules": "RulesError",
     "curation.errors": "CannotScore",
     "pipelines.api.clips": "Clip Clips open",

@@ -33,6 +33,7 @@ from curation.errors import CannotDecode
 from curation.moved import former
 from curation.scorers.built_in import SCORERS
 from curation.scorers.overlays.overlays import SourceLayout, source_layout
+from curation.scorers.speech.source import SourceSpeech
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.plan import Task, only
 from curation.scoring.runner import in_this_process
@@ -43,6 +44,7 @@ from curation.video.frames import FilmFrames, jpeg
 from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
 from curation.video.probe import VideoInfo, probe
 from curation.video.remarks import remark
+from curation.weights.registry import Choice, load
 
 MOTION_FPS = cast(float, SMALL_FRAMES.fps)
 THUMBNAIL_SHORT_SIDE_PX = 180
@@ -67,6 +69,7 @@ class SourceSettings:
         crop_limit: of the decision whose crops the scorers see, as for `plan_delivery`; None for whole frames.
         cropped_key_frames: a later stage looks at the first, middle and last frame inside the crop.
         columns: with `motion`, score only these; None for all.
+        speech: the voice activity detector with which long shots are split in pauses.
         segment_bytes, segment_clips: a segment is closed when it holds this much.
     """
 
@@ -87,6 +90,7 @@ class SourceSettings:
     crop_limit: float | None = None
     cropped_key_frames: bool = False
     columns: Collection[str] | None = None
+    speech: Choice | None = None
 
     @property
     def decodes_key_frames(self) -> bool:
@@ -117,6 +121,7 @@ class SourceStage:
         self.settings = settings
         self._detector: CutDetector = detector(settings.detector, settings.min_confidence, settings.thresholds)
         self._scorers = _SharedFrameScorers(settings)
+        self._speech = load(settings.speech) if settings.speech else None
 
     def run(self, path: str | Path, uri: str | None = None) -> Iterator[Segment | SourceReport]:
         """Yield the source's segments in order, then one report.
@@ -201,7 +206,9 @@ class SourceStage:
         left_out = cuts
         if candidates is not None and not frames.damaged:  # damage looks like a transition, and has its own reason
             left_out = with_margins(cuts, candidates, info.frames, float(info.nominal_rate), chosen.min_s, info.breaks)
-        planned = spans.plan(left_out, mode=chosen.mode, min_s=chosen.min_s, max_s=chosen.max_s)
+        speech = SourceSpeech(self._speech, info) if self._speech and info.audio else None
+        with clock("cuts_s"):
+            planned = spans.plan(left_out, mode=chosen.mode, min_s=chosen.min_s, max_s=chosen.max_s, speech=speech)
         segments, clips_written, kept_pts, scans = 0, 0, 0, set[str]()
         open_segment: list[FinishedClip] = []
         failures: list[ClipFailure] = []
@@ -310,7 +317,7 @@ class _SharedFrameScorers:
         runners = [in_this_process(task, Context(), {}) for task in tasks]
         self._before_crop = [runner for runner in runners if not runner.sees_crop]
         self._after_crop = [runner for runner in runners if runner.sees_crop]
-        self.need_frames = settings.motion or settings.small_frames
+        self.need_frames = settings.small_frames or any(task.frames or task.scorer.needs_luma for task in tasks)
 
     def score(
         self,

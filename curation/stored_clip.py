@@ -43,7 +43,8 @@ class StoredClipStage:
         """
         chosen = self.settings
         # The 2 fps frames of a crop take their detail from the luma frames.
-        needs_luma = chosen.motion or (chosen.small_frames and plan_delivery(clip.row, chosen.crop_limit).is_cropped)
+        is_cropped = chosen.small_frames and plan_delivery(clip.row, chosen.crop_limit).is_cropped
+        needs_luma = is_cropped or (chosen.motion and self._scorers.need_frames)
         try:
             with probed(clip.data) as info:
                 frames = FilmFrames(info, small_short_side_px=SMALL_SHORT_SIDE_PX)

@@ -33,6 +33,7 @@ KNOWS = {
 }
 """Packages that a package may import."""
 TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
+TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models"}
 """Tables of old names, models, commands and checks. An entry is loaded when a user asks for it, and may be anywhere."""
 PROGRAMS = {"pipelines.commands.main", "model.commands.trial"}
 """Modules that are named to be run with `python -m`, in a process of their own."""

@@ -15,7 +15,7 @@ All arithmetic is in pts units, so that kept and lost seconds add up exactly.
 
 import itertools
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -30,6 +30,14 @@ from curation.video.probe import VideoInfo
 
 if TYPE_CHECKING:  # the detectors behind it are slow to import
     from curation.cuts.cut import Cut
+
+SpeechAt = Callable[[NDArray[np.int64]], NDArray[np.float64]]
+"""The probability that somebody speaks at the start of each of these frames."""
+
+_PAUSE = 0.2  # below this probability, one place is as good as another
+# What a split costs, where one in the middle of speech costs 1:
+_UNEVEN_COST = 0.3  # for each maximum length that it lies from the even split
+_EXTRA_PIECE_COST = 0.15
 
 
 @dataclass(frozen=True)
@@ -51,7 +59,13 @@ class Plan:
 
 
 def plan(
-    info: VideoInfo, cuts: "Sequence[Cut]", *, mode: Mode = "smart", min_s: float = 2.0, max_s: float = 20.0
+    info: VideoInfo,
+    cuts: "Sequence[Cut]",
+    *,
+    mode: Mode = "smart",
+    min_s: float = 2.0,
+    max_s: float = 20.0,
+    speech: SpeechAt | None = None,
 ) -> Plan:
     """Divide a film into clip spans.
 
@@ -60,6 +74,7 @@ def plan(
         min_s, max_s: allowed lengths. Long shots are split evenly; when even pieces would fall below `min_s`, as many
             pieces of `max_s` as fit are taken and the rest is lost as short. A single frame that lasts longer than
             `max_s` is a span of its own.
+        speech: where an even split falls into speech, split in a pause instead. `keyframe` has no such choice.
 
     Raises:
         ValueError: lengths that cannot be met, or an unknown mode.
@@ -90,6 +105,8 @@ def plan(
         else:
             lost_keyframe += film.length(start, begin)
             pieces = film.split(begin, end) if film.long_enough(begin, end) else []
+            if speech is not None and len(pieces) > 1:
+                pieces = film.split_in_pauses(pieces, speech)
             kept = sum(film.length(a, b) for a, b in pieces)
             lost_short += film.length(begin, end) - kept
         spans += [ClipSpan(int(info.pts[a]), int(info.pts[a]) + film.length(a, b), a, b, shot) for a, b in pieces]
@@ -184,6 +201,25 @@ class _Film:
                 break
             parts += 1
         return self._greedy(start, end)
+
+    def split_in_pauses(self, even: list[tuple[int, int]], speech: SpeechAt) -> list[tuple[int, int]]:
+        """The frames of these pieces, split where nobody speaks. They stay as they are if that holds already."""
+        if (speech(np.array([start for start, _ in even[1:]])) <= _PAUSE).all():
+            return even
+        edges, end = [even[0][0]], even[-1][1]
+        while not self._fits(edges[-1], end):
+            frames = np.arange(edges[-1] + 1, min(self._longest(edges[-1], end) + 1, end))
+            before, after = self.edges[frames] - self.at(edges[-1]), self.at(end) - self.edges[frames]
+            allowed = (before >= self.minimum) & (after >= self.minimum)
+            if not allowed.any():
+                return even
+            whole = self.length(edges[-1], end)
+            parts = -(-whole // self.maximum)
+            needed = 1 + -(-after // self.maximum)
+            cost = np.maximum(speech(frames), _PAUSE) + _EXTRA_PIECE_COST * (needed - parts)
+            cost += _UNEVEN_COST * np.abs(before - whole / needed) / self.maximum
+            edges.append(int(frames[allowed][np.argmin(cost[allowed])]))
+        return list(itertools.pairwise([*edges, end]))
 
     def _even(self, start: int, end: int, parts: int) -> NDArray[np.int64]:
         """The parts + 1 frame edges nearest to where the stretch would be divided evenly."""

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from curation.clips.clip import ClipSpan, Mode
-from curation.clips.plan import Plan, plan
+from curation.clips.plan import Plan, SpeechAt, plan
 from curation.cuts.continuity import cuts_and_candidates
 from curation.cuts.cut import Cut, CutDetector, cut_time_s
 from curation.errors import CannotDecode
@@ -87,14 +87,16 @@ class Spans:
             cuts = [cut for cut in cuts if any(a < cut.end_frame and cut.start_frame < b for a, b in self._ranges)]
         return cuts, candidates
 
-    def plan(self, cuts: Sequence[Cut], *, mode: Mode, min_s: float, max_s: float) -> Plan:
+    def plan(
+        self, cuts: Sequence[Cut], *, mode: Mode, min_s: float, max_s: float, speech: SpeechAt | None = None
+    ) -> Plan:
         """As `plan`. Its clips are in order of their starts, and may overlap."""
         info, edges, clips = self._info, self._edges, list[ClipSpan]()
         whole = transition = short = keyframe = shots = 0
         for (first, stop), row in sorted(self._ranges.items(), key=lambda each: each[0]):
             outside = [Cut(b, 0.0, "gradual", a, b, 1.0, 0.0) for a, b in ((0, first), (stop, info.frames)) if a < b]
             near = [cut for cut in cuts if first <= cut.end_frame and cut.start_frame <= stop]
-            part = plan(info, [*near, *outside], mode=mode, min_s=min_s, max_s=max_s)
+            part = plan(info, [*near, *outside], mode=mode, min_s=min_s, max_s=max_s, speech=speech)
             length = int(edges[stop] - edges[first])
             transition += part.lost_transition_pts - (int(edges[-1] - edges[0]) - length)
             short, keyframe, whole = short + part.lost_short_pts, keyframe + part.lost_keyframe_pts, whole + length

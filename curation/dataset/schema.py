@@ -162,6 +162,7 @@ SOURCES: pa.Schema = _table(
         _field("images_s", pa.float64(), "CPU time of the image models; null where they were off", "s"),
         _field("captions_s", pa.float64(), "CPU time of captions; null where they were off", "s"),
         _field("text_s", pa.float64(), "CPU time of text detection; null where it was off", "s"),
+        _field("speech_s", pa.float64(), "CPU time of speech detection and transcripts; null where they were off", "s"),
         _field("scorers_s", pa.float64(), "CPU time of users' scorers; null without any", "s"),
         _field("by_scorer_s", pa.string(), "the same by scorer, as a JSON object", "s"),
         _field("caption_tokens_in", pa.float64(), "read by models behind the chat API; null without them", "tokens"),

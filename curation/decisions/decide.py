@@ -56,7 +56,7 @@ def resolve(scores: ScoreTable, rules: Rules, *, within: np.ndarray | None = Non
         measured = scores.measured[score.name]
         if rule.score == COPIES and scores.ungated and not was_compared(scores):
             raise RulesError(f"rules.{COPIES}: no clip of this dataset was compared; `clipmill score DATASET` does it")
-        if scores.ungated and not measured.scored and not _has_failed(scores, score):
+        if scores.ungated and not measured.scored and not _was_asked(scores, score):
             if rule.score == "crop_loss":
                 raise RulesError(
                     "crop: no clip of this dataset has a clean rectangle; `clipmill score DATASET` adds it"
@@ -84,10 +84,14 @@ def resolve(scores: ScoreTable, rules: Rules, *, within: np.ndarray | None = Non
     return bounds
 
 
-def _has_failed(scores: ScoreTable, score: schema.Score) -> bool:
+def _was_asked(scores: ScoreTable, score: schema.Score) -> bool:
     """Whether a clip has an error for this score, or for the one that the column is derived from."""
     origin = score.reads[0] if isinstance(score, Column) else score.name
-    return any(each.name == origin and scores.measured[scores.score(origin).name].failed for each in scores.filterable)
+    if origin not in (each.name for each in scores.filterable):
+        return False
+    name = scores.score(origin).name
+    told = scores.columns.provenance.get(name)
+    return bool(scores.measured[name].failed or (told and told.without_audio))
 
 
 def as_compared(bound: float | None) -> float | None:

@@ -18,6 +18,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.extra_columns import merged_schema
+from curation.errors import NO_AUDIO
 
 ROWS = 1 << 16  # of a block: its columns stay in a core's cache while several questions are asked about them
 THREADS = min(4, os.cpu_count() or 1)
@@ -32,10 +33,12 @@ class Provenance:
     models: Counter[str] = field(default_factory=Counter)
     errors: Counter[str] = field(default_factory=Counter)  # by the word before the first colon
     examples: dict[str, str] = field(default_factory=dict)  # of each such word, the first message in order
+    without_audio: int = 0  # no value, and no failure either
 
     def add(self, other: "Provenance") -> None:
         self.scored += other.scored
         self.failed += other.failed
+        self.without_audio += other.without_audio
         self.models += other.models
         self.errors += other.errors
         for reason, text in other.examples.items():
@@ -185,6 +188,9 @@ def _provenance(scored: int, failed: int, model: pa.ChunkedArray, error: pa.Chun
     told = Provenance(scored, failed, Counter(dict(_counts(model))))
     for text, clips in _counts(error):
         reason = text.partition(":")[0]
+        if reason == NO_AUDIO:
+            told.failed, told.without_audio = told.failed - clips, clips
+            continue
         told.errors[reason] += clips
         told.examples[reason] = min(text, told.examples.get(reason, text))
     return told

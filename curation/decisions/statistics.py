@@ -47,6 +47,7 @@ COSTS = {
     "captions_s": "captions",
     "images_s": "images",
     "text_s": "text",
+    "speech_s": "speech",
     "scorers_s": "scorers",
 }
 

@@ -1,6 +1,7 @@
 """The list of the built-in scorers."""
 
 from curation.scorers.aesthetic.scorer import Aesthetic
+from curation.scorers.audio.scorer import Levels
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.continuity import Continuity
 from curation.scorers.duplicates.scorer import Fingerprint
@@ -14,7 +15,9 @@ from curation.scorers.nsfw import Nsfw
 from curation.scorers.overlays.scorer import Bars, Overlays
 from curation.scorers.quality.scorer import Quality
 from curation.scorers.similarity import Similarity
+from curation.scorers.speech.scorer import Speech
 from curation.scorers.text.scorer import Text
+from curation.scorers.transcript.scorer import Transcript
 from curation.scoring.dependencies import recording_crops
 
 SCORERS = recording_crops(
@@ -25,7 +28,10 @@ SCORERS = recording_crops(
     Fingerprint(),
     Overlays(),
     Quality(),
+    Levels(),
     Text(),
+    Speech(),
+    Transcript(),
     LearnedFlow(),
     Captions(),
     Embedding(),

@@ -1,4 +1,4 @@
-"""What a scorer is shown of a clip: frames from the shared decode where they do, else decoded from the clip's file."""
+"""What a scorer gets of a clip: frames from the shared decode where they do, all else decoded from the clip's file."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -7,9 +7,10 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.errors import CannotDecode
+from curation.errors import NO_AUDIO, CannotDecode
 from curation.scoring.finished_clip import Cropped, FinishedClip
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, ClipInput, Frames, LumaFrames, covers
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, Audio, ClipInput, Frames, LumaFrames, covers
+from curation.video.audio import clip_audio
 from curation.video.clip_frames import reduced, sample_luma
 
 TimedFrames = tuple[NDArray[np.uint8], NDArray[np.float64]]
@@ -25,6 +26,16 @@ def clip_input(clip: FinishedClip, wanted: Frames | None, *, needs_luma: bool = 
     given = replace(given, crop=cropped.box if cropped else None)
     frames, times = _shared_frames(cropped or clip, clip.row, wanted) or given.sample(wanted, threads)
     return replace(given, frames=frames, times=times)
+
+
+def with_audio(given: ClipInput, wanted: Audio | None) -> ClipInput:
+    """Raises CannotDecode."""
+    if wanted is None:
+        return given
+    if given.row.get("has_audio") is False:
+        raise CannotDecode(NO_AUDIO, "the clip has no audio track")
+    samples = clip_audio(given.data, wanted.sample_rate, wanted.mono)
+    return replace(given, audio=samples.values, sample_rate=samples.rate, channel_layout=samples.layout)
 
 
 def _shared_frames(view: FinishedClip | Cropped, row: Mapping[str, Any], wanted: Frames) -> TimedFrames | None:

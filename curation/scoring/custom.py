@@ -20,7 +20,7 @@ import cloudpickle
 
 from curation.scoring.column import TYPES, Column
 from curation.scoring.dependencies import inputs_of, recording_crops
-from curation.scoring.scorer import SOURCE, ClipInput, Context, Frames, Scorer
+from curation.scoring.scorer import SOURCE, Audio, ClipInput, Context, Frames, Scorer
 
 ENTRY_POINTS = "clipmill.scorers"
 _NAME = r"[a-z][a-z0-9_]{0,62}"
@@ -139,6 +139,8 @@ def _problems(scorer: Scorer) -> Iterator[str]:
                 yield f"{key} is {getattr(column, key)!r}; write one of {', '.join(map(repr, known))}"
     if not isinstance(scorer.frames, Frames | None):
         yield "frames must be a clipmill.Frames"
+    if not isinstance(scorer.audio, Audio | None):
+        yield "audio must be a clipmill.Audio"
     if not isinstance(scorer.batch, int) or scorer.batch < 1:
         yield "batch must be a whole number from 1 up"
     if not scorer.cpus > 0 or not (scorer.timeout_s is None or 0 < scorer.timeout_s <= 86400):

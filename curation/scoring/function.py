@@ -7,9 +7,11 @@ from typing import Any, Literal, overload
 
 from curation.errors import CannotScore
 from curation.scoring.column import Column, Kind
-from curation.scoring.scorer import KEY_FRAMES, ClipInput, Frames, Scorer
+from curation.scoring.scorer import KEY_FRAMES, Audio, ClipInput, Frames, Scorer
 
-_INPUTS = ("frames", "times", "data")
+_ALWAYS_GIVEN = ("frames", "times", "data")  # also to a parameter that has a default
+_AUDIO = ("audio", "sample_rate")
+_INPUTS = (*_ALWAYS_GIVEN, *_AUDIO)
 
 
 class FunctionScorer(Scorer):
@@ -21,9 +23,12 @@ class FunctionScorer(Scorer):
         self._function = function
         self.__module__, self.__doc__ = function.__module__, function.__doc__
         parameters = inspect.signature(function).parameters.values()
-        self._parameters = [each.name for each in parameters if each.default is each.empty or each.name in _INPUTS]
+        self._parameters = [
+            each.name for each in parameters if each.default is each.empty or each.name in _ALWAYS_GIVEN
+        ]
         self.needs = [name for name in self._parameters if name not in _INPUTS]
         self.frames = KEY_FRAMES if {"frames", "times"} & set(self._parameters) else None
+        self.audio = Audio() if set(_AUDIO) & set(self._parameters) else None
 
     def __call__(self, *arguments: Any, **options: Any) -> Any:
         return self._function(*arguments, **options)
@@ -45,6 +50,7 @@ def scorer(function: Callable[..., Any], /) -> FunctionScorer: ...
 def scorer(
     *,
     frames: Frames | None = ...,
+    audio: Audio | None = ...,
     better: Literal["high", "low"] | None = ...,
     kind: Kind = ...,
     unit: str = ...,
@@ -58,6 +64,7 @@ def scorer(
     /,
     *,
     frames: Frames | None = None,
+    audio: Audio | None = None,
     better: Literal["high", "low"] | None = None,
     kind: Kind = "number",
     unit: str = "",
@@ -68,8 +75,9 @@ def scorer(
 ) -> Any:
     """Make a scorer of a function that returns one value for one clip.
 
-    Its parameters say what it needs: `frames`, `times` and `data` as in `ClipInput`, and any other name without a
-    default is a column. The first line of its docstring describes the score. See `Scorer` and `Column` for the options.
+    Its parameters say what it needs: `frames`, `times`, `audio`, `sample_rate` and `data` as in `ClipInput`, and any
+    other name without a default is a column. The first line of its docstring describes the score. See `Scorer` and
+    `Column` for the options.
 
     Args:
         name: of the column; by default the function's.
@@ -81,6 +89,7 @@ def scorer(
         doc = (inspect.getdoc(function) or "").partition("\n")[0]
         made.columns = (Column(name or function.__name__, kind, unit, doc, better),)
         made.frames, made.timeout_s, made.expensive = frames or made.frames, timeout_s, expensive
+        made.audio = audio or made.audio
         made.version = _source_hash(function) if version is None else version
         return made
 

@@ -1,4 +1,4 @@
-"""The one way in which a scorer is run: it gets the frames that it declared, and a failure costs one clip's score."""
+"""The one way in which a scorer is run: it gets the inputs that it declared, and a failure costs one clip's score."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from typing import Any
 
 from curation.errors import CannotDecode, CannotScore
 from curation.scoring.batching import Batches
-from curation.scoring.clip_input import clip_input
+from curation.scoring.clip_input import clip_input, with_audio
 from curation.scoring.column import SCORED_ON
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.loaded import load
@@ -53,7 +53,7 @@ class Runner:
         for clip in clips:
             try:
                 given = clip_input(clip, self.scorer.frames, needs_luma=self.scorer.needs_luma, threads=self.threads)
-                shown.append((clip, given))
+                shown.append((clip, with_audio(given, self.scorer.audio)))
             except CannotDecode as error:
                 self.fail(clip, error.reason)
         results = self.score([given for _, given in shown]) if shown else []

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 SOURCE = "source"
 """The stage that decodes the source video. Its scorers are on unless `scores.motion` is off."""
-STAGES = (SOURCE, "text", "flow", "captions", "images")
+STAGES = (SOURCE, "text", "speech", "flow", "captions", "images")
 """The built-in stages, in order. `images` follows `captions` so that CLIP is loaded once, for frames and captions."""
 
 
@@ -54,6 +54,23 @@ def covers(shared: Frames, wanted: Frames | None) -> bool:
     return wanted is not None and wanted.fps == shared.fps and wanted.short_side <= shared.short_side
 
 
+@dataclass(frozen=True)
+class Audio:
+    """The audio that a scorer listens to. It is not called for a clip without audio, which gets the reason `no_audio`.
+
+    Attributes:
+        sample_rate: in Hz; None for the clip's own.
+        mono: mix all channels into one.
+    """
+
+    sample_rate: int | None = None
+    mono: bool = False
+
+    def __post_init__(self) -> None:
+        if self.sample_rate is not None and not (isinstance(self.sample_rate, int) and self.sample_rate > 0):
+            raise ValueError(f"{self}: sample_rate must be a whole number above 0")
+
+
 class LumaFrames(NamedTuple):
     """A clip's whole frames in grey: (N, H, W), upright, full range. H and W are rounded, so pixels are not square.
 
@@ -84,6 +101,9 @@ class ClipInput:
         source: what the decode of the whole source video has shown: its `layout` of bars and logos, and the clip's
             `continuity`. Empty in later stages and for stored clips, so a scorer must also work without it.
         crop: the part of the stored frame that `frames` show, as (left, top, width, height); None for all of it.
+        audio: (channels, samples) from the clip's start, with full scale at 1; empty if the scorer asks for none.
+        sample_rate: of `audio`, in Hz.
+        channel_layout: FFmpeg's name for the channels of `audio`, such as `stereo` or `5.1`.
     """
 
     frames: NDArray[np.uint8]
@@ -93,6 +113,9 @@ class ClipInput:
     luma: LumaFrames | None = field(default=None, repr=False)
     source: Mapping[str, Any] = field(default_factory=dict, repr=False)
     crop: "Box | None" = None
+    audio: NDArray[np.float32] = field(default_factory=lambda: np.zeros((0, 0), np.float32), repr=False)
+    sample_rate: int = 0
+    channel_layout: str = ""
 
     def sample(self, wanted: Frames, threads: int = 1) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
         """Decode other frames than the declared ones; returns them and their times. Raises CannotDecode."""
@@ -136,6 +159,7 @@ class Scorer:
 
     columns: Sequence[Column] = ()
     frames: Frames | None = None
+    audio: Audio | None = None
     needs_luma: bool = False
     """It reads `ClipInput.luma`. After the source stage, that costs a decode."""
     needs: Sequence[str] = ()

@@ -5,16 +5,23 @@ its *weights* are a file of an installed package, a published file, a repository
 names. Names say what a model is: nothing is called CLIP, RAFT, CoCa or VideoBLIP unless it is.
 """
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import Any
-
 from curation.weights import packaged
 from curation.weights import published as _published
-from curation.weights.packaged import PackagedWeights
-from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
-
-Weights = PackagedWeights | UrlWeights | HubWeights | LocalWeights
+from curation.weights._audio_models import AUDIO_MODELS
+from curation.weights._caption_models import CAPTION_MODELS
+from curation.weights._caption_models import LOCAL_CAPTIONER as LOCAL_CAPTIONER
+from curation.weights._caption_models import VLM_FILES as VLM_FILES
+from curation.weights._implementation import (
+    CLIP_B32,
+    CLIP_FILES,
+    CLIP_LOCAL,
+    MODEL_FILES,
+    OPENAI_CLIP_FILES,
+    SMALL_FILES,
+)
+from curation.weights._implementation import Implementation as Implementation
+from curation.weights._implementation import Weights as Weights
+from curation.weights.remote import HubWeights, UrlWeights
 
 ROLES: dict[str, str] = {
     "text": "text detection: area under text, and watermarks",
@@ -29,78 +36,11 @@ ROLES: dict[str, str] = {
     "caption_short": "caption of the whole clip in one sentence",
     "caption_long": "caption of the whole clip in a paragraph",
     "caption_merge": "merges the spatial and the temporal caption",
+    "speech": "voice activity detection: the score speech, and splitting long shots in pauses",
+    "transcript": "speech recognition: text, language and word times",
 }
 
 
-@dataclass(frozen=True)
-class Implementation:
-    """One way to play a role.
-
-    Attributes:
-        loads: `module:class`; the class takes `weights` (list of paths, in the order below), `device` and `options`.
-        weights: what it needs; empty if nothing.
-        options: keyword arguments that make this implementation of the class.
-        local_files: what a folder named by the user instead of `weights` must hold.
-        works_on: for a head on embeddings, the implementations of `similarity` whose embeddings it was trained on.
-        source_frames: it looks at frames no larger than those that travel with a clip (128 px, 2 fps), so the clip need
-            not be decoded again.
-        batched: it takes `batch`, how many items go into one call of the network.
-        gpu: it runs on a GPU where its worker has one.
-    """
-
-    role: str
-    name: str
-    loads: str
-    weights: tuple[Weights, ...]
-    doc: str
-    options: Mapping[str, Any] = field(default_factory=dict)
-    local_files: tuple[str, ...] = ()
-    works_on: tuple[str, ...] = ()
-    source_frames: bool = False
-    batched: bool = True
-    gpu: bool = True
-
-
-_CLIP_FILES = ("open_clip_config.json", "open_clip_model*.safetensors", "open_clip_pytorch_model*.bin")
-_OPENAI_CLIP_FILES = ("open_clip_config.json", "open_clip_model.safetensors", "tokenizer.json")
-_CLIP_LOCAL = ("open_clip_config.json",)
-_MODEL_FILES = ("config.json",)
-_TRANSFORMERS_FILES = ("config.json", "*.json", "*.txt", "*.model", "*.bin", "*.safetensors")
-_SMALL_FILES = ("tokenizer.json", "*.json", "*.txt", "*.safetensors")
-"""The first is the one that a program leaves out which fetches a network alone."""
-
-VLM_FILES = (*_TRANSFORMERS_FILES, "*.jinja")
-LOCAL_CAPTIONER = "curation.scorers.captions.local:LocalCaptioner"
-_VLMS: dict[str, tuple[tuple[Weights, ...], str, dict[str, int]]] = {
-    "smolvlm2_500m": (
-        (
-            HubWeights(
-                "HuggingFaceTB/SmolVLM2-500M-Video-Instruct",
-                (*_SMALL_FILES, "config.json", "chat_template.json", "preprocessor_config.json"),
-                2_029_990_624,
-                "Apache-2.0",
-                revision="4cde9d208e19519c36917aa170fffc7e381aa0ad",
-                sha256="b9bfd456c9472c0acd5719d6e514c4b859891af205ee1a736552fd3497b8b0c3",
-            ),
-        ),
-        "SmolVLM2-500M-Video-Instruct, for a CPU",
-        {"frames": 3, "size": 512},  # by tests/benchmarks/local_captioner.py
-    ),
-    "qwen3_vl_8b": (
-        (HubWeights("Qwen/Qwen3-VL-8B-Instruct", VLM_FILES, 17_500_000_000, "Apache-2.0"),),
-        "Qwen3-VL-8B-Instruct, for a GPU",
-        {},
-    ),
-    "transformers": ((), "any image-text-to-text model, by hub name or folder: see models.captioner", {}),
-}
-_CLIP_B32 = HubWeights(
-    "timm/vit_base_patch32_clip_224.openai",
-    _OPENAI_CLIP_FILES,
-    605_143_284,
-    "Apache-2.0",
-    revision="de907cd04b6f059283ff642a952f2d7943f588ff",
-    sha256="e6d1bd7789aa45192b3bf90570a789b478bae1b74ebcce7eddd908e83a2b7c31",
-)
 _YUNET = UrlWeights(
     "https://huggingface.co/opencv/face_detection_yunet/resolve/main/face_detection_yunet_2023mar.onnx",
     "face_detection_yunet_2023mar.onnx",
@@ -120,7 +60,7 @@ _LAION = "https://github.com/LAION-AI/aesthetic-predictor/raw/main/"
 
 MINILM = HubWeights(
     "sentence-transformers/all-MiniLM-L6-v2",
-    _SMALL_FILES,
+    SMALL_FILES,
     90_868_376,
     "Apache-2.0",
     revision="1110a243fdf4706b3f48f1d95db1a4f5529b4d41",
@@ -223,10 +163,10 @@ _ALL = (
         "similarity",
         "clip_vit_b32_openai",
         "curation.scorers.embedding.clip_embeddings:ClipSimilarity",
-        (_CLIP_B32,),
+        (CLIP_B32,),
         "CLIP ViT-B/32 by OpenAI, through open_clip",
         options={"architecture": "ViT-B-32-quickgelu", "int8": True},
-        local_files=_CLIP_LOCAL,
+        local_files=CLIP_LOCAL,
     ),
     Implementation(
         "similarity",
@@ -235,7 +175,7 @@ _ALL = (
         (
             HubWeights(
                 "timm/vit_large_patch14_clip_224.openai",
-                _OPENAI_CLIP_FILES,
+                OPENAI_CLIP_FILES,
                 1_710_517_724,
                 "Apache-2.0",
                 revision="96f12ae80da5cb80b71d9ce656dd6cdbca1c86d5",
@@ -252,16 +192,16 @@ _ALL = (
         ),
         "CLIP ViT-L/14 by OpenAI, through open_clip",
         options={"architecture": "ViT-L-14-quickgelu", "int8": True},
-        local_files=_CLIP_LOCAL,
+        local_files=CLIP_LOCAL,
     ),
     Implementation(
         "similarity",
         "clip_vit_h14_laion2b",
         "curation.scorers.embedding.clip_embeddings:ClipSimilarity",
-        (HubWeights("laion/CLIP-ViT-H-14-laion2B-s32B-b79K", _CLIP_FILES, 4 * 986_109_441, "MIT"),),
+        (HubWeights("laion/CLIP-ViT-H-14-laion2B-s32B-b79K", CLIP_FILES, 4 * 986_109_441, "MIT"),),
         "CLIP ViT-H/14 by LAION, through open_clip",
         options={"architecture": "ViT-H-14"},
-        local_files=_CLIP_LOCAL,
+        local_files=CLIP_LOCAL,
     ),
     Implementation(
         "aesthetic",
@@ -360,7 +300,7 @@ _ALL = (
             ),
         ),
         "Falconsai's ViT-B/16 classifier",
-        local_files=_MODEL_FILES,
+        local_files=MODEL_FILES,
     ),
     Implementation(
         "faces",
@@ -371,96 +311,8 @@ _ALL = (
         batched=False,
         gpu=False,
     ),
-    Implementation(
-        "caption_spatial",
-        "coca_vit_l14",
-        "curation.scorers.captions.coca:CocaCaptioner",
-        (
-            HubWeights(
-                "laion/mscoco_finetuned_CoCa-ViT-L-14-laion2B-s13B-b90k", _CLIP_FILES[1:], 4 * 638_450_177, "MIT"
-            ),
-        ),
-        "CoCa ViT-L/14, fine-tuned on MS-COCO, through open_clip",
-        options={"architecture": "coca_ViT-L-14"},
-        local_files=("open_clip_*model.*",),
-    ),
-    Implementation(
-        "caption_temporal",
-        "videoblip_opt_2_7b",
-        "curation.scorers.captions.videoblip:VideoBlipCaptioner",
-        (HubWeights("kpyu/video-blip-opt-2.7b-ego4d", _TRANSFORMERS_FILES, 15_500_000_000, "MIT"),),
-        "VideoBLIP on OPT-2.7B, trained on Ego4D",
-        local_files=_MODEL_FILES,
-    ),
-    Implementation(
-        "caption_temporal",
-        "videoblip_flan_t5_xl",
-        "curation.scorers.captions.videoblip:VideoBlipCaptioner",
-        (HubWeights("kpyu/video-blip-flan-t5-xl-ego4d", _TRANSFORMERS_FILES, 15_800_000_000, "MIT"),),
-        "VideoBLIP on Flan-T5-XL, trained on Ego4D",
-        local_files=_MODEL_FILES,
-    ),
-    Implementation(
-        "caption_merge",
-        "smollm2_135m",
-        "curation.scorers.captions.merge:CaptionMerger",
-        (packaged.SMOLLM2,),
-        "SmolLM2-135M-Instruct, 4 bit: a weak writer, allowed no content word of its own",
-        options={"new_words": 0.0},
-    ),
-    Implementation(
-        "caption_merge",
-        "smollm2_135m_bf16",
-        "curation.scorers.captions.merge:CaptionMerger",
-        (
-            HubWeights(
-                "HuggingFaceTB/SmolLM2-135M-Instruct",
-                _SMALL_FILES,
-                269_060_552,
-                "Apache-2.0",
-                revision="12fd25f77366fa6b3b4b768ec3050bf629380bac",
-                sha256="5af571cbf074e6d21a03528d2330792e532ca608f24ac70a143f6b369968ab8c",
-            ),
-        ),
-        "SmolLM2-135M-Instruct as published: a weak writer, allowed no content word of its own",
-        options={"new_words": 0.0},
-        local_files=_MODEL_FILES,
-    ),
-    Implementation(
-        "caption_merge",
-        "qwen2_5_1_5b",
-        "curation.scorers.captions.merge:CaptionMerger",
-        (HubWeights("Qwen/Qwen2.5-1.5B-Instruct", _TRANSFORMERS_FILES, 3_090_000_000, "Apache-2.0"),),
-        "Qwen2.5-1.5B-Instruct (the paper names no model, only a lightweight one)",
-        local_files=_MODEL_FILES,
-    ),
-    Implementation(
-        "caption_merge",
-        "clip_select",
-        "curation.scorers.captions.clip_merge:ClipMerger",
-        (_CLIP_B32,),
-        "joins the sentences that CLIP ViT-B/32 finds closest to the frames; rewrites nothing",
-        options={"architecture": "ViT-B-32-quickgelu", "int8": True},
-        local_files=_CLIP_LOCAL,
-    ),
-    *(
-        Implementation(role, name, LOCAL_CAPTIONER, weights, doc, {"role": role, **options}, _MODEL_FILES)
-        for role in ("caption_spatial", "caption_temporal", "caption_short", "caption_long")
-        for name, (weights, doc, options) in _VLMS.items()
-    ),
-    *(
-        Implementation(
-            role,
-            "chat",
-            f"curation.scorers.captions.chat:{'ChatMerger' if role == 'caption_merge' else 'ChatCaptioner'}",
-            (),
-            "any model behind the chat API of vLLM, SGLang, Ollama, llama.cpp or a hosted service: see models.chat",
-            batched=False,
-            gpu=False,
-        )
-        for role in ROLES
-        if role.startswith("caption_")
-    ),
+    *CAPTION_MODELS,
+    *AUDIO_MODELS,
 )
 
 IMPLEMENTATIONS: dict[str, dict[str, Implementation]] = {

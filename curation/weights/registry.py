@@ -29,7 +29,7 @@ from curation.weights.implementations import (
     Weights,
 )
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable
-from curation.weights.remote import HubWeights, LocalWeights
+from curation.weights.remote import HubWeights, LocalWeights, is_hub_name
 
 
 @dataclass(frozen=True)
@@ -98,12 +98,19 @@ def choose(
             if key not in _KEYS:
                 raise ValueError(f"{role}: unknown key {key!r}; known: {', '.join(_KEYS)}")
         asked[role] = {**asked.get(role, {}), **wanted}
+        if "weights" in wanted and (family := [each for each in IMPLEMENTATIONS[role].values() if each.family]):
+            asked[role].setdefault("implementation", family[0].name)
         if "implementation" not in asked[role]:
             raise ValueError(
                 f"{role}: profile {profile} has no model for it; name an implementation: "
                 f"{', '.join(IMPLEMENTATIONS[role])}"
             )
-    return {role: _choice(role, wanted) for role, wanted in asked.items() if wanted["implementation"] != "off"}
+    chosen = {role: _choice(role, wanted) for role, wanted in asked.items() if wanted["implementation"] != "off"}
+    if "transcript" in chosen and "speech" not in chosen:
+        if "speech" in asked:
+            raise ValueError("transcript: it runs only where there is speech, so the role speech cannot be off")
+        chosen["speech"] = _choice("speech", {"implementation": "silero_vad"})
+    return chosen
 
 
 def is_present(weights: Weights) -> bool:
@@ -130,7 +137,9 @@ def _choice(role: str, wanted: Mapping[str, Any]) -> Choice:
     chosen = implementation.weights
     if not chosen and "weights" in wanted:
         raise ValueError(f"{role}: {name} has no weights of its own")
-    if "weights" in wanted:
+    if "weights" in wanted and implementation.family:
+        implementation, chosen = _of_family(implementation, wanted["weights"], wanted.get("revision", "main"))
+    elif "weights" in wanted:
         chosen = (LocalWeights(wanted["weights"], implementation.local_files), *chosen[1:])
     elif "revision" in wanted:
         if not any(isinstance(each, HubWeights) for each in chosen):
@@ -141,6 +150,14 @@ def _choice(role: str, wanted: Mapping[str, Any]) -> Choice:
     if batch is not None and not implementation.batched:
         raise ValueError(f"{role}: {name} has no batch")
     return Choice(implementation, chosen, batch)
+
+
+def _of_family(default: Implementation, given: str, revision: str) -> tuple[Implementation, tuple[Weights, ...]]:
+    """The model of the same family at a hub name or in a folder."""
+    (published,) = default.weights
+    if isinstance(published, HubWeights) and is_hub_name(given):
+        return replace(default, name=given), (HubWeights(given, published.files, None, "see its model card", revision),)
+    return replace(default, name=default.family), (LocalWeights(given, default.local_files),)
 
 
 def check(choices: Mapping[str, Choice]) -> list[Report]:
@@ -172,6 +189,8 @@ def _way_out(choice: Choice, each: Weights) -> str:
         return "; check models.captioner.model"
     if isinstance(each, LocalWeights):
         return f"; correct models.roles.{choice.role}"
+    if choice.implementation.name not in IMPLEMENTATIONS[choice.role]:
+        return f"; unset HF_HUB_OFFLINE, or name a folder in models.roles.{choice.role}"
     revision = ""
     if isinstance(each, HubWeights) and each not in choice.implementation.weights:
         revision = f" --revision {shlex.quote(str(each.revision))}"

@@ -7,6 +7,7 @@ and how is it had. Nothing here downloads unless `pull` is called.
 import hashlib
 import json
 import os
+import re
 import sys
 import urllib.request
 import zipfile
@@ -26,6 +27,11 @@ Progress = Callable[[int, int | None], None]
 def weights_dir() -> Path:
     """Where downloaded files are kept: $CLIPMILL_WEIGHTS, or ~/.cache/clipmill/weights."""
     return Path(os.environ.get("CLIPMILL_WEIGHTS") or Path.home() / ".cache" / "clipmill" / "weights")
+
+
+def is_hub_name(text: str) -> bool:
+    """Whether it reads `owner/name` and is no path that exists."""
+    return bool(re.fullmatch(r"\w[\w.-]*/\w[\w.-]*", text)) and not Path(text).exists()
 
 
 @dataclass(frozen=True)

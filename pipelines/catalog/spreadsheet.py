@@ -1,13 +1,21 @@
 """Cells of CSV files that people open in a spreadsheet. Files that trainers read keep their text exact instead."""
 
+import json
+
 import pyarrow as pa
 import pyarrow.compute as pc
 
 
 def cells(column: pa.Array) -> pa.Array:
-    """A column as text: lists joined by semicolons, and an apostrophe before text that would run as a formula."""
+    """A column as text: lists joined by semicolons, or as JSON if they hold records.
+
+    Text that would run as a formula gets an apostrophe.
+    """
     if pa.types.is_dictionary(column.type):
         column = column.dictionary_decode()
+    if pa.types.is_list(column.type) and pa.types.is_struct(column.type.value_type):
+        texts = [None if each is None else json.dumps(each, ensure_ascii=False) for each in column.to_pylist()]
+        column = pa.array(texts, pa.string())
     if pa.types.is_list(column.type):
         column = pc.binary_join(column.cast(pa.list_(pa.string())), ";")
     if pa.types.is_string(column.type) or pa.types.is_large_string(column.type):

@@ -12,6 +12,7 @@ import cv2
 import numpy as np
 import pyarrow.parquet as pq
 
+from curation.errors import NO_AUDIO
 from curation.video.clip_frames import sample_clip
 from curation.weights import registry
 
@@ -52,7 +53,8 @@ def job(device: str, video: Path) -> list[str]:
     if done.returncode:
         raise RuntimeError(f"exit code {done.returncode}\n{(done.stdout + done.stderr)[-1500:]}")
     clips = [row for file in output.glob("clips/*.parquet") for row in pq.read_table(file).to_pylist()]
-    errors = {f"{key}: {value}" for row in clips for key, value in row.items() if key.endswith("_error") and value}
+    reasons = ((key, value) for row in clips for key, value in row.items() if key.endswith("_error"))
+    errors = {f"{key}: {value}" for key, value in reasons if value not in (None, NO_AUDIO)}
     if errors or len(clips) != 2:
         raise RuntimeError(f"{len(clips)} clips from 2 shots. {'; '.join(sorted(errors))}")
     return ["2 shots found, cut and scored"]

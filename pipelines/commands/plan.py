@@ -114,7 +114,7 @@ def show(plan: Plan, video_s: float, decision: str | None = None) -> None:
 
 
 _KEYS = {"text": "scores.text.actors", "sources": "resources.source_actors"} | {
-    stage: f"resources.{stage}.actors" for stage in ("flow", "captions", "images")
+    stage: f"resources.{stage}.actors" for stage in ("speech", "flow", "captions", "images")
 }
 
 

@@ -5,6 +5,7 @@ from typing import Any
 from nicegui import ui
 
 from curation.decisions.score_table import quote
+from curation.errors import NO_AUDIO
 from curation.fetch.member import file_name
 from pipelines.catalog.reason_words import no_clip_words
 from pipelines.dashboard.datasets import OpenDataset
@@ -61,7 +62,7 @@ def _scores(dataset: OpenDataset, link: str) -> list[dict[str, Any]]:
             f"SELECT split_part({error}, ':', 1), count(*), "
             f"list({{'id': clip_id, 'place': place, 'error': {error}, 'uri': source_uri}} ORDER BY place)"
             f"[:{_EXAMPLES}] "
-            f"FROM clips WHERE {error} IS NOT NULL GROUP BY 1 ORDER BY 2 DESC, 1"
+            f"FROM clips WHERE {error} != '{NO_AUDIO}' GROUP BY 1 ORDER BY 2 DESC, 1"
         )
         for reason, count, examples in rows:
             shown = [

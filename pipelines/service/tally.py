@@ -15,6 +15,7 @@ import pyarrow.parquet as pq
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import scores_of
 from curation.decisions.statistics import COSTS, LOSSES
+from curation.errors import NO_AUDIO
 from pipelines.catalog.dataset import Dataset
 
 
@@ -91,8 +92,12 @@ def _clips(dataset: Dataset, name: str) -> Tally:
     columns = {f"{score.column}_error": score.name for score in scores_of(file.schema_arrow)}
     there = set(file.schema_arrow.names)
     table = file.read([column for column in columns if column in there])
-    errors = {columns[column]: table.num_rows - table[column].null_count for column in table.column_names}
+    errors = {columns[column]: _failures(table[column]) for column in table.column_names}
     return Tally(score_errors=Counter({score: number for score, number in errors.items() if number}))
+
+
+def _failures(errors: pa.ChunkedArray) -> int:
+    return int(_sum(pc.not_equal(errors, NO_AUDIO)))
 
 
 def _counts(column: pa.ChunkedArray) -> Counter[str]:

@@ -62,7 +62,7 @@ failed = [row for row in dataset.sources().to_pylist() if row["status"] != "ok"]
 assert [row["reason"] for row in failed] == ["not_a_video"], failed
 clips = dataset.clips().to_pylist()
 errors = {value for row in clips for column, value in row.items() if column.endswith("_error") and value}
-assert clips and not errors, errors
+assert clips and errors <= {"no_audio"}, errors
 """
 
 

@@ -59,6 +59,8 @@ def _is_binary(kind: pa.DataType) -> bool:
 def _feature(kind: pa.DataType) -> dict[str, Any]:
     """The type of a column's values once they were JSON."""
     if pa.types.is_list(kind) or pa.types.is_fixed_size_list(kind):
+        if pa.types.is_struct(kind.value_type):
+            return {"list": [{"name": each.name} | _feature(each.type) for each in kind.value_type]}
         item = _feature(kind.value_type)
         return {"sequence": item.get("dtype", item)}
     if pa.types.is_floating(kind):

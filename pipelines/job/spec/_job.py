@@ -226,6 +226,7 @@ class Spec(_Section):
             columns=sorted(given_by(task for task in tasks if task.stage == SOURCE)),
             small_frames=uses(tasks, SMALL_FRAMES),
             segment_bytes=self.resources.segment,
+            speech=self.choices().get("speech"),
         )
 
     def with_input(self, **keys: Any) -> Self:

@@ -1,7 +1,6 @@
 """The `models` section of a job spec: which model plays which role."""
 
 import os
-import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self
@@ -15,7 +14,7 @@ from pydantic import (
 
 from curation.weights.implementations import IMPLEMENTATIONS, LOCAL_CAPTIONER, NO_MODEL, PROFILES, VLM_FILES, Weights
 from curation.weights.registry import Choice, choose
-from curation.weights.remote import HubWeights, LocalWeights
+from curation.weights.remote import HubWeights, LocalWeights, is_hub_name
 from pipelines.job.spec.sections import Off, _Section
 from pipelines.job.spec.units import Seconds
 
@@ -26,7 +25,7 @@ class Role(_Section):
     implementation: Annotated[str | None, Off] = None
     """A name from `clipmill models list`, or `off`."""
     weights: str | None = None
-    """A file or folder that replaces the published weights."""
+    """A file or folder that replaces the published weights; for `transcript` also a hub name."""
     revision: str | None = None
     """Branch, tag or commit of a hub repository."""
     batch: PositiveInt | None = None
@@ -120,7 +119,7 @@ class _Captioner(_Section):
             return replace(choice, options=options)
         generic = IMPLEMENTATIONS[choice.role]["transformers"]
         weights: Weights = LocalWeights(self.model, generic.local_files)
-        if re.fullmatch(r"\w[\w.-]*/\w[\w.-]*", self.model) and not Path(self.model).exists():
+        if is_hub_name(self.model):
             weights = HubWeights(self.model, VLM_FILES, None, "see its model card", self.revision)
             generic = replace(generic, name=self.model)
         return Choice(generic, (weights,), choice.batch, options)

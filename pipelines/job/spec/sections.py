@@ -99,7 +99,7 @@ class Clips(_Section):
     min: Seconds = 2.0
     """Shorter shots are dropped."""
     max: Seconds = 20.0
-    """Longer shots are split evenly."""
+    """Longer shots are split evenly; with the role `speech`, in pauses."""
 
     @model_validator(mode="after")
     def _ordered(self) -> Self:
@@ -229,6 +229,8 @@ class Resources(_Section):
     """The actors that write and merge captions."""
     images: Workers = Workers()
     """The actors of embeddings, caption similarity, aesthetics and the other image models."""
+    speech: Workers = Workers()
+    """The actors of speech detection and transcripts."""
     scorers: dict[str, Workers] = Field(default_factory=dict)
     """Overrides the resources that a custom scorer declares."""
     timeout: Seconds = 3600.0

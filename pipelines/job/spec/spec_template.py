@@ -30,7 +30,7 @@ cuts:
 clips:
   mode: smart             # smart: copy whole GOPs, re-encode the edges. keyframe: copy only. exact: re-encode all
   min: 2 s                # shorter shots are dropped
-  max: 20 s               # longer shots are split evenly
+  max: 20 s               # longer shots are split evenly; with the role speech, in pauses
 
 scores:
   motion: coarse          # how much moves, by optical flow; or off
@@ -82,6 +82,7 @@ resources:
     actors: auto          # as for text
   captions: {cpus: 1, gpus: auto, actors: auto}  # workers of the models that write captions and merge them
   images: {cpus: 1, gpus: auto, actors: auto}    # workers of the models for single frames, such as CLIP
+  speech: {cpus: 1, gpus: auto, actors: auto}    # workers of speech detection and transcripts
   scorers: {}             # workers of your own scorers by name, e.g. {"brightness": {"actors": 4}}
   timeout: 1 h            # time limit for one source
   attempts: 3             # attempts for a source whose worker process dies

@@ -8,6 +8,7 @@ from rich.table import Table
 from rich.text import Text
 
 from curation.decisions.lacking import FAILURES
+from curation.errors import NO_AUDIO
 from curation.scoring.column import NON_FINITE
 from pipelines.catalog.dataset import Dataset
 
@@ -34,7 +35,8 @@ def failed_scores(dataset: Dataset) -> dict[str, Failed]:
         for name in columns:
             found[name].clips += clips.num_rows - clips[f"{name}_model"].null_count
             for each in pc.value_counts(clips[f"{name}_error"].drop_null()).to_pylist():
-                found[name].reasons[each["values"]] += each["counts"]
+                if each["values"] != NO_AUDIO:
+                    found[name].reasons[each["values"]] += each["counts"]
     return {name: failed for name, failed in found.items() if failed.reasons}
 
 

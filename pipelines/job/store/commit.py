@@ -38,7 +38,18 @@ from pipelines.job.store.small_sources import PACK, Piece, put_together
 from workers.tasks import each
 
 log = logging.getLogger("clipmill.job")
-TIMINGS = ("probe_s", "cuts_s", "clips_s", "scores_s", "flow_s", "captions_s", "images_s", "text_s", "scorers_s")
+TIMINGS = (
+    "probe_s",
+    "cuts_s",
+    "clips_s",
+    "scores_s",
+    "flow_s",
+    "captions_s",
+    "images_s",
+    "text_s",
+    "speech_s",
+    "scorers_s",
+)
 _SMALL_FILES = 64
 ROWS_PER_FILE = 122_880  # one DuckDB row group, so that a query over millions of clips reads few large pieces
 

@@ -1,0 +1,1 @@
+"""Loudness, silence and clipping of a clip's audio."""

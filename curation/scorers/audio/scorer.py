@@ -1,0 +1,32 @@
+"""Loudness, silence and clipping."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from curation.scorers.base import BuiltIn
+from curation.scoring.column import Column
+from curation.scoring.scorer import SOURCE, Audio, ClipInput
+
+
+class Levels(BuiltIn):
+    stage = SOURCE
+    audio = Audio()
+    columns = (
+        Column("loudness", "number", "LUFS", "integrated loudness by EBU R128; -70 for a silent track"),
+        Column("silence", "number", "fraction of the time", "audio below -60 dBFS; 1 for a silent track", "low"),
+        Column(
+            "clipping", "number", "fraction of the samples", "audio within 1 dB of full scale, worst channel", "low"
+        ),
+    )
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        from curation.scorers.audio._measures import clipped_fraction, loudness_lufs, silent_fraction
+
+        return [
+            {
+                "loudness": loudness_lufs(clip.audio, clip.sample_rate, clip.channel_layout),
+                "silence": silent_fraction(clip.audio, clip.sample_rate, clip.row["duration_s"]),
+                "clipping": clipped_fraction(clip.audio),
+            }
+            for clip in clips
+        ]

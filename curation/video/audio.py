@@ -1,0 +1,130 @@
+"""Decoded audio of a clip or a source video, as float samples on the video's clock."""
+
+import io
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+import av
+import numpy as np
+from av.audio.frame import AudioFrame
+from av.audio.resampler import AudioResampler
+from av.stream import Discard
+from numpy.typing import NDArray
+
+from curation.errors import NO_AUDIO, CannotDecode
+from curation.video.probe import VideoInfo, first_audio_stream, open_video, packets_of
+
+_MOST_PLANES = 7  # PyAV 18 crashes on the planes of a frame with more, so 7.1 is read interleaved
+_BLOCK_S = 30.0
+_DRIFT_S = 0.1  # further from its timestamps, audio has a gap; those of Vorbis are off by up to 50 ms anyway
+_MOST_DAMAGED = 0.05  # of a clip's packets: each is a gap, which would count as silence
+
+
+@dataclass(frozen=True)
+class Samples:
+    """Audio without a gap.
+
+    Attributes:
+        values: (channels, N); full scale is 1.
+        layout: FFmpeg's name of the channels, such as `stereo` or `5.1`.
+    """
+
+    values: NDArray[np.float32]
+    rate: int
+    layout: str
+    start_s: float = 0.0
+
+
+def clip_audio(data: bytes | memoryview, rate: int | None = None, mono: bool = False) -> Samples:
+    """The audio of a clip's MP4, from its first frame on. It may end before the video does.
+
+    Raises:
+        CannotDecode: `no_audio` or `damaged_audio`.
+    """
+    try:
+        # Without the whitelist, opening decodes a video frame, which costs more than all of the audio.
+        with av.open(io.BytesIO(data), container_options={"codec_whitelist": "none"}) as container:
+            if not container.streams.audio:
+                raise CannotDecode(NO_AUDIO, "the clip has no audio track")
+            for video in container.streams.video:
+                video.discard = Discard.all
+            packets = [each for each in container.demux(container.streams.audio[0]) if each.size]
+            damaged: list[av.Packet] = []
+            blocks = list(_blocks(_decoded(packets, damaged), rate, "mono" if mono else None))
+    except av.error.FFmpegError as error:
+        raise CannotDecode("damaged_audio", f"the clip's audio cannot be decoded: {error.strerror}") from error
+    if not blocks or len(damaged) > _MOST_DAMAGED * len(packets) or not all(_is_finite(each) for each in blocks):
+        raise CannotDecode("damaged_audio", "the clip's audio cannot be decoded")
+    return _joined(blocks)
+
+
+def source_audio(info: VideoInfo, rate: int) -> Iterator[Samples]:
+    """The audio that a video's clips get, in mono blocks, timed as `info.pts` are. It ends where the file is damaged.
+
+    Raises:
+        CannotDecode: the file cannot be opened any more.
+    """
+    container, video = open_video(info.path, index=info.stream)
+    with container:
+        if (audio := first_audio_stream(container)) is None:
+            return
+        packets = packets_of(container, video, audio)  # the video's say where the clock restarts
+        own = (each for each in packets if each.size and each.stream_index == audio.index)
+        try:
+            yield from _blocks(_decoded(own, []), rate, "mono")
+        except av.error.FFmpegError:
+            return
+
+
+def _decoded(packets: Iterable[av.Packet], damaged: list[av.Packet]) -> Iterator[AudioFrame]:
+    for packet in packets:
+        try:
+            yield from packet.decode()  # type: ignore[misc]
+        except av.error.FFmpegError:
+            damaged.append(packet)
+
+
+def _blocks(frames: Iterable[AudioFrame], rate: int | None, layout: str | None) -> Iterator[Samples]:
+    """Without a rate or layout, the first frame's."""
+    for start_s, run in _runs(frames):
+        rate, layout = rate or run.sample_rate, layout or run.layout.name
+        channels = av.AudioLayout(layout).nb_channels
+        form = "fltp" if channels <= _MOST_PLANES else "flt"
+        resampler = AudioResampler(form, layout, rate, options={"rematrix_maxval": "1"})  # a downmix must not clip
+        if parts := [each.to_ndarray() for frame in (run, None) for each in resampler.resample(frame)]:
+            values = np.concatenate(parts, axis=1, dtype=np.float32)
+            yield Samples(values if form == "fltp" else values.reshape(-1, channels).T, rate, layout, start_s)
+
+
+def _runs(frames: Iterable[AudioFrame]) -> Iterator[tuple[float, AudioFrame]]:
+    """Consecutive frames of one format as one frame, with its time: a call for each would cost more than decoding."""
+    fifo, form, start_s, due_s = av.AudioFifo(), None, 0.0, 0.0
+    for frame in frames:
+        at_s = due_s if frame.time is None else frame.time
+        own = frame.format.name, frame.layout.nb_channels, frame.sample_rate
+        has_gap = form is None or abs(at_s - due_s) > _DRIFT_S
+        if has_gap or own != form or due_s - start_s > _BLOCK_S:
+            if run := fifo.read():
+                yield start_s, run
+            start_s = due_s = at_s if has_gap else due_s
+            fifo, form = av.AudioFifo(), own
+        due_s += frame.samples / frame.sample_rate
+        frame.pts = None
+        fifo.write(frame)
+    if run := fifo.read():
+        yield start_s, run
+
+
+def _is_finite(block: Samples) -> bool:
+    return bool(np.isfinite(block.values).all())
+
+
+def _joined(blocks: list[Samples]) -> Samples:
+    """From time 0, with silence in the gaps."""
+    rate, layout = blocks[0].rate, blocks[0].layout
+    starts = [max(0, round(each.start_s * rate)) for each in blocks]
+    length = max(start + each.values.shape[1] for start, each in zip(starts, blocks, strict=True))
+    values = np.zeros((len(blocks[0].values), length), np.float32)
+    for start, each in zip(starts, blocks, strict=True):
+        values[:, start : start + each.values.shape[1]] = each.values
+    return Samples(values, rate, layout)

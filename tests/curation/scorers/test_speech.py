@@ -1,0 +1,138 @@
+"""Speech detection, splitting in pauses, and what the transcript's model gets to hear."""
+
+import itertools
+
+import numpy as np
+import pytest
+
+from curation.scorers.built_in import SCORERS
+from curation.scorers.transcript.whisper import Heard
+from curation.scorers.transcript.words import clip_transcript, language_name, words_between
+from curation.scoring.finished_clip import FinishedClip
+from curation.scoring.plan import plan
+from curation.scoring.runner import in_this_process
+from curation.scoring.scorer import Context
+from curation.video.audio import clip_audio
+from curation.weights.registry import check, choose
+from curation.weights.remote import HubWeights, LocalWeights
+from tests.curation.footage.footage_videos import curated
+from tests.media.sounds import MUSIC, SENTENCES, SILENCE, speech, video_with
+
+CHOICES = choose("off", {"transcript": {"implementation": "whisper_base"}})
+
+
+class Listener:
+    """In Whisper's place: it notes how long it listened, and hears one word in each second."""
+
+    def __init__(self):
+        self.heard_s = []
+
+    def transcribe(self, samples):
+        self.heard_s.append(len(samples) / 16000)
+        words = [("la", start, start + 1) for start in range(int(self.heard_s[-1]))]
+        return Heard(" ".join(word for word, *_ in words), "en", words)
+
+
+@pytest.fixture
+def listen(tmp_path, monkeypatch):
+    monkeypatch.setattr("curation.scoring.plan.name_of", lambda choice: choice.implementation.name)
+
+    def run(audio, seconds):
+        models = {"transcript": Listener()}
+        clip = FinishedClip({"duration_s": seconds}, video_with(audio, tmp_path / "a.mp4", seconds).read_bytes(), b"")
+        for task in plan(SCORERS, CHOICES, motion=False):
+            in_this_process(task, Context(), models).run([clip])
+        return clip.row, models["transcript"].heard_s
+
+    return run
+
+
+@pytest.mark.parametrize("audio", [MUSIC, SILENCE, "anoisesrc=a=0.2:seed=1"])
+def test_the_model_never_hears_music_or_silence(listen, audio):
+    row, heard_s = listen(audio, 6)
+    assert (row["speech"], row["speech_times"], heard_s) == (0, [], [])
+    assert (row["transcript"], row["transcript_language"], row["transcript_words"]) == ("", None, [])
+
+
+def test_without_audio_there_is_a_reason_and_no_text(listen):
+    row, _ = listen(None, 2)
+    assert (row["speech_error"], row["transcript_error"], row.get("transcript")) == ("no_audio", "no_audio", None)
+
+
+def test_the_model_hears_only_the_speech_and_words_get_the_clips_times(listen):
+    row, (heard_s,) = listen(speech(*SENTENCES[:2], pause_s=5) + ",adelay=3000", 16)
+    first, second = row["speech_times"]
+    assert first["start_s"] == pytest.approx(3.2, abs=0.2)
+    assert second["start_s"] - first["end_s"] == pytest.approx(5.3, abs=0.4)
+    assert 0.3 < row["speech"] < 0.45
+    assert heard_s == pytest.approx(16 * row["speech"] + 1.6, abs=0.1)
+    spans = [[s for s in (first, second) if s["start_s"] - 0.01 <= w["start_s"] <= w["end_s"] <= s["end_s"] + 0.01]
+             for w in row["transcript_words"]]  # fmt: skip
+    assert [each for (each,), _ in itertools.groupby(spans)] == [first, second]
+
+
+def test_a_long_clip_is_heard_in_windows(listen):
+    row, heard_s = listen(speech(*SENTENCES * 3), 36)
+    assert len(heard_s) == 2
+    assert max(heard_s) <= 30
+    assert row["transcript_words"][-1]["end_s"] > 30
+
+
+def level_at_splits(path, clips):
+    samples = clip_audio(path.read_bytes(), 16000, mono=True).values[0]
+    splits = [round(clip.row["start_s"] * 16000) for clip in clips[1:]]
+    return max(np.abs(samples[at - 800 : at + 800]).max() for at in splits)
+
+
+@pytest.mark.parametrize("name", ["a.mp4", "starts_late.ts"])
+def test_long_shots_are_split_in_pauses(tmp_path, name):
+    audio, lengths = speech(*SENTENCES, *SENTENCES[:2], pause_s=0.3), {"min_s": 2.0, "max_s": 6.0}
+    original, path = video_with(audio, tmp_path / "original.mp4", 17), video_with(audio, tmp_path / name, 17)
+    assert level_at_splits(original, curated(path, **lengths)[0]) > 0.1
+    clips, row = curated(path, **lengths, speech=CHOICES["speech"])
+    assert level_at_splits(original, clips) < 0.02
+    assert all(2 <= clip.row["duration_s"] <= 6 for clip in clips)
+    assert row["kept_s"] == pytest.approx(17)
+
+
+@pytest.mark.parametrize("audio", [None, MUSIC])
+def test_shots_without_speech_are_split_evenly(tmp_path, audio):
+    clips, _ = curated(video_with(audio, tmp_path / "a.mp4", 6), max_s=2.5, speech=CHOICES["speech"])
+    assert [clip.row["frames"] for clip in clips] == [50, 50, 50]
+
+
+def test_any_whisper_can_be_named(tmp_path):
+    by_name = choose("off", {"transcript": {"weights": "owner/whisper-x", "revision": "v2"}})
+    (weights,) = by_name["transcript"].weights
+    assert (type(weights), weights.repo, weights.revision) == (HubWeights, "owner/whisper-x", "v2")
+    assert "name a folder in models.roles.transcript" in check(by_name)[0].problem
+    in_folder = choose("off", {"transcript": {"weights": str(tmp_path)}})
+    assert isinstance(in_folder["transcript"].weights[0], LocalWeights)
+    assert "holds no config.json" in check(in_folder)[0].problem
+    with pytest.raises(ValueError, match="speech cannot be off"):
+        choose("off", {"transcript": {"implementation": "whisper_base"}, "speech": {"implementation": "off"}})
+
+
+def row_of(words, joint=" "):
+    timed = [{"word": word, "start_s": 1.0 + k, "end_s": 2.0 + k} for k, word in enumerate(words)]
+    return {"transcript": joint.join(words), "transcript_words": timed, "transcript_language": "zh", "duration_s": 6.0}
+
+
+@pytest.mark.parametrize(
+    ("edited", "first", "second"),
+    [
+        (None, "Hi, I", "am Bob."),
+        ("Hi! I am Rob Smith.", "Hi! I", "am Rob Smith."),
+        ("Oh hi, I Bob. Bye", "Oh hi, I", "Bob. Bye"),
+        ("", "", ""),
+    ],
+)
+def test_words_of_a_time_range_follow_an_edit(edited, first, second):
+    row = row_of(["Hi,", "I", "am", "Bob."]) | {"transcript_edited": edited}
+    assert (words_between(row, 0, 3), words_between(row, 3, 6)) == (first, second)
+    assert words_between(row, 0, 6) == clip_transcript(row)
+
+
+def test_text_without_spaces_gets_none():
+    row = row_of(["你", "好，", "世", "界"], joint="")
+    assert (words_between(row, 0, 3), words_between(row, 3, 6), language_name(row)) == ("你好，", "世界", "Chinese")
