@@ -13,7 +13,7 @@ Scores are stored as float32, so bounds are compared as float32 too: a stored 0.
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -81,7 +81,17 @@ def resolve(scores: ScoreTable, rules: Rules, *, within: np.ndarray | None = Non
         if rule.balance:
             _balance.resolved(scores, rule.balance)  # raises for what the dataset lacks
         bounds.append(Bound(rule, low, high, measured.scored, measured.unscored, rules.crop, within))
-    return bounds
+    return [_with_fraction(scores, bound, bounds) for bound in bounds]
+
+
+def _with_fraction(scores: ScoreTable, bound: Bound, bounds: Sequence[Bound]) -> Bound:
+    """A number of validation videos becomes the fraction that holds out as many of those that the other rules keep."""
+    if bound.rule.videos is None:
+        return bound
+    with marked(scores, bounds) as marks:
+        keeps = marks.keeps if bound.within is None else marks.keeps & np.isin(scores.column("place"), bound.within)
+    fraction = _split.fraction_for(scores, bound.rule.videos, keeps)
+    return replace(bound, rule=replace(bound.rule, videos=None, fraction=fraction))
 
 
 def _was_asked(scores: ScoreTable, score: schema.Score) -> bool:

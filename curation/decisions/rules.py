@@ -80,12 +80,15 @@ class Rule:
     balance: Balance | None = None  # of `balance` alone
     fraction: Fraction | None = None  # of `validation_split` alone
     reset: tuple[str, ...] = ()  # clip ids, of `by_hand` alone; never in a saved decision
+    videos: int | None = None  # of `validation_split` alone; it is resolved to a `fraction`, which is saved
 
     def as_data(self) -> dict[str, Any]:
         """The rule as it is written in YAML; `parse_rule` of it gives the same rule."""
         data: dict[str, Any] = self.balance.as_data() if self.balance else {}
         if self.fraction is not None:
             data["fraction"] = write_share(self.fraction)
+        if self.videos is not None:
+            data["videos"] = self.videos
         if self.score == COPIES:
             data["keep"] = "best"
         if self.min is not None:
@@ -211,8 +214,12 @@ def _balance(spec: Any, where: str) -> Rule:
 
 
 def _split(spec: Any, where: str) -> Rule:
-    if not isinstance(spec, Mapping) or spec.keys() - {"on_error"} != {"fraction"}:
-        raise RulesError(f"{where}: expected a mapping such as {{fraction: 5%}}, got {shown(spec)}")
+    if not isinstance(spec, Mapping) or spec.keys() - {"on_error"} not in ({"fraction"}, {"videos"}):
+        raise RulesError(f"{where}: expected a mapping such as {{fraction: 5%}} or {{videos: 2}}, got {shown(spec)}")
+    if "videos" in spec:
+        if type(spec["videos"]) is not int or spec["videos"] < 1:
+            raise RulesError(f"{where}.videos: {shown(spec['videos'])}; write a whole number from 1")
+        return Rule(SPLIT, videos=spec["videos"])
     return Rule(SPLIT, fraction=read_share(spec["fraction"], f"{where}.fraction"))
 
 

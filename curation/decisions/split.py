@@ -33,11 +33,36 @@ def sides(source_ids: pa.Array, fraction: Fraction) -> pa.Array:
 
 def held_out(scores: ScoreTable, fraction: Fraction) -> np.ndarray:
     """Which clips are of validation videos: bool (clips,)."""
+    return np.asarray(_clip_draws(scores) < float(fraction))
 
+
+def _clip_draws(scores: ScoreTable) -> np.ndarray:
     def draws() -> np.ndarray:
         return np.concatenate([_draws(table["source_id"]) for _, table in scores.stream(["source_id"])])
 
-    return np.asarray(scores.once("split draws", draws) < float(fraction))
+    return np.asarray(scores.once("split draws", draws))
+
+
+def fraction_for(scores: ScoreTable, videos: int, keeps: np.ndarray) -> Fraction:
+    """A short fraction that leaves validation so many of the videos with a kept clip, and training at least one."""
+    draws = np.unique(_clip_draws(scores)[keeps])
+    fraction, number = Fraction(0), min(videos, len(draws) - 1)
+    while 0 < number < len(draws):
+        fraction = _shortest_between(draws[number - 1], draws[number])
+        held = keeps & held_out(scores, fraction) & ~leaking(scores, fraction)
+        lacking = videos - len(np.unique(scores.source[held]))  # copies of training videos are dropped
+        if lacking <= 0:
+            break
+        number += lacking
+    return fraction
+
+
+def _shortest_between(low: float, high: float) -> Fraction:
+    """Above `low` and at most `high`, with the fewest decimals of a percentage."""
+    steps = 100
+    while (found := Fraction(int(Fraction(low) * steps) + 1, steps)) > high:
+        steps *= 10
+    return found
 
 
 def leaking(scores: ScoreTable, fraction: Fraction) -> np.ndarray:

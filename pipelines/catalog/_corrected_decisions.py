@@ -10,10 +10,8 @@ import pyarrow.compute as pc
 from curation.dataset.schema import BY_HAND
 from curation.decisions import decide as decisions
 from curation.decisions.rules import RulesError
-from curation.decisions.split import COLUMN
-from pipelines.catalog.decide import DatasetError, bounds_of, names, read_decision, read_rows, store
+from pipelines.catalog.decide import DatasetError, bounds_of, decided_rows, names, read_decision, read_rows, store
 from pipelines.catalog.snapshot import Snapshot
-from pipelines.catalog.splits import with_split
 
 
 def judge_again(snapshot: Snapshot, clip_ids: Collection[str], parents: Mapping[str, str]) -> None:
@@ -37,13 +35,8 @@ def _judge(snapshot: Snapshot, record: dict[str, Any], clip_ids: pa.Array) -> No
     """With the thresholds that the decision has recorded: a percentage is not resolved again."""
     dataset, scores = snapshot.dataset, snapshot.scores
     saved, bounds = read_rows(dataset, record["name"]), bounds_of(scores, record)
-    fraction = next((bound.rule.fraction for bound in bounds if bound.rule.fraction is not None), None)
-    if fraction is None:
-        now = pa.Table.from_batches(decisions.decided(scores, bounds), decisions.TABLE)
-    else:
-        batches = with_split(decisions.decided(scores, bounds, extra=["source_id"]), fraction)
-        now = pa.Table.from_batches(batches, decisions.TABLE.append(COLUMN))
-    now = now.cast(saved.schema)
+    schema, batches = decided_rows(scores, bounds)
+    now = pa.Table.from_batches(batches, schema).cast(saved.schema)
     is_corrected = pc.field("clip_id").isin(clip_ids)
     rows = pa.concat_tables([saved.filter(~is_corrected), now.filter(is_corrected)]).sort_by("clip_id")
     if rows.equals(now):

@@ -203,13 +203,16 @@ def write_decision(
     with locked(dataset):
         bounds = decisions.resolve(scores, with_choices(dataset, rules, name, seen))
         record = {"name": name} | decisions.summary(scores, bounds)
-        fraction = next((rule.fraction for rule in rules.rules if rule.fraction is not None), None)
-        if fraction is None:
-            store(dataset, record, decisions.TABLE, decisions.decided(scores, bounds))
-        else:
-            rows = with_split(decisions.decided(scores, bounds, extra=["source_id"]), fraction)
-            store(dataset, record, decisions.TABLE.append(COLUMN), rows)
+        store(dataset, record, *decided_rows(scores, bounds))
     return record
+
+
+def decided_rows(scores: ScoreTable, bounds: Sequence[Bound]) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
+    """The schema and the rows of a decision's file."""
+    fraction = next((bound.rule.fraction for bound in bounds if bound.rule.fraction is not None), None)
+    if fraction is None:
+        return decisions.TABLE, decisions.decided(scores, bounds)
+    return decisions.TABLE.append(COLUMN), with_split(decisions.decided(scores, bounds, extra=["source_id"]), fraction)
 
 
 def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Iterable[pa.RecordBatch]) -> None:

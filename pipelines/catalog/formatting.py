@@ -87,7 +87,7 @@ def rule_words(rule: dict[str, Any]) -> str:
     if "not_matches" in rule:
         parts.append("does not match " + " or ".join(rule["not_matches"]))
     words = {"budget": "budget {}", "per_source": "at most {} per source", "content": "content balanced"}
-    words |= {"clusters": "{} clusters", "best": "best by {}", "fraction": "{} of the videos"}
+    words |= {"clusters": "{} clusters", "best": "best by {}", "fraction": "{} of the videos", "videos": "{} videos"}
     parts += [text.format(rule[key]) for key, text in words.items() if key in rule]
     if rule.get("keep") == "best":
         parts.append("keep the best")

@@ -56,7 +56,7 @@ class Filter:
         with marked(scores, bounds) as marks:
             places = places[marks.keeps[places]]
         fixed = [replace(b.rule, min=b.low, max=b.high, drop_lowest=None, drop_highest=None) for b in bounds]
-        added = self.rules.rules if within is None else fixed[: len(self.rules.rules)]
+        added = ([bound.rule for bound in bounds] if within is None else fixed)[: len(self.rules.rules)]
         merged = {rule.score: rule for rule in (*before.rules.rules, *added)}
         return Selected(places, Rules(tuple(merged.values()), before.rules.crop or self.rules.crop))
 

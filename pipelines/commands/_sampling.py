@@ -19,7 +19,7 @@ _OPTIONS = (
         default=None,
         help="Spread the budget over clusters of similar clips.",
     ),
-    click.option("--validation", metavar="PERCENT", help="Hold out this percentage of the videos, such as 5%."),
+    click.option("--validation", metavar="AMOUNT", help="Hold out so many videos, such as 2, or a percentage: 5%."),
 )
 
 
@@ -39,7 +39,8 @@ def applied(rules: Rules, chosen: dict[str, Any]) -> Rules:
     """The rules with what the options say. Raises RulesError."""
     by_name, asked = {rule.score: rule for rule in rules.rules}, given(chosen)
     if "validation" in asked:
-        by_name[SPLIT] = parse_rule(SPLIT, {"fraction": asked.pop("validation")})
+        amount = asked.pop("validation")
+        by_name[SPLIT] = parse_rule(SPLIT, {"videos": int(amount)} if amount.isdecimal() else {"fraction": amount})
     if asked:
         by_name[BALANCE] = parse_rule(BALANCE, (by_name[BALANCE].as_data() if BALANCE in by_name else {}) | asked)
     return replace(rules, rules=tuple(by_name.values()))
@@ -54,7 +55,7 @@ def lines(summary: dict[str, Any]) -> list[str]:
     if rule := summary["rules"].get(SPLIT):
         for name, side in rule["splits"].items():
             videos = f"{count(side['sources'])} video{'s' * (side['sources'] != 1)}"
-            advice = "; change the percentage or add videos" * (not side["clips"])
+            advice = "; give --validation a number of videos, such as 1, or add videos" * (not side["clips"])
             found.append(f"  {name}: {clip_count(side['clips'])} of {videos}, {clock(side['seconds'])}{advice}")
         if dropped := rule["clips"]["dropped_alone"]:
             found.append(f"  dropped from validation as near-duplicates of training clips: {count(dropped)}")

@@ -156,6 +156,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     from pipelines.job.execution.cluster import NO_RAY, ClusterError
     from pipelines.job.preflight import Refused
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
+    from pipelines.job.status.losses import dropped_lines, no_clip_lines
     from pipelines.job.status.progress import Display, retry_advice, summary, total_failure
 
     work = work or (partial(curate, add=True) if add else curate)
@@ -182,6 +183,8 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     for table in summary(sources, kept) + [failed_table(failed)] * bool(failed):
         console.print(table)
         console.print()
+    for lines in filter(None, (no_clip_lines(sources), dropped_lines(dataset, spec.decision.name))):
+        click.echo("\n".join(lines) + "\n")
     if not decided["rules"] and (preview := clean_preview(dataset)):
         click.echo("\n".join(preview) + "\n")
     report = dataset.storage.url("report.html")

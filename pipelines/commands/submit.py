@@ -13,10 +13,11 @@ from typing import Any, TypeVar
 
 import click
 
+from curation.fetch.location import local_uri
 from pipelines.commands.curate import RETRY_FAILED, refuse, resolve, retry_option
 from pipelines.job.execution.ray_jobs import DEFAULT_ADDRESS, RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import Scoring
+from pipelines.job.spec.changes import Scoring, named_scorers
 from pipelines.job.spec.changes import resolve as resolve_dataset
 from pipelines.service.client import Client, ServiceError
 
@@ -32,7 +33,7 @@ _T = TypeVar("_T")
 
 
 @click.command(context_settings=_SETTINGS)
-@click.argument("spec", metavar="SPEC|DATASET")
+@click.argument("spec", metavar="SPEC|FOLDER|DATASET")
 @_address
 @_ray
 @click.option("-o", "--output", metavar="OUT", help="Dataset folder or URL; replaces the spec's output.")
@@ -42,15 +43,16 @@ _T = TypeVar("_T")
 @click.option("--decision", metavar="NAME", help="With --score: only for the clips that this decision keeps.")
 @click.option("--installed", is_flag=True, help="With --ray: use the clipmill that is installed on the cluster.")
 @click.option("--wait", is_flag=True, help="Follow the job; its exit code becomes this command's.")
+@click.option("--add", is_flag=True, help="Add the videos in FOLDER to the dataset OUT, with the settings that it has.")
 @retry_option
 def submit(
     spec: str, address: str | None, ray: bool, output: str | None, installed: bool, wait: bool,
     changes: tuple[str, ...] = (), score: bool = False, decision: str | None = None, retry_failed: bool = False,
-    preset: str | None = None,
+    preset: str | None = None, add: bool = False,
 ) -> None:  # fmt: skip
     """Run SPEC on a cluster; or, with --score, add scores to DATASET. Prints the job's id.
 
-    DATASET is the name of a finished job of the service; with --ray, a folder or URL.
+    DATASET, and OUT with --add, is the name of a finished job of the service; with --ray, a folder or URL.
 
     Waits up to a minute for a service or cluster that is still starting. A token is read from $CLIPMILL_TOKEN.
     """
@@ -58,6 +60,10 @@ def submit(
         refuse("--decision goes with --score, and --output without it")
     if score and preset:
         refuse("--preset goes with a spec; after --score, apply one with `clipmill decide --preset`")
+    if add and (score or not output):
+        refuse("--add goes with the dataset to add to, and without --score: clipmill submit FOLDER --add -o OUT")
+    if add and not ray and (changes or preset or spec.endswith((".yaml", ".yml"))):
+        refuse("--add keeps the settings of the service's job: give a folder, URL or list, and no --set or --preset")
     if installed and not ray:
         refuse("--installed goes with --ray; for the service it is an option of `clipmill serve`")
     if retry_failed and (score or not ray):
@@ -67,10 +73,13 @@ def submit(
     scoring = Scoring(changes, decision) if score else None
     with _faults():
         if ray:
-            asked = resolve_dataset(spec, changes) if score else resolve(spec, output, changes, preset=preset)
+            if score:
+                asked = resolve_dataset(spec, changes)
+            else:
+                asked = resolve(spec, output, changes, tuple(named_scorers(changes)), add=add, preset=preset)
             jobs = _ray_jobs(address)
             _once_started(jobs.list)
-            job = jobs.submit(asked, installed=installed, scoring=scoring)
+            job = jobs.submit(asked, installed=installed, scoring=scoring, add=add)
             click.echo(job)
             if wait:
                 _follow(jobs, job)
@@ -79,6 +88,8 @@ def submit(
         service = Client(address)
         if scoring:
             job = _once_started(lambda: service.score(spec, scoring))
+        elif add:
+            job = _once_started(lambda: service.add(str(output), [local_uri(spec)]))
         else:
             asked = resolve(spec, output, changes, preset=preset)
             job = _once_started(lambda: service.submit(asked))

@@ -3,7 +3,7 @@
 import os
 import ssl
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import httpx
@@ -58,6 +58,11 @@ class Client:
         """Have scores added to the dataset of an ended job. Returns the job's id."""
         data = {"changes": list(scoring.changes), "decision": scoring.decision}
         return str(self._ask("POST", f"/api/jobs/{_segment(job)}/score", json=data)["id"])
+
+    def add(self, job: str, uris: Sequence[str]) -> str:
+        """Have more inputs curated into the dataset of an ended job. Returns the job's id."""
+        data = {"uris": [absolute(uri) for uri in uris]}
+        return str(self._ask("POST", f"/api/jobs/{_segment(job)}/inputs", json=data)["id"])
 
     def jobs(self) -> list[dict[str, Any]]:
         """All jobs (`routes.JobOut`)."""

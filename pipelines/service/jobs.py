@@ -8,7 +8,7 @@ driver died (a kill, a lost node, a lost cluster) is started again; one that end
 import logging
 import secrets
 import threading
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -19,6 +19,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
+from pipelines.job.sources.inputs import is_there
 from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import Scoring, named_scorers, resolve
 from pipelines.job.spec.presets import with_own_preset
@@ -178,6 +179,25 @@ class Jobs:
         with self._store.lock:
             record = self._check_ended(job, "score").but(changes=list(scoring.changes), decision=scoring.decision)
             self._store.write(record.but(cpus=cpus, submitted=now(), **_AGAIN))
+            self._wake.set()
+            return self.get(job)
+
+    def add(self, job: str, uris: Sequence[str]) -> Job:
+        """Put an ended job into the queue again, with these inputs after those that it has.
+
+        Raises:
+            JobError: 409 a job that has not ended, and for the inputs as `submit`.
+        """
+        with self._store.lock:
+            record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+            spec = self._store.spec(job)
+            check_inputs(spec.with_input(uris=list(uris)), self.policy)
+            every = dict.fromkeys([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
+            try:
+                open_output(spec.with_input(uris=list(every)), add=True)
+            except Refused as error:
+                raise JobError(409, str(error)) from None
+            self._store.write(record.but(submitted=now(), **_AGAIN))
             self._wake.set()
             return self.get(job)
 

@@ -103,6 +103,14 @@ class ExportIn(BaseModel):
     dry_run: bool = Field(False, description="Only report what would be exported.")
 
 
+class InputsIn(BaseModel):
+    """More inputs for a job's dataset."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    uris: list[Annotated[str, Field(min_length=1, max_length=10_000)]] = Field(min_length=1, max_length=10_000, description="As in the spec's input.uris.")
+
+
 class ScoreIn(BaseModel):
     """Scores that a dataset's clips are to get."""
 
@@ -288,6 +296,12 @@ def api(jobs: Jobs) -> APIRouter:
         """Queue an ended job again, to add scores to its clips. Sources are not read."""
         own(job, principal)
         return JobOut.of(jobs.score(job, Scoring(tuple(wanted.changes), wanted.decision)))
+
+    @router.post("/jobs/{job}/inputs", responses=_faults(404, 409, 503), tags=["jobs"])
+    def add_inputs(job: JobId, wanted: InputsIn, principal: Submitter) -> JobOut:
+        """Queue an ended job again, with more inputs. They are curated with the settings that it has."""
+        own(job, principal)
+        return JobOut.of(jobs.add(job, wanted.uris))
 
     @router.get("/jobs/{job}/exports", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])
     def list_exports(job: JobId) -> list[ExportOut]:

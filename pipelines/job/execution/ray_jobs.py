@@ -138,6 +138,7 @@ class RayJobs:
         installed: bool = False,
         environment: Mapping[str, str] = _NOTHING,
         scoring: Scoring | None = None,
+        add: bool = False,
     ) -> str:
         """Hand a spec to Ray Jobs. Returns the job's id; with `id`, a second call with the same one changes nothing.
 
@@ -146,6 +147,7 @@ class RayJobs:
         Args:
             installed: use the clipmill that is installed on the cluster.
             scoring: add scores to the dataset `spec.output` instead of curating the sources.
+            add: the spec's inputs are added to those that its dataset has.
             environment: variables of the job's processes. Ray shows them to whoever may look at its jobs.
 
         Raises:
@@ -157,13 +159,13 @@ class RayJobs:
             folders = [Path(str(importlib.import_module(name).__file__)).parent for name in PACKAGES]
             runtime["py_modules"] = [str(folder) for folder in (*folders, *own) if folder.is_dir()]
             runtime["excludes"] = ["__pycache__"]
-        spec = absolute_paths(spec)
+        spec, options = absolute_paths(spec), "--address auto --add" if add else "--address auto"
         if scoring is not None:
             command: str | None = (
                 f"{_CLIPMILL} {shlex.join(['score', spec.output, *scoring.arguments()])} --address auto"
             )
         else:
-            command = _command_with(spec) if installed else None
+            command = _command_with(spec, options) if installed else None
         with self._asking() as client, tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
             for module in filter(Path.is_file, own):  # Ray Jobs takes only folders as `py_modules`
                 shutil.copy(module, folder)
@@ -175,7 +177,7 @@ class RayJobs:
                 return _submit_once_ready(
                     client,
                     submission_id=id,
-                    entrypoint=command or f"{_CURATE} job.yaml --address auto",
+                    entrypoint=command or f"{_CURATE} job.yaml {options}",
                     runtime_env=runtime,
                     metadata={"clipmill": spec.output},
                 )
@@ -241,10 +243,10 @@ def absolute_paths(spec: Spec) -> Spec:
     return spec.model_copy(update={"output": absolute(spec.output)})
 
 
-def _command_with(spec: Spec) -> str | None:
+def _command_with(spec: Spec, options: str = "--address auto") -> str | None:
     """The shell's command that carries the spec itself; None where that would be too long."""
     # In the YAML of a mapping every line is a key or is indented, so none is the word that ends it.
-    command = f"{_CURATE} - --address auto <<'END'\n{spec.as_yaml()}END\n"
+    command = f"{_CURATE} - {options} <<'END'\n{spec.as_yaml()}END\n"
     return command if len(command.encode()) <= _COMMAND_BYTES else None
 
 

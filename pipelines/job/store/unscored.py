@@ -25,6 +25,8 @@ from pipelines.catalog.dataset import SCORED, Dataset
 from workers.wire import message, pack
 
 _CLIPS_AT_ONCE = 64
+_PROGRESS_STEPS = 20
+_FEWEST_AT_ONCE = 4
 _FRAMES_BYTES = 3 * 3 * 854 * 480  # of the three frames of a 16:9 clip, as they travel with it
 _LOOKED_AT = ("clip_id", "source_id", "gate", "media_file", "media_size")
 
@@ -110,8 +112,11 @@ class Unscored:
         """The clips of a part, a few of one source and media file at a time.
 
         `across_sources`: small sources, which share a media file, share batches too. That is faster, but the last bits
-        of a network's output depend on its batch.
+        of a network's output depend on its batch. It is for expensive models, so a small part still makes several
+        segments: progress is known, and work is saved, only when one is done.
         """
+        few = max(_FEWEST_AT_ONCE, -(-part.clips // _PROGRESS_STEPS))
+        most_clips = min(few, _CLIPS_AT_ONCE) if across_sources else _CLIPS_AT_ONCE
         same = ("media_file",) if across_sources else ("media_file", "source_id")
         code = sum(1 << place for place, column in enumerate(self._wanted) if column in part.columns)
         left_out = {"gate", *written_columns(part.columns)}  # no old value stays
@@ -126,7 +131,7 @@ class Unscored:
             batches = table.filter(pa.array(lacks == code)).to_batches(_CLIPS_AT_ONCE)
             for row in (row for batch in batches for row in batch.to_pylist()):
                 more = row["media_size"] + _FRAMES_BYTES
-                full = size + more > self._most_bytes or len(held) == _CLIPS_AT_ONCE
+                full = size + more > self._most_bytes or len(held) == most_clips
                 if held and (full or any(row[name] != held[0][name] for name in same)):
                     yield _segment(held, self._schema)
                     held, size = [], 0

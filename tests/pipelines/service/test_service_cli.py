@@ -239,3 +239,20 @@ def test_a_cluster_without_a_node_is_starting_and_not_too_small(nobody: str) -> 
     ray._prepare = lambda: None  # type: ignore[method-assign]
     with pytest.raises(RayUnreachable, match="still starting"):
         ray.cpus_and_gpus()
+
+
+def test_videos_are_added_to_a_job_that_has_ended(jobs: Jobs, tmp_path: Path) -> None:
+    (tmp_path / "job.yaml").write_text("input: {uris: films}\noutput: one\nscores: {text: off}\n")
+    (tmp_path / "films/more").mkdir()
+    clipmill("submit", "job.yaml")
+    more = ("submit", "films/more", "--add", "-o", "one")
+    assert "one has not ended (queued)" in clipmill(*more).output
+    jobs.tick()
+    jobs.ray.set("one", "SUCCEEDED", 0)  # type: ignore[attr-defined]
+    jobs.tick()
+    assert "not below" in clipmill("submit", "elsewhere", "--add", "-o", "one").output
+    assert "--add -o OUT" in clipmill("submit", "films/more", "--add").output
+    assert clipmill(*more).output == "one\n"
+    jobs.tick()
+    first, second = jobs.ray.specs  # type: ignore[attr-defined]
+    assert second == first.with_input(uris=[*first.input.uris, str(tmp_path / "films/more")])

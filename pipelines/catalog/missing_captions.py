@@ -1,0 +1,31 @@
+"""What to tell a person whose decision keeps clips without a caption, as it does after a manual choice."""
+
+import shlex
+
+from curation.data_files import read_yaml
+from curation.dataset.schema import CAPTIONS
+from curation.weights.implementations import PROFILES
+from pipelines.catalog.dataset import Dataset
+
+
+def caption_command(dataset: Dataset, decision: str) -> list[str]:
+    """The command that captions the clips that this decision keeps, and none that it drops."""
+    command = ["clipmill", "score", str(dataset), "--decision", decision]
+    return command if _has_captioner(dataset) else [*command, "--set", "models.profile=small"]
+
+
+def missing_captions_note(dataset: Dataset, decision: str, clips: int) -> str:
+    """For an export that has left out so many clips."""
+    command = shlex.join(caption_command(dataset, decision))
+    left_out = "1 kept clip has no caption and is" if clips == 1 else f"{clips} kept clips have no caption and are"
+    return f"{left_out} left out; generate the missing captions with `{command}`, or write them in the dashboard"
+
+
+def _has_captioner(dataset: Dataset) -> bool:
+    try:
+        models = read_yaml(dataset.storage.read("job.yaml"))["models"]
+        roles = {**PROFILES.get(models.get("profile"), {}), **(models.get("roles") or {})}
+    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
+        return False
+    chosen = {role: each.get("implementation") if isinstance(each, dict) else each for role, each in roles.items()}
+    return any(chosen.get(f"caption_{kind}") not in (None, "off", False) for kind in CAPTIONS)

@@ -1,0 +1,45 @@
+"""The lines of a job's summary that say what is not in its result: dropped clips, and videos without a clip."""
+
+import shlex
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.decisions.decide import outcome
+from curation.fetch.member import file_name
+from pipelines.catalog.clips import open_clips
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import bounds_of, read_decision
+from pipelines.catalog.formatting import clip_count, count
+from pipelines.catalog.reason_words import drops, no_clip_words
+
+_NAMED_VIDEOS = 10
+
+
+def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
+    """How many clips the decision drops for each reason; nothing if it drops none."""
+    record = read_decision(dataset, decision)
+    if not record["clips"]["dropped"]:
+        return []
+    scores = open_clips(dataset).catalog.now().scores
+    found = drops(outcome(scores, bounds_of(scores, record)))
+    dropped = record["clips"]["dropped"]
+    overlap = " (a clip can have several reasons)" if sum(each.clips for each in found) > dropped else ""
+    return [
+        f"Dropped {count(dropped)} of {clip_count(record['clips']['candidates'])}{overlap}:",
+        *(f"  {count(each.clips):>6}  {each.words}" for each in found),
+        f"See them, and keep or correct any: clipmill dashboard {shlex.quote(str(dataset))}",
+    ]
+
+
+def no_clip_lines(sources: pa.Table) -> list[str]:
+    """The videos that gave no clip, each with its reason; the first few where there are many."""
+    empty = sources.filter(pc.equal(sources["clips"].fill_null(0), 0))
+    if not len(empty):
+        return []
+    lines = [f"{count(len(empty))} {'video' if len(empty) == 1 else 'videos'} gave no clip:"]
+    for row in empty.slice(0, _NAMED_VIDEOS).to_pylist():
+        lines.append(f"  {file_name(row['source_uri'])}: {no_clip_words(row)}")
+    if len(empty) > _NAMED_VIDEOS:
+        lines.append(f"  and {count(len(empty) - _NAMED_VIDEOS)} more; the dashboard's Errors page lists them")
+    return lines

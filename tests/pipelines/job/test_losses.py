@@ -1,0 +1,48 @@
+"""What a job and an export say of the clips and videos that are missing from their results."""
+
+import pytest
+from click.testing import CliRunner
+
+import clipmill
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.missing_captions import caption_command
+from pipelines.commands.main import main
+from pipelines.export.trainers.run import Order, preview
+from pipelines.job.score import score
+from pipelines.job.spec.changes import resolve
+from tests.chat_server import MODEL, ChatServer, serving
+from tests.pipelines.catalog.test_corrections import write_video
+from tests.pipelines.job.in_process import in_process
+
+
+@pytest.fixture(autouse=True)
+def videos(tmp_path):
+    (tmp_path / "videos").mkdir()
+    write_video(tmp_path / "videos/a.mp4")
+    with in_process():
+        yield tmp_path / "videos"
+
+
+def test_the_summary_says_why_clips_were_dropped_and_which_videos_gave_none(videos, tmp_path):
+    (videos / "notes.mp4").write_text("no video")
+    changes = ["--set=clips={min: 1 s, max: 2 s}", "--set=decision.rules.start_s.max=3"]
+    said = CliRunner().invoke(main, ["curate", str(videos), "-o", str(tmp_path / "out"), *changes]).output
+    assert "1 video gave no clip:\n  notes.mp4: " in said
+    assert "Dropped 1 of 3 clips:\n       1  start s too high\n" in said
+
+
+def test_the_command_that_an_export_names_captions_only_the_kept_clips_in_steps(videos, tmp_path):
+    out = str(tmp_path / "out")
+    with serving(ChatServer()) as url:
+        models = {"roles": {"caption_short": "chat"}, "chat": {"base_url": url, "model": MODEL}}
+        spec = {"clips": {"min": "0.3 s", "max": "0.5 s"}, "scores": {"expensive": "kept"}, "models": models}
+        clipmill.curate(videos, out, decision={"rules": {"start_s": {"max": 0}}}, **spec)
+        clips = clipmill.open(out)
+        clips[1:7].keep()
+        command = caption_command(Dataset(out), "default")
+        assert command == ["clipmill", "score", out, "--decision", "default"]
+        assert any(" ".join(command) in note for note in preview(Dataset(out), Order("folder")).notes)
+        done = []
+        score(resolve(out, ()), show=lambda progress: done.append(progress.sources_done), decision="default")
+    assert [bool(clip.caption) for clip in clips] == [True] * 7 + [False] * 5
+    assert sorted(set(done)) == [0, 4, 6]
