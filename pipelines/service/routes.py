@@ -108,7 +108,9 @@ class InputsIn(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    uris: list[Annotated[str, Field(min_length=1, max_length=10_000)]] = Field(min_length=1, max_length=10_000, description="As in the spec's input.uris.")
+    uris: list[Annotated[str, Field(min_length=1, max_length=10_000)]] = Field(
+        min_length=1, max_length=10_000, description="As in the spec's input.uris."
+    )
 
 
 class ScoreIn(BaseModel):

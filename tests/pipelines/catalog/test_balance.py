@@ -232,3 +232,15 @@ def test_the_trainer_trains_on_one_split_and_validates_on_the_other(topics):
         table, _ = validation_clips(DataConfig(shards=(shards,)), stage, trained)
         assert set(trained.table["key"].to_pylist()) == ids(clips.split("train"))
         assert set(table.table["key"].to_pylist()) == ids(clips.split("validation"))
+
+
+@pytest.mark.parametrize("videos", [1, 2, 3])
+def test_a_number_of_validation_videos_counts_those_with_a_kept_clip(topics, videos):
+    clips = clipmill.open(topics)
+    done = run("decide", topics, "--name", "few", "--budget", "9", "--validation", videos)
+    assert done.exit_code == 0, done.output
+    filtered = clips.filter({"duration_s": {"min": 6}, "validation_split": {"videos": videos}})
+    for kept in (clips.decision("few"), filtered):
+        assert kept.split("validation").to_pandas().source_id.nunique() == videos
+    assert not _is_outdated(Dataset(topics), "few")
+    assert len(clips.filter({"validation_split": {"videos": 1000}}).split("train").to_pandas().source_id.unique()) == 1

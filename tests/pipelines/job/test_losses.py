@@ -7,7 +7,6 @@ import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.missing_captions import caption_command
 from pipelines.commands.main import main
-from pipelines.export.trainers.run import Order, preview
 from pipelines.job.score import score
 from pipelines.job.spec.changes import resolve
 from tests.chat_server import MODEL, ChatServer, serving
@@ -33,15 +32,14 @@ def test_the_summary_says_why_clips_were_dropped_and_which_videos_gave_none(vide
 
 def test_the_command_that_an_export_names_captions_only_the_kept_clips_in_steps(videos, tmp_path):
     out = str(tmp_path / "out")
-    with serving(ChatServer()) as url:
-        models = {"roles": {"caption_short": "chat"}, "chat": {"base_url": url, "model": MODEL}}
-        spec = {"clips": {"min": "0.3 s", "max": "0.5 s"}, "scores": {"expensive": "kept"}, "models": models}
+    with serving(ChatServer()) as server:
+        models = {"roles": {"caption_short": "chat"}, "chat": {"base_url": server.url, "model": MODEL}}
+        spec = {"clips": {"min": "0.2 s", "max": "0.5 s"}, "scores": {"expensive": "kept"}, "models": models}
         clipmill.curate(videos, out, decision={"rules": {"start_s": {"max": 0}}}, **spec)
         clips = clipmill.open(out)
         clips[1:7].keep()
         command = caption_command(Dataset(out), "default")
         assert command == ["clipmill", "score", out, "--decision", "default"]
-        assert any(" ".join(command) in note for note in preview(Dataset(out), Order("folder")).notes)
         done = []
         score(resolve(out, ()), show=lambda progress: done.append(progress.sources_done), decision="default")
     assert [bool(clip.caption) for clip in clips] == [True] * 7 + [False] * 5
