@@ -7,11 +7,13 @@ from curation.dataset.schema import CAPTIONS
 from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset
 
+_SMALL_CAPTIONER = "models.roles.caption_short=smolvlm2_500m"
+
 
 def caption_command(dataset: Dataset, decision: str) -> list[str]:
     """The command that captions the clips that this decision keeps, and none that it drops."""
     command = ["clipmill", "score", str(dataset), "--decision", decision]
-    return command if _has_captioner(dataset) else [*command, "--set", "models.profile=small"]
+    return command if _has_captioner(dataset) else [*command, "--set", _SMALL_CAPTIONER]
 
 
 def missing_captions_note(dataset: Dataset, decision: str, clips: int) -> str:

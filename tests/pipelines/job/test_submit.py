@@ -189,6 +189,16 @@ def test_scores_are_a_command_of_their_own(installed: bool, monkeypatch: pytest.
     assert words[6:] == ["s3://out", *options]
 
 
+@pytest.mark.parametrize("installed", [True, False])
+def test_inputs_can_be_added_to_a_dataset(installed: bool) -> None:
+    jobs, ray = RayJobs(), YoungCluster(0, "")
+    jobs._connected = ray  # type: ignore[assignment]
+    jobs.submit(
+        parse_spec({"input": {"uris": ["s3://more"]}, "output": "s3://out"}, "x"), installed=installed, add=True
+    )
+    assert " --address auto --add" in ray.submitted["entrypoint"].splitlines()[0]
+
+
 @pytest.mark.parametrize(("films", "installed"), [(2000, True), (1, False)])
 def test_a_long_spec_or_one_for_a_cluster_without_clipmill_is_uploaded(films: int, installed: bool) -> None:
     uris = [f"s3://films/{k:060d}" for k in range(films)]
