@@ -7,17 +7,20 @@ clip that has become part of another one. Its field `crop` is a JSON list of lef
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple, Self
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
-from curation.clips.delivery import BOX_COLUMNS, plan_delivery
+from curation.clips.delivery import plan_delivery
 from curation.dataset.extra_columns import conformed
 from curation.dataset.segment import PRUNED
+from curation.scorers.built_in import SCORERS
 from curation.scoring.column import SCORED_ON
+from curation.scoring.dependencies import columns_of
+from pipelines.catalog._corrected_speech import retimed_speech
 from pipelines.catalog.corrected_scores import read_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import CROP, FOOTAGE, Edits
@@ -26,6 +29,8 @@ JOINED = "joined"
 _OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
 """Scores that no correction makes stale: a trimmed copy is still a copy."""
 _RECTANGLES = {"picture_area": "crop", "crop_area": "clean"}
+_IN_STORED_FRAME = {*_RECTANGLES, *(each.name for area in _RECTANGLES for each in columns_of(SCORERS)[area].beside)}
+_OF_AUDIO = set(columns_of([each for each in SCORERS if each.audio and not each.frames]))
 _FRAMES_PER_FILM_FRAME = 5 / 4  # of a telecined source
 
 Row = dict[str, Any]
@@ -119,26 +124,58 @@ def _corrected(
     clip_id: str, parts: list[Row], footage: Footage | None, crop: str | None, measured: Mapping[str, Row]
 ) -> Row:
     """`measured`: the clip's scores by the key of the correction that they saw, the latest last."""
-    key = hashlib.blake2b(repr((footage, crop)).encode(), digest_size=8).hexdigest()
-    row = dict(next((each for each in parts if each["clip_id"] == clip_id), parts[0]), clip_id=clip_id)
-    for scores in measured.values():  # until it is scored again, the latest values are the nearest
-        row |= scores
-    if footage:
-        row |= _retimed(parts, footage)
     rectangle = json.loads(crop) if crop else None
+    key = _State.of(parts[0], footage, crop).key
+    row = dict(next((each for each in parts if each["clip_id"] == clip_id), parts[0]), clip_id=clip_id)
+    states = {name: _State.parsed(name).usable(scores) for name, scores in measured.items()}
+    for scores in states.values():  # until it is scored again, the latest values are the nearest
+        row |= scores
+    earlier = [[scores | {"start_s": _State.parsed(name).start_s}] for name, scores in reversed(states.items())]
+    row |= _retimed(parts, footage) if footage else {}
+    row |= retimed_speech([parts, *earlier], row["start_s"], row["duration_s"])
+    row |= (current := states.get(key, {}))
     if rectangle:
-        row |= dict(zip(MANUAL_CROP, rectangle, strict=True))
-    current = measured.get(key, {})
-    row |= current
-    if rectangle:
-        row |= _in_stored_frame(row, parts[0], current)
+        row |= zip(MANUAL_CROP, rectangle, strict=True)
+        row |= dict.fromkeys((name for name in current if name.endswith(SCORED_ON)), _crop_seen(row))
     if footage and footage.is_joined and row["continuity"] is not None:
         row["continuity"] = 1.0  # a person has said that there is no cut
-    stale = set() if footage is None and rectangle == WHOLE_FRAME else _scores_in(row) - _scores_in(current)
-    stale -= _OF_STORED_CLIP | (_RECTANGLES.keys() if rectangle else set())
+    stale = _made_stale(_scores_in(row) - _scores_in(current), footage, rectangle)
     pointers = [{name: each[name] for name in PART} for each in parts]
     stored_s = sum(each["duration_s"] for each in parts)
     return row | {CORRECTION: Correction(footage, pointers, stored_s, key, sorted(stale)).as_json()}
+
+
+class _State(NamedTuple):
+    """What the key of a correction says. `start_s`: in the source."""
+
+    start_s: float
+    is_cropped: bool
+    digest: str
+
+    @classmethod
+    def of(cls, first: Row, footage: Footage | None, crop: str | None) -> Self:
+        digest = hashlib.blake2b(json.dumps([footage, crop]).encode(), digest_size=8).hexdigest()
+        return cls(first["start_s"] + (footage.start_s if footage else 0.0), crop is not None, digest)
+
+    @classmethod
+    def parsed(cls, key: str) -> Self:
+        start_s, is_cropped, digest = key.split("_")
+        return cls(float(start_s), is_cropped == "1", digest)
+
+    @property
+    def key(self) -> str:
+        return f"{self.start_s:.6f}_{self.is_cropped:d}_{self.digest}"
+
+    def usable(self, scores: Row) -> Row:
+        """Scorers are shown a manual crop as a whole frame, so rectangles that they find in it do not count."""
+        return {name: value for name, value in scores.items() if not (self.is_cropped and name in _IN_STORED_FRAME)}
+
+
+def _made_stale(scores: set[str], footage: Footage | None, rectangle: list[float] | None) -> set[str]:
+    if footage is None and rectangle == WHOLE_FRAME:  # `scored_on` tells which of them saw a crop
+        return set()
+    unchanged = _OF_STORED_CLIP | (_RECTANGLES.keys() if rectangle else set()) | (set() if footage else _OF_AUDIO)
+    return scores - unchanged
 
 
 def _scores_in(row: Row) -> set[str]:
@@ -185,9 +222,7 @@ def _common_rectangles(parts: list[Row]) -> Row:
     return row
 
 
-def _in_stored_frame(row: Row, stored: Row, measured: Row) -> Row:
-    """The scorers of a manual crop were shown it as a whole frame. These columns refer to the stored frame instead."""
+def _crop_seen(row: Row) -> str | None:
+    """`scored_on` for a manual crop."""
     delivery = plan_delivery(row, None)
-    seen = ",".join(map(str, delivery.box)) if delivery.is_cropped else None
-    rectangles = {name: stored[name] for name in BOX_COLUMNS}
-    return rectangles | {name: seen for name in measured if name.endswith(SCORED_ON)}
+    return ",".join(map(str, delivery.box)) if delivery.is_cropped else None

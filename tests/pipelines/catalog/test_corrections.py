@@ -8,6 +8,8 @@ from pathlib import Path
 
 import av
 import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 from hypothesis import HealthCheck, settings
@@ -360,3 +362,19 @@ def test_a_wrong_correction_is_explained_and_changes_nothing(out, ids, arguments
     assert result.exit_code
     assert said in result.output
     assert not (out / "edits").exists()
+
+
+def test_a_transcript_has_the_words_of_the_corrected_range_before_it_is_scored_again(out, ids):
+    table = pq.read_table(out / "clips/part-00000.parquet")
+    rows = table.to_pylist()
+    for row, text in zip(rows, ("one two", "three four", "five six"), strict=True):
+        words = [{"word": word, "start_s": k + 0.2, "end_s": k + 0.8} for k, word in enumerate(text.split())]
+        row |= {"transcript": text, "transcript_words": words, "transcript_language": "en"}
+        row |= {"speech_times": [{"start_s": 0.2, "end_s": 1.8}]}
+    pq.write_table(pa.Table.from_pylist(rows, table.schema), out / "clips/part-00000.parquet")
+    clips = clipmill.open(out)
+    clips.join_clips(ids[0], ids[1])
+    clip = clips.trim_clip(ids[0], 1, 3)
+    assert clip.transcript == "two three"
+    assert [word["start_s"] for word in clip.transcript_words] == pytest.approx([0.2, 1.2])
+    assert clip.speech == pytest.approx(0.8)
