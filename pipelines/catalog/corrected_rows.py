@@ -6,6 +6,7 @@ clip that has become part of another one. Its field `crop` is a JSON list of lef
 
 import hashlib
 import json
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Self
 
@@ -130,9 +131,9 @@ def _corrected(
     states = {name: _State.parsed(name).usable(scores) for name, scores in measured.items()}
     for scores in states.values():  # until it is scored again, the latest values are the nearest
         row |= scores
-    earlier = [[scores | {"start_s": _State.parsed(name).start_s}] for name, scores in reversed(states.items())]
+    earlier = [[states[name] | {"start_s": _State.parsed(name).start_s, "duration_s": math.inf}] for name in states]
     row |= _retimed(parts, footage) if footage else {}
-    row |= retimed_speech([parts, *earlier], row["start_s"], row["duration_s"])
+    row |= retimed_speech([parts, *reversed(earlier)], row["start_s"], row["duration_s"])
     row |= (current := states.get(key, {}))
     if rectangle:
         row |= zip(MANUAL_CROP, rectangle, strict=True)
