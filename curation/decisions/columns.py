@@ -34,6 +34,7 @@ RESERVED = frozenset(
         "missing",
         "file_row_number",
         "caption_edited",
+        "transcript_edited",
         "manual_tags",
     }
 )

@@ -59,6 +59,8 @@ _SQL_TYPES = {
     pa.bool_(): "BOOLEAN",
     pa.list_(pa.float32()): "FLOAT[]",
     pa.list_(pa.string()): "VARCHAR[]",
+    schema.CLIPS.field("speech_times").type: "STRUCT(start_s DOUBLE, end_s DOUBLE)[]",
+    schema.CLIPS.field("transcript_words").type: "STRUCT(word VARCHAR, start_s DOUBLE, end_s DOUBLE)[]",
 }
 
 

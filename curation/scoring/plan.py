@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from curation.scoring.column import Column
-from curation.scoring.dependencies import in_order, inputs_of
+from curation.scoring.dependencies import columns_of, in_order, inputs_of
 from curation.scoring.scorer import SOURCE, Frames, Scorer, covers
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import Choice, name_of
@@ -60,11 +60,14 @@ def plan(
 ) -> list[Task]:
     """The tasks of a job, in order. `stored`: columns that the clips have already."""
     choices, on, tasks = by_role(choices), set(stored), []
+    replaced = columns_of(custom)
     for scorer in _ordered(built_in, custom):
         if scorer.only_with_role not in (None, *choices):
             continue
         columns = []
         for column in scorer.columns if motion or scorer.stage != SOURCE else ():
+            if replaced.get(column.column, column) is not column:  # a user's scorer gives it
+                continue
             if column.role in (None, *choices) and (not column.made_of or on.intersection(column.made_of)):
                 columns.append(column)
                 on.add(column.column)

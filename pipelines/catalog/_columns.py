@@ -9,10 +9,11 @@ import pyarrow as pa
 from curation.decisions.columns import DERIVED
 from curation.decisions.score_table import nullable
 from curation.scorers.captions.kinds import EDITED
+from curation.scorers.transcript import words
 from pipelines.catalog.edits import TAGS
 from pipelines.catalog.snapshot import Snapshot
 
-_MANUAL = pa.schema([(EDITED, pa.string()), (TAGS, pa.list_(pa.string()))])
+_MANUAL = pa.schema([(EDITED, pa.string()), (words.EDITED, pa.string()), (TAGS, pa.list_(pa.string()))])
 _LARGE = ("embedding", "fingerprint")
 _PART_ROWS = 65_536
 

@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 from curation.clips.delivery import Delivery, plan_delivery
 from curation.dataset.schema import clip_caption
 from curation.fetch.member import file_name
+from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.media import clip_media
 
@@ -43,6 +44,11 @@ class Clip(Mapping[str, Any]):
     def caption(self) -> str | None:
         """The caption that shards hold for this clip, if it has one."""
         return clip_caption(self._row)
+
+    @property
+    def transcript(self) -> str | None:
+        """What is said, with any edit; `clip["transcript"]` is the model's text."""
+        return clip_transcript(self._row)
 
     @property
     def delivery(self) -> Delivery:

@@ -25,7 +25,7 @@ from pipelines.catalog.cache import Catalog, open_catalog
 from pipelines.catalog.clip import Clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import check_name, locked, names, write_decision
-from pipelines.catalog.edits import Change
+from pipelines.catalog.edits import CAPTION, TRANSCRIPT, Change
 from pipelines.catalog.given_rules import GivenRules, read_rules
 from pipelines.catalog.selection import Selected, Step
 from pipelines.catalog.snapshot import Snapshot, Stamps
@@ -317,10 +317,17 @@ class Clips:
 
     def replace_captions(self, old: str, new: str, *, regex: bool = False, ignore_case: bool = False) -> int:
         """Search and replace in the captions of these clips. Returns how many changed."""
-        replacement = editing.Replacement(old, new, regex, ignore_case)
+        return self._replace(editing.Replacement(old, new, regex, ignore_case))
+
+    def replace_transcripts(self, old: str, new: str, *, regex: bool = False, ignore_case: bool = False) -> int:
+        """Search and replace in the transcripts of these clips. Returns how many changed."""
+        return self._replace(editing.Replacement(old, new, regex, ignore_case, TRANSCRIPT))
+
+    def _replace(self, replacement: editing.Replacement) -> int:
         self._fix_searches()
         with self._editing() as (snapshot, places):
-            return _changed(replacement.apply(snapshot.edits, listing.originals(snapshot.scores, places)))
+            originals = listing.originals(snapshot.scores, places, replacement.field)
+            return _changed(replacement.apply(snapshot.edits, originals))
 
     def _fix_searches(self) -> None:
         """Replace each search by the clips that it finds now: correcting their captions must not lose them."""
@@ -333,10 +340,17 @@ class Clips:
 
     def set_captions(self, captions: Mapping[str, str | None]) -> int:
         """Edit captions by clip id; None restores the original. Returns how many changed."""
+        return self._set_texts(CAPTION, captions)
+
+    def set_transcripts(self, transcripts: Mapping[str, str | None]) -> int:
+        """As `set_captions`. An empty transcript says that nobody speaks."""
+        return self._set_texts(TRANSCRIPT, transcripts)
+
+    def _set_texts(self, field: str, texts: Mapping[str, str | None]) -> int:
         with self.catalog.lock:
             scores = self.catalog.now().scores
-            originals = listing.originals(scores, listing.places_of(scores, list(captions)))
-        return _changed(editing.set_captions(self.catalog.edits, captions, originals))
+            originals = listing.originals(scores, listing.places_of(scores, list(texts)), field)
+        return _changed(editing.set_texts(self.catalog.edits, field, texts, originals))
 
     def trim_clip(self, clip_id: str, start: float | None = None, end: float | None = None) -> Clip:
         """Set where a clip starts and ends, in seconds of the stored clip; None leaves that side as it is."""

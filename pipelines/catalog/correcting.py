@@ -18,7 +18,7 @@ from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, Footage, correct
 from curation.clips.delivery import SMALLEST_PX, even_span
 from curation.errors import CannotDecode
 from curation.fetch.identity import clip_id as id_of
-from pipelines.catalog import listing
+from pipelines.catalog import _transcript_edits, listing
 from pipelines.catalog._corrected_decisions import judge_again
 from pipelines.catalog.cache import Catalog
 from pipelines.catalog.corrected_rows import JOINED, Row, read_footage
@@ -47,7 +47,8 @@ def trim(catalog: Catalog, clip_id: str, start: float | None = None, end: float 
     if start is None and end is None:
         raise DatasetError("give a start, an end or both, in seconds of the stored clip")
     with _locked(catalog) as snapshot:
-        footage, times = _footage(snapshot, _row(snapshot, clip_id))
+        row = _row(snapshot, clip_id)
+        footage, times = _footage(snapshot, row)
         first = footage.start if start is None else _edge(times, start, "start")
         last = footage.end if end is None else _edge(times, end, "end")
         if first >= last:
@@ -55,6 +56,7 @@ def trim(catalog: Catalog, clip_id: str, start: float | None = None, end: float 
                 f"no frame is left from {times[first]:.3f} s to {times[last]:.3f} s; start before the end"
             )
         values = {(FOOTAGE, clip_id): _written(clip_id, _between(footage.clips, times, first, last))}
+        values |= _transcript_edits.following(catalog.edits, [row], values)
         return Corrected(_commit(catalog, f"trim to {times[first]:.3f}-{times[last]:.3f} s", values), (clip_id,))
 
 
@@ -80,6 +82,7 @@ def split(catalog: Catalog, clip_id: str, at: float) -> Corrected:
         parents = {} if is_former_clip else {new_id: clip_id}
         fields = [CROP, CAPTION, *(TAG + tag for tag in edits.tags())]
         values |= {(field, new): edits.value(field, clip_id) for new in parents for field in fields}
+        values |= _transcript_edits.following(edits, [_row(snapshot, clip_id)], values)
         return Corrected(_commit(catalog, f"split at {times[middle]:.3f} s", values, parents), (clip_id, new_id))
 
 
@@ -96,6 +99,7 @@ def join(catalog: Catalog, clip_id: str, other_id: str) -> Corrected:
         end = sum(clips.values()) - (second.stored_frames - second.end)
         kept, gone = early["clip_id"], late["clip_id"]
         values = {(FOOTAGE, kept): _written(kept, _between(clips, times, first.start, end)), (FOOTAGE, gone): JOINED}
+        values |= _transcript_edits.following(catalog.edits, [early, late], values)
         return Corrected(_commit(catalog, "join", values), (kept,))
 
 

@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.extra_columns import conformed, merged_schema
+from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.storage import Storage
@@ -67,7 +67,7 @@ class Dataset:
 
     def part_schema(self, name: str) -> pa.Schema:
         with self.storage.fs.open(self.storage.path(f"clips/{name}"), "rb") as file:
-            return pq.read_schema(file)
+            return with_free_names(pq.read_schema(file))
 
     def clips(self, columns: list[str] | None = None) -> pa.Table:
         """One row per clip of the committed sources (`clip_schema`), sorted by source and time."""
@@ -118,11 +118,14 @@ class Dataset:
     def _read(self, name: str, whole: pa.Schema | None, columns: list[str] | None) -> pa.Table:
         """Columns of `whole` from a Parquet file, which may be older than some of them."""
         file = pq.ParquetFile(arrow_file(self.storage.read(name)))
-        stored = file.schema_arrow  # once: every call converts the whole schema
-        whole, there = whole or merged_schema([stored]), set(stored.names)
+        written = file.schema_arrow  # once: every call converts the whole schema
+        stored = with_free_names(written)
+        whole, there = whole or merged_schema([stored]), dict(zip(stored.names, written.names, strict=True))
         schema = pa.schema([whole.field(name) for name in dict.fromkeys(columns)], whole.metadata) if columns else whole
         many = file.metadata.num_rows > 1000  # for a few, handing a hundred columns to threads doubles the time
-        return conformed(file.read([name for name in schema.names if name in there], use_threads=many), schema)
+        table = file.read([there[name] for name in schema.names if name in there], use_threads=many)
+        renamed = {old: new for new, old in there.items() if old != new and old in table.column_names}
+        return conformed(table.rename_columns(renamed) if renamed else table, schema)
 
 
 def _schema_of(root: str, names: list[str]) -> pa.Schema:

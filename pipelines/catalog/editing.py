@@ -1,4 +1,4 @@
-"""Manual changes to clips: captions, tags, and keeping or dropping. The dashboard, commands and Python share these."""
+"""Manual changes to clips: captions, transcripts, tags, keeping and dropping. Pages, commands and Python share them."""
 
 import re
 from collections import Counter
@@ -23,20 +23,20 @@ from pipelines.catalog.decide import (
     saved_name,
     write_decision,
 )
-from pipelines.catalog.edits import CAPTION, TAG, Change, Edits, Values, counted
+from pipelines.catalog.edits import CAPTION, TAG, TRANSCRIPT, Change, Edits, Values, counted
 
 _LONGEST_CAPTION = 20_000
 _MOST_CHOICES = 20_000  # they are listed in the decision's YAML, which is parsed whenever the decision is used
 
 Originals = Mapping[str, str | None]
-"""By clip id, the caption that a clip has without an edit."""
+"""By clip id, the caption or transcript that a clip has without an edit."""
 
 
 class Conflict(DatasetError):
-    """Somebody else changed a caption since it was shown. `caption` is theirs."""
+    """Somebody else changed a caption or transcript since it was shown. `caption` is theirs."""
 
-    def __init__(self, caption: str) -> None:
-        super().__init__("this caption was changed elsewhere; save again to replace that version")
+    def __init__(self, caption: str, field: str = CAPTION) -> None:
+        super().__init__(f"this {field} was changed elsewhere; save again to replace that version")
         self.caption = caption
 
 
@@ -45,28 +45,41 @@ def original(row: Mapping[str, Any]) -> str | None:
     return clip_caption({**row, EDITED: None})
 
 
-def _stored(text: str | None, unedited: str | None) -> str | None:
-    """What is stored for a caption: nothing if it is empty or the same as without the edit."""
+def _stored(field: str, text: str | None, unedited: str | None) -> str | None:
+    """What is stored for a text: nothing if it is the same as without the edit, or an empty caption."""
     if text is None:
         return None
     if not isinstance(text, str) or len(text) > _LONGEST_CAPTION or re.search("[\ud800-\udfff]", text):
-        raise DatasetError(f"a caption is Unicode text of at most {_LONGEST_CAPTION} characters, got {text!r:.60}")
-    return None if text.strip() in ("", (unedited or "").strip()) else text.strip()
+        raise DatasetError(f"a {field} is Unicode text of at most {_LONGEST_CAPTION} characters, got {text!r:.60}")
+    text = text.strip()
+    return None if text == (unedited or "").strip() or (field == CAPTION and not text) else text
+
+
+def _current(edits: Edits, field: str, clip_id: str, unedited: str | None) -> str:
+    edited = edits.value(field, clip_id)
+    return (unedited or "") if edited is None else edited
 
 
 def set_captions(
     edits: Edits, captions: Mapping[str, str | None], originals: Originals, seen: str | None = None
 ) -> Change | None:
     """Edit captions; None or an empty one restores the original. Raises Conflict if the caption is no longer `seen`."""
+    return set_texts(edits, CAPTION, captions, originals, seen)
+
+
+def set_texts(
+    edits: Edits, field: str, texts: Mapping[str, str | None], originals: Originals, seen: str | None = None
+) -> Change | None:
+    """`set_captions` for `CAPTION` or `TRANSCRIPT`. An empty transcript says that nobody speaks."""
 
     def values() -> Values:
-        for clip_id, text in captions.items() if seen is not None else ():
-            now = edits.value(CAPTION, clip_id) or originals[clip_id] or ""
-            if now not in (seen, text):
-                raise Conflict(now)
-        return {(CAPTION, clip_id): _stored(text, originals[clip_id]) for clip_id, text in captions.items()}
+        for clip_id, text in texts.items() if seen is not None else ():
+            if (now := _current(edits, field, clip_id, originals[clip_id])) not in (seen, text):
+                raise Conflict(now, field)
+        return {(field, clip_id): _stored(field, text, originals[clip_id]) for clip_id, text in texts.items()}
 
-    return edits.commit("edit caption" if any(captions.values()) else "restore caption", values)
+    is_edit = any(text or (field == TRANSCRIPT and text is not None) for text in texts.values())
+    return edits.commit(f"{'edit' if is_edit else 'restore'} {field}", values)
 
 
 class Replacement(NamedTuple):
@@ -76,9 +89,10 @@ class Replacement(NamedTuple):
     new: str
     regex: bool = False
     ignore_case: bool = False
+    field: str = CAPTION
 
     def preview(self, edits: Edits, originals: Originals) -> dict[str, tuple[str, str]]:
-        """Before and after, by clip id, of the captions that it changes. Raises DatasetError."""
+        """Before and after, by clip id, of the texts that it changes. Raises DatasetError."""
         if not self.old:
             raise DatasetError("say which text to replace")
         found = {}
@@ -86,9 +100,9 @@ class Replacement(NamedTuple):
             pattern = re.compile(self.old if self.regex else re.escape(self.old), re.IGNORECASE * self.ignore_case)
             new = self.new if self.regex else self.new.replace("\\", r"\\")
             for clip_id, unedited in originals.items():
-                before = edits.value(CAPTION, clip_id) or unedited
+                before = _current(edits, self.field, clip_id, unedited)
                 if before and (after := pattern.sub(new, before).strip()) != before.strip():
-                    if not after:
+                    if not after and self.field == CAPTION:
                         raise DatasetError(f"this would leave clip {clip_id} without a caption; nothing was changed")
                     found[clip_id] = before, after
         except (re.error, IndexError, OverflowError) as error:
@@ -98,7 +112,8 @@ class Replacement(NamedTuple):
     def apply(self, edits: Edits, originals: Originals) -> Change | None:
         def values() -> Values:
             changed = self.preview(edits, originals)
-            return {(CAPTION, key): _stored(after, originals[key]) for key, (_, after) in changed.items()}
+            texts = {key: after for key, (_, after) in changed.items()}
+            return {(self.field, key): _stored(self.field, text, originals[key]) for key, text in texts.items()}
 
         return edits.commit(f"replace {self.old!r} by {self.new!r}", values)
 

@@ -2,10 +2,10 @@
 
     edits/00000001.parquet ...    one change each: clip_id, field, value, before; what it was and when in the metadata
 
-A field is `caption`, `tag:NAME`, or `footage` and `crop` (`pipelines.catalog.corrected_rows`); a null value removes it.
-The last row of a clip and field counts. A change is worked
-out from the journal so far and can only take the next number, so of two writers at once the later one starts over and
-nothing is overwritten. Undo is a change too.
+A field is `caption`, `transcript`, `tag:NAME`, or `footage` and `crop` (`pipelines.catalog.corrected_rows`); a null
+value removes it. The last row of a clip and field counts. A change is worked out from the journal so far and can only
+take the next number, so of two writers at once the later one starts over and nothing is overwritten. Undo is a change
+too.
 """
 
 import fcntl
@@ -25,11 +25,12 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import SchemaError
 from curation.scorers.captions.kinds import EDITED
+from curation.scorers.transcript import words
 from pipelines.catalog import corrected_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.formatting import count
 
-CAPTION, TAG = "caption", "tag:"
+CAPTION, TRANSCRIPT, TAG = "caption", "transcript", "tag:"
 FOOTAGE, CROP = "footage", "crop"
 TAGS = "manual_tags"  # in a clip's row; `tags` is a common column of the lists that videos come with
 _ROWS = pa.schema([(name, pa.string()) for name in ("clip_id", "field", "value", "before")])
@@ -123,10 +124,16 @@ class Edits:
 
     def captions(self) -> pa.Table:
         """`clip_id` and `caption_edited` of the edited clips."""
-        with self._lock:
-            edited = self._fields.get(CAPTION, {})
-            schema = pa.schema([("clip_id", pa.string()), (EDITED, pa.string())])
-            return pa.table([list(edited), list(edited.values())], schema)
+        return self._table(CAPTION, EDITED)
+
+    def transcripts(self) -> pa.Table:
+        """`clip_id` and `transcript_edited` of the edited clips."""
+        return self._table(TRANSCRIPT, words.EDITED)
+
+    def _table(self, field: str, column: str) -> pa.Table:
+        (edited,) = self.values(field)
+        schema = pa.schema([("clip_id", pa.string()), (column, pa.string())])
+        return pa.table([list(edited), list(edited.values())], schema)
 
     def tags(self) -> dict[str, int]:
         """The number of clips by tag; 0 for a tag that was used once and is on no clip now."""
@@ -139,11 +146,11 @@ class Edits:
             return pa.array(list(self._fields.get(TAG + tag, ())), pa.string())
 
     def overlay(self, rows: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-        """The rows, each with `caption_edited` and `manual_tags`."""
+        """The rows, each with `caption_edited`, `transcript_edited` and `manual_tags`."""
         tags = self.tags()
         return [
             row
-            | {EDITED: self.value(CAPTION, row["clip_id"])}
+            | {EDITED: self.value(CAPTION, row["clip_id"]), words.EDITED: self.value(TRANSCRIPT, row["clip_id"])}
             | {TAGS: [tag for tag in tags if self.value(TAG + tag, row["clip_id"]) is not None]}
             for row in rows
         ]

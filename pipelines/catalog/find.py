@@ -51,7 +51,7 @@ class Question:
         like: ids of clips that it is like.
         pictures: files that it is like, or RGB frames (H, W, 3) as `read_picture` gives them.
         without: what it does not show, in words.
-        captions: look for the words in captions, though there may be embeddings.
+        captions: look for the words in captions and transcripts, though there may be embeddings.
     """
 
     words: str = ""
@@ -176,7 +176,7 @@ class Finder:
             raise DatasetError(f"{picture if isinstance(picture, str) else 'the image'}: {error}") from None
 
     def _by_captions(self, question: Question, most: int) -> Found:
-        """Clips whose captions have the most, and the rarest, of the words."""
+        """Clips whose captions and transcript have the most, and the rarest, of the words."""
         tests = [_holds(word) for word in _terms(question.words)[:_MOST_WORDS]]
         refused = [" AND ".join(_holds(word) for word in _terms(phrase)) for phrase in question.without]
         kept = "".join(f" AND NOT ({each})" for each in refused if each)
@@ -186,6 +186,9 @@ class Finder:
             self._scores.con.register("edited", edited)
             source, own = "clips LEFT JOIN edited USING (clip_id)", "coalesce(caption_edited, caption_{})"
         lower = ", ".join(f"lower({own.format(kind)}) AS {kind}" for kind in CAPTIONS)  # once, not for each word
+        self._scores.con.register("transcripts", self._edits.transcripts())
+        source += " LEFT JOIN transcripts USING (clip_id)"
+        lower += ", lower(coalesce(transcript_edited, transcript)) AS spoken"
         sql = f"SELECT place, {bits} AS held FROM (SELECT place, {lower} FROM {source}) WHERE held > 0{kept}"
         rows = self._scores.con.execute(sql).fetchnumpy()
         held = (np.asarray(rows["held"], np.int64)[:, None] >> np.arange(len(tests)) & 1).astype(bool)
@@ -227,10 +230,10 @@ def _terms(phrase: str) -> list[str]:
 
 
 def _holds(word: str) -> str:
-    """SQL that says whether one of a clip's captions, in lower case, has a word that begins so. (To join the captions
+    """SQL that says whether one of a clip's texts, in lower case, has a word that begins so. (To join the texts
     first would take three times as long.)"""
     inside, first = text(f" {word}" if word.isascii() else word), text(word)
-    tests = [f"contains({kind}, {inside}) OR starts_with({kind}, {first})" for kind in CAPTIONS]
+    tests = [f"contains({kind}, {inside}) OR starts_with({kind}, {first})" for kind in (*CAPTIONS, "spoken")]
     return f"coalesce({' OR '.join(tests)}, false)"
 
 

@@ -16,14 +16,14 @@ from curation.decisions.reasons import OCCASIONAL, Bound, judged_score, passes_a
 from curation.decisions.rules import Rule
 from curation.decisions.score_table import ScoreTable, high_column
 from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.edits import Edits
+from pipelines.catalog.edits import CAPTION, TRANSCRIPT, Edits
 from pipelines.catalog.find import Found, Question, read_columns
 
 _CONDITION = re.compile(r"\s*([\w.\-]+)\s*(>=|<=|!=|!~|==|=|>|<|~)\s*(.*?)\s*", re.S)
 _CAPTIONS = [f"caption_{kind}" for kind in CAPTIONS]
 _FEW = 1000  # clips whose rows are picked out of the files; for more, whole columns are faster
 MANUAL = ("caption", "edited", "tag")
-"""What conditions can name besides columns: the caption as exported, whether it is edited, and the clip's tags."""
+"""What conditions can name besides columns: the caption as exported, whether a text is edited, and the tags."""
 
 
 @dataclass(frozen=True)
@@ -97,7 +97,7 @@ def ordered(scores: ScoreTable, edits: Edits, places: np.ndarray, sort: str, cro
         raise DatasetError(f"clips cannot be sorted by {name}, only filtered")
     values = None if name == "caption" else values_of(scores, name, crop)
     if values is None:
-        texts = captions(scores, edits) if name == "caption" else _texts(scores, column_of(scores, name))
+        texts = captions(scores, edits) if name == "caption" else _shown_texts(scores, edits, column_of(scores, name))
         order = pc.array_sort_indices(texts.take(places), "descending" if descending else "ascending")
         return places[np.asarray(order)]
     return places[np.argsort(-values[places] if descending else values[places], kind="stable")]
@@ -147,14 +147,26 @@ def captions(scores: ScoreTable, edits: Edits | None = None) -> pa.ChunkedArray:
     return pa.chunked_array(chunks, pa.large_string())
 
 
+def _shown_texts(scores: ScoreTable, edits: Edits, column: Score) -> pa.ChunkedArray:
+    """`_texts`, with the edits of transcripts."""
+    texts = _texts(scores, column)
+    if column.name != TRANSCRIPT or not len(edited := edits.transcripts()):
+        return texts
+    ids, values = (each.cast(pa.large_string()) for each in edited.columns)
+    return pc.coalesce(values.take(pc.index_in(_texts(scores, column_of(scores, "clip_id")), ids)), texts)
+
+
 def clip_ids(scores: ScoreTable, places: np.ndarray) -> list[str]:
     """The ids of these clips."""
     found: list[str] = _texts(scores, column_of(scores, "clip_id")).take(places).to_pylist()
     return found
 
 
-def originals(scores: ScoreTable, places: np.ndarray) -> dict[str, str | None]:
-    """The unedited captions of these clips, by clip id."""
+def originals(scores: ScoreTable, places: np.ndarray, field: str = CAPTION) -> dict[str, str | None]:
+    """The unedited captions or transcripts of these clips, by clip id."""
+    if field == TRANSCRIPT:
+        texts = _texts(scores, column_of(scores, field)).take(places).to_pylist()
+        return dict(zip(clip_ids(scores, places), texts, strict=True))
     if len(places) <= _FEW:
         rows = read_columns(scores, places.tolist(), ["clip_id", *_CAPTIONS])
         return {row["clip_id"]: clip_caption(row) for row in rows}
@@ -188,6 +200,8 @@ def _holds(scores: ScoreTable, edits: Edits, condition: str, crop: bool) -> np.n
         raise DatasetError(f"{condition}: {name} takes {', '.join(signs)}")
     if column is None:
         found = _holds_manual(scores, edits, name, sign, value, condition)
+    elif name == TRANSCRIPT:
+        found = _has_text(_shown_texts(scores, edits, column), sign, value)
     elif is_text and (sign == "~" or not (value or column.labels)):  # no rule says "contains", or "has no text"
         found = _has_text(_texts(scores, column), sign, value)
         if sign == "~" and not isinstance(column, Column):  # a label beside an error is no value
@@ -217,7 +231,8 @@ def _holds_manual(scores: ScoreTable, edits: Edits, name: str, sign: str, value:
         return _among(scores, edits.tagged(value))
     if name == "edited":
         _check(value, BOOLEAN, condition)
-        return np.asarray(_among(scores, edits.captions()["clip_id"]) == (value == "true"))
+        edited = _among(scores, edits.captions()["clip_id"]) | _among(scores, edits.transcripts()["clip_id"])
+        return np.asarray(edited == (value == "true"))
     return _has_text(captions(scores, edits), sign, value)
 
 

@@ -22,6 +22,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from curation.dataset.extra_columns import with_free_names
 from curation.dataset.schema import SCORES
 from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
 from curation.decisions.statistics import open_sources
@@ -138,12 +139,13 @@ class Snapshot:
         return ClipTable(con, files, np.cumsum([0, *rows]))
 
     def connect(self, places: np.ndarray | None = None) -> duckdb.DuckDBPyConnection:
-        """A new connection whose relation `clips` has these rows, by default all. Where captions were edited, it has
-        the column `caption_edited`."""
+        """A new connection whose relation `clips` has these rows, by default all. Where captions or transcripts were
+        edited, it has the column `caption_edited` or `transcript_edited`."""
         con, query = self.read_table().con, "SELECT * FROM stored"
-        if len(edited := self.edits.refresh().captions()):
-            con.register("edited", edited)
-            query += " LEFT JOIN edited USING (clip_id)"
+        for name, edited in (("edited", self.edits.refresh().captions()), ("transcripts", self.edits.transcripts())):
+            if len(edited):
+                con.register(name, edited)
+                query += f" LEFT JOIN {name} USING (clip_id)"
         if places is not None:
             con.register("selected", pa.table({"place": pa.array(places, pa.int64())}))
             query += " WHERE place IN (SELECT place FROM selected)"
@@ -196,9 +198,18 @@ def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Tabl
     parts, source_parts = dataset.part_files("clips"), dataset.part_files("sources")
     if dataset.storage.is_local and all(_COMPACTED.fullmatch(name) for name in [*parts, *source_parts]):
         clips = [dataset.storage.path(f"clips/{name}") for name in parts]
-        return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
+        if not any(map(_has_renamed_column, clips)):
+            return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
     with _readable(dataset):
         return dataset.clips(), dataset.sources()
+
+
+def _has_renamed_column(path: str) -> bool:
+    try:
+        written = pq.read_schema(path)
+    except (ValueError, OSError):  # whoever reads its rows says what is wrong
+        return False
+    return bool(with_free_names(written).names != written.names)
 
 
 def _temporary_folder(dataset: Dataset) -> tempfile.TemporaryDirectory[str]:

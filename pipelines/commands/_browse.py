@@ -12,11 +12,12 @@ from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.reasons import Bound, choices, reasons, why
 from curation.decisions.score_table import ScoreTable
 from curation.fetch.member import file_name
+from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog import editing, listing
 from pipelines.catalog.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, read_decision
-from pipelines.catalog.edits import TAGS, Change, Edits, counted
+from pipelines.catalog.edits import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
 from pipelines.catalog.find import finder_of, read_columns
 from pipelines.catalog.formatting import clock, score
 from pipelines.catalog.reason_words import reasons_words
@@ -26,6 +27,14 @@ from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.find import _MIN_SIMILARITY
 
 _SHOWN = ("clip_id", "source_uri", "start_s", "duration_s")
+_TEXTS = (TRANSCRIPT, *(f"caption_{kind}" for kind in CAPTIONS))
+_FIELD = click.option(
+    "--transcripts",
+    "field",
+    is_flag=True,
+    callback=lambda _context, _option, given: TRANSCRIPT if given else CAPTION,
+    help="Transcripts instead of captions.",
+)
 _QUERY = [
     click.option(
         "--where",
@@ -53,9 +62,8 @@ class _Selection(NamedTuple):
     def ids(self) -> list[str]:
         return listing.clip_ids(self.scores, self.found.places)
 
-    @property
-    def originals(self) -> editing.Originals:
-        return listing.originals(self.scores, self.found.places)
+    def originals(self, field: str) -> editing.Originals:
+        return listing.originals(self.scores, self.found.places, field)
 
 
 def _select(path: str, decision: str | None = None, **asked: Any) -> _Selection:
@@ -88,7 +96,7 @@ def _query_options(command: Callable[..., None]) -> Callable[..., None]:
 @click.option("--columns", "list_columns", is_flag=True, help="List what --where and --sort can name.")
 @plainly
 def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: Any) -> None:
-    """List the clips of DATASET with their verdicts, tags and captions.
+    """List the clips of DATASET with their verdicts, tags, captions and transcripts.
 
     \b
         clipmill browse out --where 'height>=720' --sort=-motion.coarse
@@ -103,10 +111,12 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
     shown, manual, tests = places[: most or None].tolist(), choices(chosen.bounds), reasons(scores, chosen.bounds)
     for start in range(0, len(shown), 4096):
         some = shown[start : start + 4096]
-        rows = chosen.edits.overlay(read_columns(scores, some, [*_SHOWN, *text, *(f"caption_{k}" for k in CAPTIONS)]))
+        rows = chosen.edits.overlay(read_columns(scores, some, [*_SHOWN, *text, *_TEXTS]))
         for row, dropped in zip(rows, why(scores, tests, some), strict=True):
             clip = {key: row[key] for key in _SHOWN} | {"keep": not dropped, "reasons": dropped, "tags": row[TAGS]}
             clip |= {"caption": clip_caption(row), "edited": bool(row["caption_edited"])}
+            if (spoken := clip_transcript(row)) is not None:
+                clip |= {"transcript": spoken, "edited": clip["edited"] or row["transcript_edited"] is not None}
             value = row[text[0]] if text else None if numbers is None else _plain(numbers[row["place"]])
             if text or numbers is not None:
                 clip[sort if sort not in ("", "caption") else "similarity"] = value
@@ -123,13 +133,14 @@ def _plain(number: np.floating) -> float | None:
 def _line(clip: dict[str, Any], manual: bool) -> str:
     verdict = reasons_words(clip["reasons"]) or ("kept by hand" if manual else "kept")
     origin = f"{file_name(clip['source_uri'])}  {clock(clip['start_s'])} + {clock(clip['duration_s'])}"
-    caption = " ".join((clip["caption"] or "").split())
+    spoken = f"“{clip['transcript']}”" if clip.get("transcript") else ""
+    caption = " ".join(f"{clip['caption'] or ''} {spoken}".split())
     return "  ".join([clip["clip_id"], origin, verdict, *(f"#{tag}" for tag in clip["tags"]), caption]).rstrip()
 
 
 @click.group("edit")
 def edit() -> None:
-    """Keep, drop, tag and correct clips, and edit their captions.
+    """Keep, drop, tag and correct clips, and edit their captions and transcripts.
 
     \b
         clipmill edit drop out CLIP_ID CLIP_ID
@@ -219,23 +230,26 @@ def _untag(chosen: _Selection, tag: str) -> None:
 @click.option("--regex", is_flag=True, help=r"OLD is a Python regular expression; NEW may hold \1.")
 @click.option("-i", "--ignore-case", is_flag=True, help="Match upper and lower case alike.")
 @click.option("--dry-run", is_flag=True, help="Print what would change.")
+@_FIELD
 def _replace(chosen: _Selection, dry_run: bool, **asked: Any) -> None:
     """Search and replace in captions."""
     replacement = editing.Replacement(**asked)
+    originals = chosen.originals(replacement.field)
     if not dry_run:
-        _report(replacement.apply(chosen.edits, chosen.originals))
+        _report(replacement.apply(chosen.edits, originals))
         return
-    changed = replacement.preview(chosen.edits, chosen.originals)
+    changed = replacement.preview(chosen.edits, originals)
     for clip_id, (before, after) in changed.items():
         click.echo(f"{clip_id}\n- {before}\n+ {after}")
     click.echo(f"would change {counted(len(changed))}")
 
 
 @_on_selection("restore")
-def _restore(chosen: _Selection) -> None:
+@_FIELD
+def _restore(chosen: _Selection, field: str) -> None:
     """Remove the caption edits of clips."""
-    originals = chosen.originals
-    _report(editing.set_captions(chosen.edits, dict.fromkeys(originals), originals))
+    originals = chosen.originals(field)
+    _report(editing.set_texts(chosen.edits, field, dict.fromkeys(originals), originals))
 
 
 @edit.command("caption")
@@ -245,10 +259,24 @@ def _restore(chosen: _Selection) -> None:
 @plainly
 def _caption(dataset: str, clip_id: str, text: str) -> None:
     """Set the caption of one clip."""
+    _set_text(dataset, CAPTION, clip_id, text)
+
+
+@edit.command("transcript")
+@click.argument("dataset")
+@click.argument("clip_id")
+@click.argument("text")
+@plainly
+def _transcript(dataset: str, clip_id: str, text: str) -> None:
+    """Set the transcript of one clip; "" says that nobody speaks."""
+    _set_text(dataset, TRANSCRIPT, clip_id, text)
+
+
+def _set_text(dataset: str, field: str, clip_id: str, text: str) -> None:
     snapshot = open_clips(dataset).catalog.now()
     scores = snapshot.scores
-    originals = listing.originals(scores, listing.places_of(scores, [clip_id]))
-    _report(editing.set_captions(snapshot.edits, {clip_id: text}, originals))
+    originals = listing.originals(scores, listing.places_of(scores, [clip_id]), field)
+    _report(editing.set_texts(snapshot.edits, field, {clip_id: text}, originals))
 
 
 def _journal(path: str) -> Edits:

@@ -37,7 +37,7 @@ _MIN_SIMILARITY = click.option(
 )
 @click.option("--not", "without", multiple=True, metavar="WORDS", help="What the clips do not show; repeatable.")
 @click.option("-n", "most", type=click.IntRange(1, 100_000), default=20, show_default=True, help="How many clips.")
-@click.option("--captions", is_flag=True, help="Search captions instead of embeddings.")
+@click.option("--captions", is_flag=True, help="Search captions and transcripts instead of embeddings.")
 @_MIN_SIMILARITY
 @click.option("--save", "name", metavar="NAME", help="Save the results above the cut-off as a set and a decision.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per clip.")

@@ -1,16 +1,17 @@
 """The one place where a job imports users' scorers. Reading a spec or opening a dataset never does."""
 
 import graphlib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
+from curation.dataset.extra_columns import ONCE_FREE
 from curation.dataset.schema import CLIPS
 from curation.decisions.columns import BUILT_IN, DERIVED, RESERVED
-from curation.scoring.column import SCORED_ON, all_fields
+from curation.scoring.column import SCORED_ON, TYPES, all_fields
 from curation.scoring.custom import Packed, ScorerError, imported
-from curation.scoring.dependencies import inputs_of
+from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import by_stage
-from curation.scoring.scorer import STAGES
+from curation.scoring.scorer import STAGES, Scorer
 from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.errors import Refused
@@ -43,8 +44,8 @@ def with_scorers(spec: Spec, given: Mapping[str, Any] | None = None, only: Colle
             except ScorerError as error:
                 raise Refused(f"scorers: {reference}: {error}") from None
             names = {scorer.name, *(field.name for column in scorer.columns for field in all_fields(column))}
-            if names & taken:
-                raise Refused(f"scorers: {reference}: the name {min(names & taken)} is taken; choose another")
+            if clashes := names & taken - _replaced_names(scorer, custom.values()):
+                raise Refused(f"scorers: {reference}: the name {min(clashes)} is taken; choose another")
             taken |= names
     spec = spec.with_imported_scorers(custom)
     try:
@@ -54,6 +55,13 @@ def with_scorers(spec: Spec, given: Mapping[str, Any] | None = None, only: Colle
     except ValueError as error:
         raise Refused(str(error)) from None
     return spec
+
+
+def _replaced_names(scorer: Scorer, users: Iterable[Scorer]) -> set[str]:
+    """The fields of the built-in audio scores that it gives instead, as it could before these existed."""
+    free = set(ONCE_FREE) - columns_of(each for each in users if each is not scorer).keys()
+    own = [each for each in scorer.columns if each.name in free and TYPES[each.kind] == CLIPS.field(each.name).type]
+    return {field.name for column in own for field in column.fields()}
 
 
 def not_run(spec: Spec) -> list[str]:

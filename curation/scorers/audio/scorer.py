@@ -19,6 +19,9 @@ class Levels(BuiltIn):
         ),
     )
 
+    def model(self, column: Column) -> str:
+        return "audio_levels@1"
+
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         from curation.scorers.audio._measures import clipped_fraction, loudness_lufs, silent_fraction
 
