@@ -29,6 +29,7 @@ from model.data.loader import load_batches
 from model.data.sample import TrainingSample
 from model.data.selection import SampleTable, select
 from model.data.shards import SampleError
+from model.evaluation._video_flaws import find_flaws, flawed_fractions, motion_distance
 from model.evaluation.distance import set_distance
 from model.evaluation.errors import EvaluationError
 from model.evaluation.likeness import psnr
@@ -105,7 +106,7 @@ def run_trial(folder: Path) -> dict[str, Any]:
     stage = config.stages[-1]
     clips = _held_out(trial, stage, model.size_multiple)
     videos = [_video(trial, config, model, sample, place) for place, sample in enumerate(clips)]
-    result = _scores(stage, clips, videos) | {"seconds": round(time.monotonic() - began, 1)}
+    result = _scores(stage, clips, videos) | _flaws(trial, clips) | {"seconds": round(time.monotonic() - began, 1)}
     _write(done, result)
     for number in range(1, len(config.stages) + 1):  # as large as four models, and of no more use
         shutil.rmtree(str(stage_folder(config, number) / "checkpoints"), ignore_errors=True)
@@ -153,14 +154,20 @@ def _held_out(trial: Trial, stage: StageConfig, size_multiple: int) -> list[Trai
 
 def _video(trial: Trial, config: TrainConfig, model: VideoModel, clip: TrainingSample, place: int) -> np.ndarray:
     """The video that the model makes of a held-out clip, (T, H, W, 3) uint8, as it is stored; made if it is not."""
-    folder, fps = Path(trial.videos), max(1.0, clip.fps)
-    made, truth = folder / f"{clip.key}-{trial.seed}.mp4", folder.parent / "held-out" / f"{clip.key}.mp4"
+    made, truth, fps = _files(trial, clip)
     if clip.frames is not None and not truth.exists():
         write_video(from_bytes(clip.frames), truth, fps=fps)
     if not made.exists():
         options = _options(config, model, seed=place)
         write_video(sample_like(model, config.stages[-1], clip, options), made, fps=fps)
     return first_frames(find_videos([str(made)])[0], None).pixels
+
+
+def _files(trial: Trial, clip: TrainingSample) -> tuple[Path, Path, float]:
+    """The generated video, the held-out clip, and their frame rate."""
+    folder = Path(trial.videos)
+    made, truth = folder / f"{clip.key}-{trial.seed}.mp4", folder.parent / "held-out" / f"{clip.key}.mp4"
+    return made, truth, max(1.0, clip.fps)
 
 
 def _options(config: TrainConfig, model: VideoModel, seed: int) -> SamplingOptions:
@@ -181,6 +188,17 @@ def _scores(stage: StageConfig, clips: Sequence[TrainingSample], videos: Sequenc
         found["psnr_db"] = float(np.mean(each))
     name, distance = set_distance(truth, videos)
     return found | {name: distance} if name else found
+
+
+def _flaws(trial: Trial, clips: Sequence[TrainingSample]) -> dict[str, Any]:
+    """What our scorers find in the generated videos, and under `held_out` in the clips. Nothing for images."""
+    files = [_files(trial, clip) for clip in clips if clip.frames is not None and len(clip.frames) > 1]
+    if not files:
+        return {}
+    generated = [find_flaws(made, fps) for made, _, fps in files]
+    held_out = [find_flaws(truth, fps) for _, truth, fps in files]
+    compared = {"motion_distance": motion_distance(generated, held_out), "held_out": flawed_fractions(held_out)}
+    return flawed_fractions(generated) | compared
 
 
 # ---- before anything is trained --------------------------------------------------------------------------------------

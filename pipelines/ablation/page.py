@@ -6,13 +6,17 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
-from pipelines.ablation.study import SCORES, Outcome, Study
+from pipelines.ablation.study import FRACTIONS, ONLY_SHOWN, SCORES, Outcome, Study
 from pipelines.report import figures
 
 NAMES = {
     "fvd": ("FVD", ""),
     "psnr_db": ("PSNR of what follows the first frame", " dB"),
     "frame_distance": ("distance of the frames", ""),
+    "motion_distance": ("distance of the motion", ""),
+    "static": ("fraction of static videos", " %"),
+    "cuts": ("fraction of videos with cuts", " %"),
+    "bars": ("fraction of videos with bars", " %"),
 }
 """What a score is called, and its unit behind a number."""
 FEW_FILMS = (
@@ -33,6 +37,8 @@ def subset_name(outcome: Outcome, subset: str) -> str:
 def number(score: str, value: float, *, signed: bool = False, unit: bool = True) -> str:
     """A score: enough digits for the differences that matter."""
     digits = 2 if score == "psnr_db" else 1 if abs(value) >= 10 else 3
+    if score in FRACTIONS:
+        value, digits = 100 * value, 0
     return f"{value:{'+' if signed else ''}z.{digits}f}{NAMES[score][1] if unit else ''}".replace("-", "−")
 
 
@@ -41,6 +47,26 @@ def gain(outcome: Outcome, subset: int) -> str:
     each, margin = outcome.verdict.gains[subset], outcome.verdict.margin
     low, high = (number(outcome.by, bound, signed=True, unit=False) for bound in (each - margin, each + margin))
     return f"{number(outcome.by, each, signed=True)} [{low} to {high}]"
+
+
+def with_interval(outcome: Outcome, score: str, subset: int) -> str:
+    """A subset's mean score. Two subsets differ beyond the noise where their intervals do not meet."""
+    verdict = outcome.verdicts[score]
+    mean = verdict.means[subset]
+    low, high = max(0.0, mean - verdict.margin / 2), mean + verdict.margin / 2
+    if score in FRACTIONS:
+        high = min(1.0, high)
+    return f"{number(score, mean)} [{number(score, low, unit=False)} to {number(score, high, unit=False)}]"
+
+
+def _differing(outcome: Outcome, side: int) -> list[str]:
+    """Where a subset is better (1) or worse (-1) than the first beyond the noise, as `subset (score)`."""
+    return [
+        f"{subset_name(outcome, subset)} ({NAMES[score][0]})"
+        for score, verdict in (outcome.verdicts or {outcome.by: outcome.verdict}).items()
+        for place, subset in enumerate(outcome.comparison.subsets)
+        if score != ONLY_SHOWN and verdict.beyond(place) == side
+    ]
 
 
 def sentence(outcome: Outcome, seeds: int) -> str:
@@ -53,9 +79,14 @@ def sentence(outcome: Outcome, seeds: int) -> str:
             return f"{told}: by the {by} it is better than the others, beyond the noise."
         return f"{told}: the {by} is better than with {names[0]}, by {gain(outcome, verdict.best)}."
     chance = f"differences up to {number(outcome.by, verdict.margin)} are chance with {seeds} seeds"
-    worse = [name for place, name in enumerate(names) if verdict.beyond(place) < 0]
+    if outcome.by == ONLY_SHOWN:
+        return "No recommendation: these trials have only PSNR, which rewards a model that does not move."
+    better, worse = _differing(outcome, 1), _differing(outcome, -1)
+    if better:
+        against = f" Worse: {', '.join(worse)}." if worse else ""
+        return f"No single choice is best. Better than {names[0]}: {', '.join(better)}.{against}"
     if worse:
-        return f"Keep {names[0]}: nothing is better beyond the noise, and {' and '.join(worse)} it is worse ({by})."
+        return f"Keep {names[0]}: nothing is better beyond the noise. Worse: {', '.join(worse)}."
     return (
         f"Within the noise: no choice by {axis} is shown to help. The largest difference of the {by} is "
         f"{number(outcome.by, max(map(abs, verdict.gains)))}, and {chance}."
@@ -106,15 +137,12 @@ def _view(study: Study, outcome: Outcome, rated: dict[str, Any] | None) -> dict[
                 "seeds": [place(value) for value in seeds[subset]],
                 "value": number(outcome.by, mean),
                 "gain": gain(outcome, k) if k else "",
-                "others": [
-                    number(score, sum(each[subset]) / len(each[subset]))
-                    for score, each in outcome.scores.items()
-                    if score != outcome.by
-                ],
+                "metrics": [with_interval(outcome, score, k) for score in outcome.verdicts],
                 "rated": rated["subsets"][subset] if rated else None,
             }
         )
     best = comparison.subsets[outcome.best] if outcome.best else None
+    scale = 100 if outcome.by in FRACTIONS else 1
     rules = f"{study.asked.dataset}/decisions/{best}.yaml"
     return {
         "name": comparison.name,
@@ -122,10 +150,11 @@ def _view(study: Study, outcome: Outcome, rated: dict[str, Any] | None) -> dict[
         "comparison": comparison,
         "by": NAMES[outcome.by][0],
         "higher": SCORES[outcome.by],
-        "others": [NAMES[score][0] for score in outcome.scores if score != outcome.by],
+        "metrics": [NAMES[score][0] for score in outcome.verdicts],
+        "held_out": [number(s, outcome.held_out[s]) if s in outcome.held_out else "" for s in outcome.verdicts],
         "few_films": "" if comparison.films_apart else FEW_FILMS.partition(": ")[2].capitalize() + ".",
         "rows": rows,
-        "ticks": [{"x": place(at), "text": text} for at, text in figures.marks(low, high)],
+        "ticks": [{"x": place(at / scale), "text": text} for at, text in figures.marks(low * scale, high * scale)],
         "best": best,
         "save": best and shlex.join(
             ["clipmill", "decide", study.asked.dataset, "--rules", rules, "--name", comparison.name]

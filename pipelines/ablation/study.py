@@ -13,7 +13,7 @@ The same call goes on with a study that was stopped; what is asked differently i
 import json
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -29,8 +29,11 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision, read_rows
 from pipelines.export.shards.write import export
 
-SCORES = {"fvd": False, "psnr_db": True, "frame_distance": False}
-"""What a trial can measure, and whether more is better. The first one that there is decides."""
+FRACTIONS = ("static", "cuts", "bars")
+SCORES = dict.fromkeys(("fvd", "motion_distance", *FRACTIONS, "frame_distance"), False) | {"psnr_db": True}
+"""What a trial can measure, and whether more is better. The first one that shows a best subset decides."""
+ONLY_SHOWN = "psnr_db"
+"""PSNR rewards a model that does not move, so it neither recommends a subset nor speaks against one."""
 
 
 class StudyError(ValueError):
@@ -240,6 +243,11 @@ class Outcome:
     scores: dict[str, dict[str, list[float]]]
     """Score -> subset -> one number a seed."""
     verdict: Verdict
+    """Of the score that decides; without a best subset if another score finds that one worse than the first."""
+    verdicts: dict[str, Verdict] = field(default_factory=dict)
+    """Of each score by itself."""
+    held_out: dict[str, float] = field(default_factory=dict)
+    """The fractions among the held-out clips themselves."""
 
     @property
     def best(self) -> str | None:
@@ -269,6 +277,33 @@ def _outcome(study: Study, comparison: Comparison) -> Outcome:
     if not everywhere:
         raise StudyError(f"{study.folder}: the trials of {comparison.name} have no score in common; see their logs")
     scores = {name: {subset: [r[name] for r in seeds] for subset, seeds in results.items()} for name in everywhere}
-    by = everywhere[0]
-    verdict = judge(list(scores[by].values()), higher_is_better=SCORES[by], nested=comparison.nested)
-    return Outcome(comparison, by, scores, verdict)
+    any_result = next(iter(results.values()))[0]
+    return _judged(comparison, scores, any_result.get("held_out", {}))
+
+
+def _judged(comparison: Comparison, scores: dict[str, dict[str, list[float]]], held_out: dict[str, float]) -> Outcome:
+    """The first score whose best subset is not worse than the first subset by another score decides."""
+    deciding = [name for name in scores if name != ONLY_SHOWN]
+    verdicts = {
+        name: judge(
+            list(subsets.values()),
+            higher_is_better=SCORES[name],
+            nested=comparison.nested,
+            metrics=max(1, len(deciding)),
+            step=1 / comparison.held_out if name in FRACTIONS else 0.0,
+        )
+        for name, subsets in scores.items()
+    }
+    for name in deciding:
+        best = verdicts[name].best
+        if best is not None and not any(_is_worse(verdicts[other], best) for other in deciding):
+            return Outcome(comparison, name, scores, verdicts[name], verdicts, held_out)
+    by = next(iter(scores))
+    return Outcome(comparison, by, scores, replace(verdicts[by], best=None), verdicts, held_out)
+
+
+def _is_worse(verdict: Verdict, subset: int) -> bool:
+    """Than the first subset; the first itself is worse if any other beats it."""
+    if subset == 0:
+        return any(verdict.beyond(other) > 0 for other in range(len(verdict.gains)))
+    return verdict.beyond(subset) < 0

@@ -33,21 +33,27 @@ class Verdict:
         return 0 if abs(gain) <= self.margin else int(math.copysign(1, gain))
 
 
-def judge(scores: Sequence[Sequence[float]], *, higher_is_better: bool, nested: bool) -> Verdict:
+def judge(
+    scores: Sequence[Sequence[float]], *, higher_is_better: bool, nested: bool, metrics: int = 1, step: float = 0.0
+) -> Verdict:
     """Compare subsets.
 
     Args:
         scores: (subsets, seeds), at least two of each.
         nested: each subset is a stricter choice from the one before it. Then the mildest one is taken that is not
             worse than the best by more than the standard error of a difference.
+        metrics: how many metrics are judged; the confidence holds for all of them together (Bonferroni).
+        step: the smallest change of a score that is a count, such as one video of 24. The noise is at least that,
+            even where all seeds happen to agree.
     """
     table = np.asarray(scores, np.float64) * (1 if higher_is_better else -1)
     subsets, seeds = table.shape
     means = table.mean(1)
     noise = table - means[:, None] - table.mean(0) + table.mean()
     freedom = (subsets - 1) * (seeds - 1)
-    error = math.sqrt(float((noise**2).sum()) / freedom / seeds)  # of a mean
-    margin = _range(subsets, freedom) * error
+    variance = max(float((noise**2).sum()) / freedom, step**2)
+    error = math.sqrt(variance / seeds)  # of a mean
+    margin = _range(subsets, freedom, 1 - (1 - CONFIDENCE) / metrics) * error
     gains = means - means[0]
     best = int(means.argmax())
     if nested:
@@ -61,8 +67,8 @@ def judge(scores: Sequence[Sequence[float]], *, higher_is_better: bool, nested: 
 
 
 @cache
-def _range(subsets: int, freedom: int) -> float:
+def _range(subsets: int, freedom: int, confidence: float) -> float:
     """The largest of all differences that chance makes, in standard errors of a mean."""
     from scipy.stats import studentized_range  # half a second to import
 
-    return float(studentized_range.ppf(CONFIDENCE, subsets, freedom))
+    return float(studentized_range.ppf(confidence, subsets, freedom))

@@ -170,6 +170,11 @@ def _told(outcome: Outcome, seeds: int) -> str:
         better = f"better by {page.gain(outcome, place)}" if place else ""
         mean = page.number(outcome.by, outcome.verdict.means[place])
         lines.append(f"  {page.subset_name(outcome, subset):<26} {mean:>10}  {better}".rstrip())
+    for score in outcome.verdicts:
+        if score != outcome.by:
+            lines.append(f"  {page.NAMES[score][0]}:")
+            for place, subset in enumerate(outcome.comparison.subsets):
+                lines.append(f"    {page.subset_name(outcome, subset):<26} {page.with_interval(outcome, score, place)}")
     return "\n".join([*lines, page.sentence(outcome, seeds)])
 
 

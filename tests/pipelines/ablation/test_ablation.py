@@ -107,7 +107,9 @@ def test_a_study_trains_every_subset_and_writes_a_page(study: Any) -> None:
     assert said.exit_code == 0, said.output
     (found,) = json.loads((folder / "results.json").read_text())
     assert [len(seeds) for seeds in found["scores"]["psnr_db"].values()] == [2, 2]
-    assert found["scores"].keys() == {"psnr_db", "frame_distance"}
+    assert found["scores"].keys() == {"psnr_db", "frame_distance", "motion_distance", "static", "cuts", "bars"}
+    assert found["held_out"]["cuts"] == found["held_out"]["static"] == 0
+    assert re.search(r"static videos.*?every +\d+ % \[\d+ to \d+\]", said.output, re.DOTALL)
     assert str(folder / "report.html") in said.output
 
 
@@ -151,7 +153,7 @@ def told(dataset: Path, gains: dict[str, float], batch: int = 2) -> Callable[[st
             return Ended()
         subset, seed = folder.name.rsplit("-", 1)
         score = 15 + gains.get(subset, 0) + 0.05 * int(seed) + 0.01 * (len(subset) * int(seed) % 3)
-        (folder / "result.json").write_text(json.dumps({"psnr_db": score}))
+        (folder / "result.json").write_text(json.dumps({"motion_distance": 20 - score}))
         return Ended()
 
     return start
