@@ -13,7 +13,7 @@ NAMES = {
     "fvd": ("FVD", ""),
     "psnr_db": ("PSNR of what follows the first frame", " dB"),
     "frame_distance": ("distance of the frames", ""),
-    "motion_distance": ("distance of the motion", ""),
+    "motion_distance": ("motion distance", ""),
     "static": ("fraction of static videos", " %"),
     "cuts": ("fraction of videos with cuts", " %"),
     "bars": ("fraction of videos with bars", " %"),
@@ -137,7 +137,6 @@ def _view(study: Study, outcome: Outcome, rated: dict[str, Any] | None) -> dict[
                 "seeds": [place(value) for value in seeds[subset]],
                 "value": number(outcome.by, mean),
                 "gain": gain(outcome, k) if k else "",
-                "metrics": [with_interval(outcome, score, k) for score in outcome.verdicts],
                 "rated": rated["subsets"][subset] if rated else None,
             }
         )
@@ -150,8 +149,7 @@ def _view(study: Study, outcome: Outcome, rated: dict[str, Any] | None) -> dict[
         "comparison": comparison,
         "by": NAMES[outcome.by][0],
         "higher": SCORES[outcome.by],
-        "metrics": [NAMES[score][0] for score in outcome.verdicts],
-        "held_out": [number(s, outcome.held_out[s]) if s in outcome.held_out else "" for s in outcome.verdicts],
+        "metrics": [_metric_row(outcome, score) for score in outcome.verdicts],
         "few_films": "" if comparison.films_apart else FEW_FILMS.partition(": ")[2].capitalize() + ".",
         "rows": rows,
         "ticks": [{"x": place(at / scale), "text": text} for at, text in figures.marks(low * scale, high * scale)],
@@ -162,6 +160,14 @@ def _view(study: Study, outcome: Outcome, rated: dict[str, Any] | None) -> dict[
         "rated": rated,
         "videos": _videos(study, outcome),
     }  # fmt: skip
+
+
+def _metric_row(outcome: Outcome, score: str) -> dict[str, Any]:
+    return {
+        "name": NAMES[score][0],
+        "subsets": [with_interval(outcome, score, place) for place in range(len(outcome.comparison.subsets))],
+        "held_out": number(score, outcome.held_out[score]) if score in outcome.held_out else "",
+    }
 
 
 def _videos(study: Study, outcome: Outcome) -> list[list[dict[str, str]]]:
