@@ -1,14 +1,19 @@
 """A clip as pages show it: the delivered one, or where the crop is being judged, the stored one with its outline."""
 
+import zlib
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, Literal
 
 import numpy as np
 
-from curation.clips.delivery import Delivery, OutputFormat, plan_delivery
+from curation.clips.correction import correction_of, stored_parts
+from curation.clips.delivery import Box, Delivery, OutputFormat, plan_delivery
 
 _PLAYER_PX = 720  # shorter side: somebody waits while it is encoded
+
+Part = Literal["delivered", "uncropped", "stored"]
+"""What a video or thumbnail shows: the exported clip, its frames without the crop, or all that is stored."""
 
 
 def shown_as_delivered(row: Mapping[str, Any], crop_limit: float | None) -> dict[str, Any]:
@@ -21,12 +26,33 @@ def shown_as_delivered(row: Mapping[str, Any], crop_limit: float | None) -> dict
 
 
 def shown_with_outline(row: Mapping[str, Any], crop_limit: float | None, *, exported: bool = True) -> dict[str, Any]:
-    """For the templates: `_repair` in words, and `_box`, the rectangle to draw on the stored frame, or None.
+    """For the templates: `_repair` in words, `_box`, the rectangle to draw on the stored frame, or None, and
+    `_uncropped`, the end of the URLs of the whole frames.
 
     A clip that is not exported shows its clean rectangle however small that is, as that may be the reason.
     """
     delivery = plan_delivery(row, crop_limit if exported or crop_limit is None else 1.0)
-    return {"_box": delivery.box if delivery.is_cropped else None, "_repair": delivery.words()}
+    uncropped = f"&delivery={delivery.key}&part=uncropped" if delivery.span else ""
+    return {"_box": delivery.box if delivery.is_cropped else None, "_repair": delivery.words(), "_uncropped": uncropped}
+
+
+def stored_media(row: Mapping[str, Any]) -> str:
+    """The query of the URL of all that is stored of a clip, encoded for a player. It changes with a join."""
+    version = zlib.crc32(" ".join(part["clip_id"] for part in stored_parts(row)).encode())
+    return f"place={row['place']}&delivery={version:08x}&part=stored"
+
+
+def has_thumbnail(row: Mapping[str, Any]) -> bool:
+    """A trimmed, split or joined clip has no stored one, but gets one on request."""
+    correction = correction_of(row)
+    return bool(row["thumbnail_size"] or (correction and correction.footage))
+
+
+def part_of(delivery: Delivery, part: Part) -> Delivery:
+    if part == "delivered":
+        return delivery
+    uncropped = replace(delivery, box=Box(0, 0, delivery.stored.width, delivery.stored.height))
+    return uncropped if part == "uncropped" else replace(uncropped, distinct=None, span=None)
 
 
 def delivered_thumbnail(stored: bytes, delivery: Delivery) -> bytes:

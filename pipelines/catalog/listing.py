@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.clips.correction import CORRECTION
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
 from curation.decisions.columns import BOOLEAN, Column, precision
 from curation.decisions.decide import marked, outcome, repairs
@@ -286,10 +287,15 @@ def verdicts(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, int]:
 
 
 def _repaired(scores: ScoreTable, bounds: Sequence[Bound]) -> np.ndarray:
-    """Which clips would be exported with fewer pixels or frames than are stored."""
-    if not any(bound.crop for bound in bounds):
-        return np.zeros(scores.clips, bool)
-    return np.asarray(np.logical_or.reduce(list(repairs(scores).values())))
+    """Which clips are corrected manually, or lose pixels or frames to `crop: auto`."""
+
+    def corrected() -> np.ndarray:
+        return np.concatenate(
+            [np.zeros(0, bool), *(np.asarray(table[CORRECTION].is_valid()) for _, table in scores.stream([CORRECTION]))]
+        )
+
+    automatic = repairs(scores).values() if any(bound.crop for bound in bounds) else ()
+    return np.asarray(np.logical_or.reduce([scores.once("corrected clips", corrected), *automatic]))
 
 
 def _with_verdict(scores: ScoreTable, bounds: Sequence[Bound], verdict: str) -> np.ndarray:

@@ -3,7 +3,7 @@
 import hashlib
 import io
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
@@ -18,7 +18,9 @@ from pipelines.catalog import editing, formatting, listing
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Change
 from pipelines.catalog.find import Found, Question, read_picture
+from pipelines.dashboard import _scoring
 from pipelines.dashboard._browser import PAGE, Browser, Expired
+from pipelines.dashboard._corrections import CORRECTIONS, correct, footage_of
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.page import _links, head
 from pipelines.dashboard.save_dialog import replaced
@@ -31,11 +33,14 @@ _Choice = Literal["keep", "drop", ""]
 
 
 class _Edit(BaseModel):
-    """A change to `clips`, or to all clips of a `listing` but those `excluded`."""
+    """A change to `clips`, or to all clips of a `listing` but those `excluded`.
+
+    A correction, or its undo, goes to `clips`; its `listing` is the one that the page goes on showing.
+    """
 
     model_config = ConfigDict(extra="forbid")
 
-    action: Literal["choose", "tag", "untag", "caption", "preview", "replace", "undo"]
+    action: Literal["choose", "tag", "untag", "caption", "preview", "replace", "undo", "trim", "split", "join", "crop"]
     clips: list[str] = []
     listing: str | None = None
     excluded: list[str] = []
@@ -47,6 +52,9 @@ class _Edit(BaseModel):
     regex: bool = False
     ignore_case: bool = False
     change: int | None = None
+    start_s: float | None = None  # of a trim, or of the second part of a split
+    end_s: float | None = None
+    rectangle: list[float] | Literal["none", "auto"] = "auto"
 
 
 class _Image(BaseModel):
@@ -59,9 +67,14 @@ class _Save(BaseModel):
     replace: bool = False
 
 
-def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
+class _Scoring(BaseModel):
+    action: _scoring.Action | Literal["stop"]
+
+
+def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = False) -> APIRouter:
     router = APIRouter(prefix="/d/{name}", include_in_schema=False)
     images: dict[str, np.ndarray] = {}
+    runs: dict[str, _scoring.ScoringRun] = {}  # the last one of each dataset
 
     @contextmanager
     def opened(name: str, latest: bool = False) -> Iterator[OpenDataset]:
@@ -85,6 +98,7 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
     @router.get("/browse")
     def page(request: Request, name: str) -> HTMLResponse:
         settings = {"link": f"{base}/d/{name}", "page": PAGE, "mayChange": request.scope.get("may_change", True)}
+        settings["runsJobs"] = runs_jobs
         template = figures.environment().get_template("dashboard/browse.html.j2")
         links = _links(registry, name, "/browse", base, home)
         content = template.render(name=name, head=head(), links=links, settings=settings)
@@ -118,6 +132,41 @@ def browse_routes(registry: Registry, base: str, home: str) -> APIRouter:
         sql = "SELECT source_uri FROM sources WHERE status = 'ok' AND contains(lower(source_uri), lower(?))"
         with opened(name) as data:
             return [uri for (uri,) in data.ask(f"{sql} ORDER BY 1 LIMIT 20", [q])]
+
+    @router.get("/browse/footage")
+    def footage(request: Request, name: str, clip: str) -> JSONResponse:
+        with opened(name) as data, data.lock:
+            return JSONResponse(footage_of(Browser(data, read_view(data, request.query_params)), clip))
+
+    @router.get("/browse/scoring")
+    def scoring(request: Request, name: str) -> dict[str, Any]:
+        status = runs[name].status() if name in runs else {}
+        if "job" in status:
+            return status
+        with opened(name) as data, data.lock:
+            return status | _scoring.outstanding(Browser(data, read_view(data, request.query_params)))
+
+    @router.get("/browse/scoring/command")
+    def scoring_command(request: Request, name: str, action: _scoring.Action) -> dict[str, str]:
+        with opened(name) as data:
+            decision = read_view(data, request.query_params).saved
+            return _scoring.described(_scoring.score_command(data.dataset, decision, action), runs_jobs)
+
+    @router.post("/browse/scoring")
+    def score(request: Request, name: str, asked: _Scoring) -> dict[str, Any]:
+        _check_may_change(request)
+        if not runs_jobs:
+            raise HTTPException(403, "this dashboard does not start jobs; run `clipmill score` instead")
+        with opened(name) as data, data.lock:
+            is_running = name in runs and runs[name].is_running
+            if asked.action == "stop" and is_running:
+                runs[name].stop()
+            elif asked.action != "stop" and not is_running:
+                command = _scoring.score_command(
+                    data.dataset, read_view(data, request.query_params).saved, asked.action
+                )
+                runs[name] = _scoring.ScoringRun(data.dataset, command)
+        return scoring(request, name)
 
     @router.post("/browse/image")
     def image(name: str, sent: _Image) -> dict[str, str]:
@@ -181,7 +230,15 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
     """Make the change. Returns a `message`, and as `undo` the request that takes it back."""
     scores, edits = browser.scores, browser.edits
     if edit.action == "undo":
-        return {"message": editing.undo(edits, edit.change)}
+        is_correction = any(each.is_correction for each in edits.changes if each.number == edit.change)
+        with browser.carrying_over(edit.listing) if edit.listing and is_correction else nullcontext():
+            return {"message": editing.undo(edits, edit.change)}
+    if edit.action in CORRECTIONS:
+        with browser.carrying_over(edit.listing or ""):
+            done = correct(
+                browser.data, edit.action, edit.clips, start_s=edit.start_s, end_s=edit.end_s, rectangle=edit.rectangle
+            )
+        return _done(done.change) | {"clip": done.clip_ids[0]}
     if edit.listing is None:
         ids = edit.clips or list(edit.choices)
         places = browser.places(ids)

@@ -5,17 +5,20 @@ large Parquet file costs a hundred columns.
 """
 
 import uuid
-from collections.abc import Sequence
-from dataclasses import asdict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import asdict, replace
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.columns import Column, suggested
 from curation.decisions.reasons import Bound, choices, crop_limit
-from curation.decisions.score_table import high_column
+from curation.decisions.score_table import ScoreTable, high_column
 from pipelines.catalog import display, formatting, listing
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
@@ -66,6 +69,25 @@ class Browser:
         self._listings[key] = self._listings.pop(key)  # now the last to be evicted
         return self._listings[key]
 
+    @contextmanager
+    def carrying_over(self, key: str) -> Iterator[None]:
+        """Around a correction, which makes a new snapshot. A result keeps its clips there, whatever their verdicts are
+        then, and a clip that has appeared follows the one before it in its video."""
+        result, old_ids = self.result(key), _ids_of(self.scores)
+        yield
+        scores = self.data.reopen()
+        moved = np.asarray(pc.index_in(old_ids, value_set=_ids_of(scores)).fill_null(-1))  # the new place by the old
+        places = moved[result.places]
+        places = places[places >= 0]
+        for place in np.setdiff1d(np.arange(1, scores.clips), moved):
+            if scores.source[place] == scores.source[place - 1]:
+                places = np.insert(places, np.flatnonzero(places == place - 1) + 1, place)
+        similarity = None
+        if result.similarity is not None:
+            similarity = np.full(scores.clips, np.nan, np.float32)
+            similarity[moved[moved >= 0]] = result.similarity[moved >= 0]
+        scores.once("listings", dict)[key] = replace(result, places=places.astype(np.uint32), similarity=similarity)
+
     def places(self, clip_ids: Sequence[str]) -> np.ndarray:
         tiles = self.data.tiles
         if all(each in tiles for each in clip_ids):
@@ -89,13 +111,14 @@ class Browser:
         result = self.result(key)
         numbers, text = listing.sort_values(self.scores, result, sort)
         limit = crop_limit(self.bounds)
-        planned = COLUMNS if details or limit is not None else ()  # without a crop, thumbnails are as stored
+        is_stored = limit is None and not self.edits.corrected
+        planned = () if is_stored and not details else COLUMNS
         rows = self.rows(result.places[offset : offset + PAGE].tolist(), [*text, *planned, *_DETAILS * details])
         rows = self.edits.overlay(rows)
         tiles = self._judged(rows)
         for row, tile in zip(rows, tiles, strict=True):
             value = row[text[0]] if text else None if numbers is None else float(numbers[row["place"]])
-            tile |= {"source": row["source_id"], "uri": row["source_uri"], "image": bool(row["thumbnail_size"])}
+            tile |= {"source": row["source_id"], "uri": row["source_uri"], "image": display.has_thumbnail(row)}
             tile |= {"tags": row[TAGS], "badge": _shown(value) if text or numbers is not None else ""}
             tile |= {"details": self._details(row, limit)} if details else {}
             if planned:
@@ -179,6 +202,12 @@ class Browser:
         ]
         shown = {"uri": uri, "words": words, "duration": drawn.duration_s, "clips": self._judged(rows)}
         return shown | {"cuts": drawn.cuts_s, "lost": drawn.lost}
+
+
+def _ids_of(scores: ScoreTable) -> pa.Array:
+    return pa.chunked_array(
+        [chunk for _, table in scores.stream(["clip_id"]) for chunk in table["clip_id"].chunks]
+    ).combine_chunks()
 
 
 def _shown(value: Any) -> str:

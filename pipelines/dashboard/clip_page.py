@@ -11,7 +11,7 @@ from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit, judged_score
 from pipelines.catalog import formatting
-from pipelines.catalog.display import shown_as_delivered
+from pipelines.catalog.display import has_thumbnail, shown_as_delivered, stored_media
 from pipelines.catalog.reason_words import reasons_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, figure, html, look, notice, part
@@ -111,13 +111,13 @@ def _players(row: dict[str, Any], address: str) -> None:
     def player(label: str, query: str) -> None:
         video = ui.element("video").props(f'controls muted loop autoplay playsinline aria-label="{label}"')
         video.props(f'src="{address}.mp4?{query}"')
-        if row["thumbnail_size"]:
+        if has_thumbnail(row):
             video.props(f'poster="{address}.jpg?{query}"')
 
     with ui.element("div").classes("players"):
         with ui.element("figure"):
             with ui.element("div").classes("framed"):
-                player("The clip", f"place={row['place']}")
+                player("The clip", stored_media(row) if row["_uncropped"] else f"place={row['place']}")
                 html(figure("rectangle", row))
             ui.label("Stored").classes("hint").set_visibility(bool(row["_media"]))
         if row["_media"]:

@@ -61,7 +61,7 @@ class DecidePage:
                     ui.menu_item(name, on_click=partial(self._take_preset, name))
             ui.button("Save as", on_click=self._ask_name).props("unelevated no-caps").mark("save")
             self.export = ui.button("Export shards", on_click=self._export).props("outline no-caps")
-            self.to_trainer = ui.button("Export for a trainer", on_click=self._ask_trainer).props("outline no-caps")
+            self.to_trainer = ui.button("Export for a trainer", on_click=self.ask_trainer).props("outline no-caps")
             with ui.button("Download").props("outline no-caps icon-right=arrow_drop_down"), ui.menu():
                 ui.menu_item("CSV", on_click=lambda: self._download("csv"))
                 ui.menu_item("Parquet", on_click=lambda: self._download("parquet"))
@@ -420,7 +420,8 @@ class DecidePage:
         good = made["clips"] and not made["errors"]
         ui.notify(text, type="positive" if good else "warning", multi_line=True, timeout=10000)
 
-    async def _ask_trainer(self) -> None:
+    async def ask_trainer(self) -> None:
+        """Open the dialog that exports the saved decision for a trainer."""
         if self.view.saved is not None and may_change() and await self._as_saved():
             await TrainerDialog(self.data.dataset, self.view.saved).open()
 

@@ -19,6 +19,7 @@ from fastapi.responses import FileResponse, Response, StreamingResponse
 from pyarrow import csv
 from starlette.background import BackgroundTask
 
+from curation.clips.correction import stored_parts
 from curation.clips.delivery import COLUMNS, Delivery, plan_delivery
 from curation.dataset.media import missing
 from curation.decisions.decide import TABLE
@@ -26,7 +27,8 @@ from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError, ScoreTable
 from curation.errors import CannotDecode
 from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.display import delivered_thumbnail
+from pipelines.catalog.display import Part, delivered_thumbnail, part_of
+from pipelines.catalog.media import clip_thumbnail
 from pipelines.catalog.spreadsheet import cells
 from pipelines.dashboard._delivered_media import DeliveredVideos
 from pipelines.dashboard.datasets import OpenDataset, Registry
@@ -73,7 +75,7 @@ def routes(registry: Registry) -> APIRouter:
         except FileNotFoundError:
             raise HTTPException(404, missing(found["media_file"])) from None
 
-    def planned(name: str, clip_id: str, place: int | None, limit: float | None) -> _Planned:
+    def planned(name: str, clip_id: str, place: int | None, limit: float | None, part: Part) -> _Planned:
         where, found = row(name, clip_id, place)
         check_media(where, found["media_file"] or "")
         storage, path = where.dataset.media.locate(found["media_file"])
@@ -81,8 +83,13 @@ def routes(registry: Registry) -> APIRouter:
             where, found = row(name, clip_id, place, anew=True)
         if not found.keys() >= set(COLUMNS):  # a tile of Browse, with fewer columns
             found = where.clip(clip_id, place) or found
-        check_media(where, found["media_file"] or "")
-        return where, found, plan_delivery(found, limit)
+        check_parts(where, found)
+        return where, found, part_of(plan_delivery(found, limit), part)
+
+    def is_recut(name: str, clip_id: str, place: int | None) -> bool:
+        """Whether it was trimmed, split or joined: then it is no range of a tar."""
+        where, found = row(name, clip_id, place)
+        return found["media_offset"] is None and clip_id in where.snapshot.edits.corrected
 
     @router.get("/d/{name}/clip/{clip_id}.mp4")
     async def clip(
@@ -92,11 +99,14 @@ def routes(registry: Registry) -> APIRouter:
         place: int | None = None,
         delivery: str = "",
         crop_limit: float | None = None,
+        part: Part = "delivered",
     ) -> Response:
-        """The stored clip; with `delivery`, whose value only tells a browser's cache of a change, the exported one."""
-        if not delivery:
+        """The stored clip; with `delivery`, whose value only tells a browser's cache of a change, its `part`."""
+        if not delivery and not await run_in_threadpool(is_recut, name, clip_id, place):
             return await run_in_threadpool(piece, request, name, clip_id, place, "media", "video/mp4")
-        where, found, plan = await run_in_threadpool(planned, name, clip_id, place, crop_limit)
+        where, found, plan = await run_in_threadpool(
+            planned, name, clip_id, place, crop_limit, part if delivery else "stored"
+        )
         try:
             data = await videos.get(request, where.dataset, found, plan)
         except CannotDecode as error:
@@ -113,15 +123,18 @@ def routes(registry: Registry) -> APIRouter:
         place: int | None = None,
         delivery: str = "",
         crop_limit: float | None = None,
+        part: Part = "delivered",
     ) -> Response:
-        if not delivery:
+        if not delivery and not is_recut(name, clip_id, place):
             return piece(request, name, clip_id, place, "thumbnail", "image/jpeg")
-        where, found, plan = planned(name, clip_id, place, crop_limit)
+        where, found, plan = planned(name, clip_id, place, crop_limit, part if delivery else "stored")
         try:
-            size, read = _member(where, found, "thumbnail")
-            data = delivered_thumbnail(read(0, size), plan)
-        except FileNotFoundError:
-            raise HTTPException(404, missing(found["media_file"])) from None
+            stored = clip_thumbnail(where.dataset, found)
+        except CannotDecode as error:
+            raise HTTPException(404, str(error)) from None
+        if not stored:
+            raise HTTPException(404, "this clip has no thumbnail")
+        data = delivered_thumbnail(stored, plan)
         return _ranged(request, len(data), f"{clip_id}-{plan.key}", "image/jpeg", lambda at, n: data[at : at + n])
 
     @router.get("/d/{name}/download.{kind}")
@@ -207,6 +220,12 @@ def _ranged(request: Request, size: int, tag: str, kind: str, read: _Read) -> Re
             yield read(at, min(_CHUNK, last + 1 - at))
 
     return StreamingResponse(body(), status_code=206 if partial else 200, media_type=kind, headers=headers)
+
+
+def check_parts(where: OpenDataset, row: dict[str, Any]) -> None:
+    """`check_media` of every stored clip that a clip is made of."""
+    for part in stored_parts(row):
+        check_media(where, part["media_file"] or "")
 
 
 def check_media(where: OpenDataset, name: str) -> None:

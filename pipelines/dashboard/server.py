@@ -30,7 +30,7 @@ _LOCAL = ["127.0.0.1", "localhost", "[::1]"]
 _PATIENCE_S = 120.0  # opening ten million clips takes a while; the page waits
 
 
-def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "") -> None:
+def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", runs_jobs: bool = False) -> None:
     """Add the dashboard of these datasets to an application, under the path `base` (such as "/dashboard").
 
     How a service mounts it, after its own routes (what is mounted last answers every path that is left below `base`):
@@ -40,9 +40,10 @@ def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "") 
     Every page and file then lies at /dashboard/d/JOB/...; middleware of `app` (authentication) comes before all of it,
     NiceGUI's web socket included. Call it once per process: NiceGUI keeps one set of pages.
     `home` is what the pages call the link to `base`/, where the application has a page of its own there.
+    `runs_jobs` lets Browse run `clipmill score` on this machine; without it, the page shows the command.
     """
     app.include_router(routes(registry), prefix=base)
-    app.include_router(browse_routes(registry, base, home), prefix=base)
+    app.include_router(browse_routes(registry, base, home, runs_jobs), prefix=base)
     _pages(registry, base, home)
     pages.on_page_exception(_broken)
     ui.run_with(
@@ -65,7 +66,7 @@ def serve(roots: Sequence[str], *, host: str = "127.0.0.1", port: int = 8080) ->
     if host in ("127.0.0.1", "localhost", "::1"):
         app.add_middleware(TrustedHostMiddleware, allowed_hosts=_LOCAL)
     registry = Registry(roots)
-    attach(app, registry)
+    attach(app, registry, runs_jobs=True)
     threading.Thread(target=_open_all, args=(registry,), daemon=True).start()
     uvicorn.run(app, host=host, port=port, log_level="warning")
 
@@ -149,6 +150,8 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
             page = DecidePage(dataset, await asked(dataset, request), base)
             await ui.context.client.connected()
             await page.refresh()
+            if request.query_params.get("export") == "trainer":  # Browse's button
+                await page.ask_trainer()
 
     @ui.page("/d/{name}/clip/{clip_id}", response_timeout=_PATIENCE_S)
     async def clip(request: Request, name: str, clip_id: str, place: int | None = None) -> None:

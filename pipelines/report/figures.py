@@ -13,6 +13,7 @@ import jinja2
 
 from curation.fetch.member import file_name
 from curation.moved import former
+from pipelines.catalog.display import has_thumbnail
 from pipelines.catalog.formatting import (
     clock,
     count,
@@ -167,6 +168,6 @@ def environment() -> jinja2.Environment:
     found.filters |= {"clock": clock, "count": count, "percent": percent, "file_name": file_name}
     found.filters["shell"] = lambda word: shlex.quote(str(word))
     found.filters |= {"value": value, "score": score, "rule": rule_words}
-    found.filters |= {"reasons": reasons_words, "no_clip": no_clip_words}
+    found.filters |= {"reasons": reasons_words, "no_clip": no_clip_words, "has_thumbnail": has_thumbnail}
     found.filters |= {"filter_title": _filter_title, "capitalized": _capitalized}
     return found

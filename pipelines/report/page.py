@@ -22,10 +22,12 @@ from curation.decisions.reasons import Bound, crop_limit
 from curation.decisions.score_columns import spread
 from curation.decisions.score_table import ScoreTable
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
+from curation.errors import CannotDecode
 from pipelines.catalog import display
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import bounds_of, outdated, read_decision, write_parquet
+from pipelines.catalog.media import clip_thumbnail
 from pipelines.catalog.reason_words import drops, videos_without_clips
 from pipelines.report import figures
 
@@ -160,11 +162,9 @@ def _thumbnails(dataset: Dataset, scores: ScoreTable, where: np.ndarray, most: i
 
 def _thumbnail(dataset: Dataset, row: dict[str, Any], limit: float | None = None) -> str | None:
     """The clip's JPEG, cropped under that crop limit, as a data URI; None when there is none or it cannot be read."""
-    if not row["thumbnail_size"]:
-        return None
     try:
-        data = dataset.media.read(row["media_file"], row["thumbnail_offset"], row["thumbnail_size"])
-    except OSError:
+        data = clip_thumbnail(dataset, row)
+    except CannotDecode:
         return None
     if not data.startswith(b"\xff\xd8"):
         return None

@@ -2,15 +2,12 @@
 
 import re
 import shutil
-import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import duckdb
 import pytest
-import uvicorn
 from fastapi import FastAPI
 from playwright.sync_api import Browser, Page, expect
 
@@ -22,7 +19,7 @@ from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes
 from pipelines.service.auth import Failures, Gate
 from pipelines.service.tokens import TokenStore
-from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, free_port, opened
+from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, opened, serving_app
 from tests.synthetic import exchange_scores, make_dataset
 
 
@@ -38,21 +35,15 @@ class Site(NamedTuple):
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    folder, port, app = tmp_path_factory.mktemp("browse"), free_port(), FastAPI()
+    folder, app = tmp_path_factory.mktemp("browse"), FastAPI()
     decide(str(make_dataset(folder / "template", clips=110, change=captioned)), RULES, "default")
     store = TokenStore(folder / "tokens.json")
     registry = Registry(lambda: {each.name: str(each) for each in folder.iterdir() if each.is_dir()})
     app.include_router(routes(registry))
     app.include_router(browse_routes(registry, "", ""))
     app.add_middleware(Gate, tokens=store, failures=Failures())
-    server = uvicorn.Server(uvicorn.Config(app, port=port, log_level="error"))
-    thread = threading.Thread(target=server.run, daemon=True)
-    thread.start()
-    while not server.started:
-        time.sleep(0.05)
-    yield Site(f"http://127.0.0.1:{port}", folder, {role: store.make(role, role) for role in ("read", "submit")})
-    server.should_exit = True
-    thread.join(20)
+    with serving_app(app) as address:
+        yield Site(address, folder, {role: store.make(role, role) for role in ("read", "submit")})
 
 
 @pytest.fixture
@@ -165,7 +156,7 @@ def test_many_clips_are_kept_dropped_and_tagged_and_each_step_is_undone(tab: Cal
     page, order = tab(), ids(copy)
     page.locator(".check").nth(1).click()
     page.locator(".frame").nth(4).click(modifiers=["Shift"])
-    page.get_by_role("button", name="Keep").click()
+    page.get_by_role("button", name="Keep", exact=True).click()
     said(page, "kept 4 clips in decision default")
     page.keyboard.press("Control+a")
     page.locator(".check").nth(1).click()
@@ -275,12 +266,18 @@ def test_a_read_only_token_changes_nothing(tab: Callable[..., Page], site: Site,
     page.keyboard.press("Enter")
     expect(page.get_by_label("Caption", exact=True)).not_to_be_editable()
     address = f"{site.address}/d/{copy.name}/browse/edit"
-    for action in ("choose", "tag", "untag", "caption", "replace", "undo"):
+    for action in ("choose", "tag", "untag", "caption", "replace", "undo", "trim", "split", "join", "crop"):
         change = {"action": action, "clips": ids(copy)[:1], "choice": "drop", "text": "x", "old": "A"}
         answer = page.request.post(address, data=change, headers={"Authorization": f"Bearer {site.tokens['read']}"})
         assert answer.status == 403
     elsewhere = {"Authorization": f"Bearer {site.tokens['submit']}", "Origin": "https://other.example"}
     assert page.request.post(address, data=change, headers=elsewhere).status == 403
+    for role in ("read", "submit"):  # jobs start only from a dashboard of one's own
+        token = {"Authorization": f"Bearer {site.tokens[role]}"}
+        assert (
+            page.request.post(address.replace("/edit", "/scoring"), data={"action": "score"}, headers=token).status
+            == 403
+        )
     assert files() == before
 
 

@@ -1,0 +1,69 @@
+"""What Browse's editor shows of a clip's footage, and the corrections that it sends."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, correction_of
+from curation.clips.delivery import plan_delivery
+from curation.decisions.reasons import crop_limit
+from curation.errors import CannotDecode
+from pipelines.catalog import correcting, display
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.media import frame_times
+from pipelines.dashboard._browser import Browser
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.files import check_parts
+
+CORRECTIONS = ("trim", "split", "join", "crop")
+
+
+def footage_of(browser: Browser, clip_id: str) -> dict[str, Any]:
+    """The clip's stored frames, which of them are exported, its rectangle, and the clips that it can be joined with."""
+    data = browser.data
+    (row,) = data.rows(browser.places([clip_id]).tolist())
+    check_parts(data, row)
+    try:
+        times = frame_times(data.dataset, row)
+    except CannotDecode as error:
+        raise DatasetError(str(error)) from None
+    correction = correction_of(row)
+    footage = correction.footage if correction else None
+    start, end = (footage.start, footage.end) if footage else (0, len(times) - 1)
+    manual = [row[side] for side in MANUAL_CROP]
+    previous, following = correcting.neighbours(data.snapshot, clip_id)
+    return {
+        "times": times,
+        "origin_s": row["start_s"] - times[start],
+        "start": start,
+        "end": end,
+        "size": (row["width"], row["height"]),
+        "box": plan_delivery(row, crop_limit(browser.bounds)).box,
+        "crop": "auto" if manual[0] is None else "none" if manual == WHOLE_FRAME else "manual",
+        "stored": display.stored_media(row),
+        "previous": previous,
+        "next": following,
+    }
+
+
+def correct(
+    data: OpenDataset,
+    action: str,
+    clip_ids: Sequence[str],
+    *,
+    start_s: float | None,
+    end_s: float | None,
+    rectangle: correcting.Rectangle,
+) -> correcting.Corrected:
+    """One of `CORRECTIONS`. A split's second part begins at `start_s`."""
+    catalog, needed = data.clips.catalog, 2 if action == "join" else 1
+    if len(clip_ids) != needed:
+        raise DatasetError(f"{action} takes {needed} of the clips, not {len(clip_ids)}")
+    if action == "join":
+        return correcting.join(catalog, *clip_ids)
+    if action == "crop":
+        return correcting.crop(catalog, clip_ids[0], rectangle)
+    if action == "split" and start_s is not None:
+        return correcting.split(catalog, clip_ids[0], start_s)
+    if action == "split":
+        raise DatasetError("say where to split the clip")
+    return correcting.trim(catalog, clip_ids[0], start_s, end_s)

@@ -1,0 +1,219 @@
+"""Browse's editor in a real browser, judged by the frames that it shows and that are exported."""
+
+import base64
+import io
+import re
+import shutil
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import numpy as np
+import pytest
+import yaml
+from fastapi import FastAPI
+from PIL import Image
+from playwright.sync_api import Browser, Page, expect
+
+import clipmill
+from pipelines.dashboard._browse_routes import browse_routes
+from pipelines.dashboard.datasets import Registry
+from pipelines.dashboard.files import routes
+from tests import chat_server
+from tests.pipelines.catalog.test_corrections import HEIGHT, SPEC, WIDTH, exported, numbers_of, shown, write_video
+from tests.pipelines.dashboard.pages import WAIT_MS, fetch, serving_app, watched
+from tests.pipelines.job.in_process import in_process
+
+SCREENSHOT = """video => {
+    const canvas = document.createElement("canvas");
+    [canvas.width, canvas.height] = [video.videoWidth, video.videoHeight];
+    canvas.getContext("2d").drawImage(video, 0, 0);
+    return canvas.toDataURL().split(",")[1];
+}"""
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """`template` has one video of 60 numbered frames as three clips."""
+    made = tmp_path_factory.mktemp("editor")
+    write_video(made / "numbered.mp4")
+    with in_process():
+        clipmill.curate(made / "numbered.mp4", made / "template", **SPEC)
+    return made
+
+
+@pytest.fixture(scope="module")
+def address(folder: Path) -> Iterator[str]:
+    app, registry = FastAPI(), Registry(lambda: {each.name: str(each) for each in folder.iterdir() if each.is_dir()})
+    app.include_router(routes(registry))
+    app.include_router(browse_routes(registry, "", "", runs_jobs=True))
+    with serving_app(app) as found:
+        yield found
+
+
+@pytest.fixture
+def out(folder: Path, tmp_path: Path) -> Path:
+    return shutil.copytree(folder / "template", folder / tmp_path.name)
+
+
+@pytest.fixture
+def page(one_browser: Browser, address: str, out: Path) -> Iterator[Page]:
+    """With the second clip, frames 20 to 39, in the editor."""
+    with watched(one_browser.new_page(viewport={"width": 1366, "height": 768}), address) as tab:
+        tab.set_default_timeout(WAIT_MS)
+        tab.goto(f"{address}/d/{out.name}/browse")
+        tab.locator(".frame").nth(1).click()
+        expect(tab.locator("#range-words")).to_have_text("in 0, out 19 · 20 of 20 frames")
+        yield tab
+    tab.close()
+
+
+def on_screen(page: Page) -> int:
+    """The number of the source's frame that the player shows."""
+    page.wait_for_function("() => player.readyState >= 2 && !player.seeking")
+    image = Image.open(io.BytesIO(base64.b64decode(page.locator("#player").evaluate(SCREENSHOT))))
+    return numbers_of([np.asarray(image.convert("RGB"))])[0]
+
+
+def exports(out: Path) -> list[tuple[int, int]]:
+    """First and last frame of each exported clip."""
+    numbers = [shown(mp4)[0] for mp4, _, _ in exported(out).values()]
+    assert all(each == list(range(each[0], each[-1] + 1)) for each in numbers)
+    return sorted((each[0], each[-1]) for each in numbers)
+
+
+def said(page: Page, text: str) -> None:
+    expect(page.locator("#toast")).to_contain_text(text)
+
+
+def drag(page: Page, start: tuple[float, float], end: tuple[float, float]) -> None:
+    """Between two points of the video, as fractions of its frame."""
+    stage = page.locator("#crop").bounding_box()
+    width = stage["height"] * WIDTH / HEIGHT
+    points = [
+        (stage["x"] + stage["width"] / 2 + (x - 0.5) * width, stage["y"] + y * stage["height"]) for x, y in (start, end)
+    ]
+    page.mouse.move(*points[0])
+    page.mouse.down()
+    page.mouse.move(*points[1], steps=2)
+    page.mouse.up()
+
+
+def test_the_frames_on_screen_become_the_first_and_the_last_exported_one(page: Page, out: Path) -> None:
+    for keys, frame in (("[...", 23), ("i>..", 35), (",", 34)):
+        page.keyboard.type(keys)
+        expect(page.locator("#position")).to_contain_text(f"frame {frame - 20} ")
+        assert on_screen(page) == frame
+    page.keyboard.press("o")
+    said(page, "trim to 0.300-1.500 s")
+    assert exports(out) == [(0, 19), (23, 34), (40, 59)]
+    expect(page.locator(".tile.open")).to_contain_text("trimmed to 1.2 s")
+    thumbnail = Image.open(io.BytesIO(fetch(page.locator(".tile.open img").evaluate("image => image.src"))[2]))
+    assert numbers_of([np.asarray(thumbnail.resize((WIDTH, HEIGHT)))]) == [29]
+    page.keyboard.type(".i")
+    said(page, "the in point must come before the out point")
+    page.keyboard.press("v")
+    expect(page.get_by_role("button", name="Exported")).to_have_attribute("aria-pressed", "true")
+    assert shown(fetch(page.locator("#player").evaluate("video => video.src"))[2])[0] == list(range(23, 35))
+    page.keyboard.press("Control+z")
+    expect(page.locator("#range-words")).to_contain_text("in 3, out 19")
+    page.locator("[data-side=start]").drag_to(page.locator("#track"))  # to its middle
+    expect(page.locator(".tile.open")).to_contain_text(re.compile(r"trimmed to 1\.[01] s"))
+    page.get_by_role("button", name="Reset").click()
+    expect(page.locator(".tile.open")).not_to_contain_text("trimmed")
+    assert exports(out) == [(0, 19), (20, 39), (40, 59)]
+
+
+def test_clips_are_split_and_joined_and_each_step_is_undone(page: Page, out: Path) -> None:
+    page.keyboard.type("[>s")
+    expect(page.locator(".tile .origin span")).to_have_text(
+        ["0:00 · 2.0 s", "0:02 · 1.0 s", "0:03 · 1.0 s", "0:04 · 2.0 s"]
+    )
+    page.keyboard.press("Shift+J")
+    expect(page.locator("#range-words")).to_have_text("in 0, out 29 · 30 of 40 frames")
+    expect(page.locator(".tile").first).to_have_class("tile open")
+    expect(page.get_by_role("button", name="Join previous")).to_be_disabled()
+    page.keyboard.type("]<")
+    expect(page.locator("#position")).to_contain_text("frame 19 ")
+    assert on_screen(page) == 19
+    assert exports(out) == [(0, 29), (30, 39), (40, 59)]
+    page.keyboard.press("Control+z")
+    expect(page.locator(".tile")).to_have_count(4)
+    page.locator(".frame").nth(2).click()  # the clip that the next undo takes away
+    expect(page.locator("#range-words")).to_contain_text("in 10, out 19")
+    page.keyboard.press("Control+z")
+    expect(page.locator("#range-words")).to_contain_text("in 0, out 19")
+    expect(page.locator(".tile")).to_have_count(3)
+    assert exports(out) == [(0, 19), (20, 39), (40, 59)]
+
+
+def test_a_rectangle_is_drawn_moved_and_resized(page: Page, out: Path) -> None:
+    clip_id = page.locator(".tile.open").get_attribute("data-clip")
+    page.keyboard.press("c")
+    expect(page.locator("#crop")).to_be_visible()
+    for start, end, words in (
+        ((0.25, 0.5), (0.75, 1.1), "crop 0.25,0.5,0.75,1"),
+        ((0.5, 0.75), (1.0, 0.75), "crop 0.5,0.5,1,1"),
+        ((0.75, 0.5), (0.75, -0.1), "crop 0.5,0,1,1"),
+    ):
+        drag(page, start, end)
+        said(page, words)
+    assert shown(exported(out)[clip_id][0]) == (list(range(20, 40)), (64, 128))
+    expect(page.locator(".tile.open")).to_contain_text("cropped to 64×96")
+    expect(page.get_by_label("Verdict")).to_contain_text("Repaired (1)")
+    for name in ("None", "Auto"):
+        page.get_by_role("button", name=name).click()
+        expect(page.get_by_role("button", name=name)).to_have_attribute("aria-pressed", "true")
+    assert shown(exported(out)[clip_id][0])[1] == (0, 128)
+
+
+def test_a_correction_of_a_clip_that_was_changed_elsewhere_is_refused(page: Page, out: Path) -> None:
+    page.keyboard.type("[.")
+    expect(page.locator("#position")).to_contain_text("frame 1 ")
+    clips = clipmill.open(out)
+    clips.join_clips(clips[1].clip_id, clips[2].clip_id)
+    page.keyboard.press("i")
+    said(page, "out of date")
+    expect(page.locator(".tile")).to_have_count(2)
+    assert exports(out) == [(0, 19), (20, 59)]
+
+
+def test_only_kept_clips_are_captioned_and_corrected_ones_are_scored_again(page: Page, out: Path) -> None:
+    page.get_by_role("button", name="Caption them").click()
+    expect(page.get_by_role("dialog")).to_contain_text("This dataset has no captioner")
+    page.get_by_role("button", name="Cancel").click()
+    page.get_by_role("button", name="Drop", exact=True).click()
+    expect(page.locator("#uncaptioned")).to_contain_text("2 kept without a caption")
+    page.locator(".frame").first.click()
+    expect(page.get_by_role("button", name="Join previous")).to_be_disabled()
+    page.keyboard.type("[..i")
+    expect(page.locator("#stale")).to_contain_text("1 corrected since scoring")
+    seen = threading.Event()
+
+    def answer(body: object) -> chat_server.Reply:
+        if len(chat.asked) > 1:  # the first request only tries the server
+            seen.wait(WAIT_MS / 1000)
+        return chat_server.said("Stripes flicker above a red gradient.")
+
+    with chat_server.serving(chat_server.ChatServer(answer)) as chat:
+        spec = yaml.safe_load((out / "job.yaml").read_text())
+        spec["models"] = {
+            "roles": {"caption_short": "chat"},
+            "chat": {"base_url": chat.url, "model": chat_server.MODEL},
+        }
+        (out / "job.yaml").write_text(yaml.safe_dump(spec))
+        page.get_by_role("button", name="Caption them").click()
+        expect(page.locator("#scoring")).to_contain_text(re.compile(r"Scoring: \d of 2 clips"), timeout=3 * WAIT_MS)
+        seen.set()
+        expect(page.locator("#toast")).to_contain_text("up to date", timeout=3 * WAIT_MS)
+    caption = "Stripes flicker above a red gradient."
+    expect(page.locator(".tile .caption")).to_have_text([caption, "", caption])
+    expect(page.locator(".offer:visible")).to_have_count(0)
+
+
+def test_a_scoring_job_that_fails_says_why(page: Page, out: Path) -> None:
+    page.keyboard.type("[..i")
+    (out / "job.yaml").write_text((out / "job.yaml").read_text() + "colour: red\n")
+    page.get_by_role("button", name="Score again").click()
+    expect(page.locator("#toast")).to_contain_text(re.compile("scoring failed: .*colour"))
+    expect(page.get_by_role("button", name="Score again")).to_be_visible()
