@@ -290,9 +290,10 @@ def _repaired(scores: ScoreTable, bounds: Sequence[Bound]) -> np.ndarray:
     """Which clips are corrected manually, or lose pixels or frames to `crop: auto`."""
 
     def corrected() -> np.ndarray:
-        return np.concatenate(
-            [np.zeros(0, bool), *(np.asarray(table[CORRECTION].is_valid()) for _, table in scores.stream([CORRECTION]))]
-        )
+        found = np.zeros(scores.clips, bool)
+        for rows, table in scores.stream([CORRECTION]):
+            found[rows] = table[CORRECTION].is_valid()
+        return found
 
     automatic = repairs(scores).values() if any(bound.crop for bound in bounds) else ()
     return np.asarray(np.logical_or.reduce([scores.once("corrected clips", corrected), *automatic]))

@@ -47,6 +47,7 @@ class _Edit(BaseModel):
     choice: _Choice = ""
     choices: dict[str, _Choice] = {}
     text: str = ""  # the tag, the caption, or the replacement
+    field: Literal["caption", "transcript"] = "caption"  # which text is edited or replaced in
     seen: str | None = None
     old: str = ""
     regex: bool = False
@@ -162,9 +163,8 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             if asked.action == "stop" and is_running:
                 runs[name].stop()
             elif asked.action != "stop" and not is_running:
-                command = _scoring.score_command(
-                    data.dataset, read_view(data, request.query_params).saved, asked.action
-                )
+                decision = read_view(data, request.query_params).saved
+                command = _scoring.score_command(data.dataset, decision, asked.action)
                 runs[name] = _scoring.ScoringRun(data.dataset, command)
         return scoring(request, name)
 
@@ -250,10 +250,10 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
         return _choose(browser, edit.choices or dict.fromkeys(ids, edit.choice))
     if edit.action in ("tag", "untag"):
         return _done(editing.set_tag(edits, ids, edit.text, edit.action == "tag"))
-    originals = listing.originals(scores, places)
+    originals = listing.originals(scores, places, edit.field)
     if edit.action == "caption":
-        return _done(editing.set_captions(edits, dict.fromkeys(ids, edit.text), originals, edit.seen))
-    replacement = editing.Replacement(edit.old, edit.text, edit.regex, edit.ignore_case)
+        return _done(editing.set_texts(edits, edit.field, dict.fromkeys(ids, edit.text), originals, edit.seen))
+    replacement = editing.Replacement(edit.old, edit.text, edit.regex, edit.ignore_case, edit.field)
     if edit.action == "replace":
         return _done(replacement.apply(edits, originals))
     changed = list(replacement.preview(edits, originals).values())

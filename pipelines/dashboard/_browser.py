@@ -19,6 +19,7 @@ from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.columns import Column, suggested
 from curation.decisions.reasons import Bound, choices, crop_limit
 from curation.decisions.score_table import ScoreTable, high_column
+from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog import display, formatting, listing
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
@@ -37,7 +38,7 @@ _TILE = (
     *("clip_id", "source_id", "source_uri", "start_s", "duration_s"),
     *("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size"),
 )
-_DETAILS = ("width", "height", "rate_fps", *(f"caption_{kind}" for kind in CAPTIONS))
+_DETAILS = ("width", "height", "rate_fps", "transcript", *(f"caption_{kind}" for kind in CAPTIONS))
 _LOSSES = ("lost_transition", "lost_short", "lost_keyframe", "lost_error")
 
 
@@ -143,12 +144,11 @@ class Browser:
                 value = scores.column(high_column(score, "any"))[row["place"]].item()
                 value = [None, *scores.labels[score.name]][value] if score.kind == "label" else value
                 values.append((score.name, _shown(value)))
-        delivery = plan_delivery(row, limit)
+        delivery, transcript = plan_delivery(row, limit), clip_transcript(row)
         rate = "" if delivery.distinct else f"{row['rate_fps']:.4g} fps"  # else the repair names both rates
         return {
-            "caption": clip_caption(row) or "",
-            "original": original(row) or "",
-            "edited": bool(row["caption_edited"]),
+            "caption": {"text": clip_caption(row) or "", "original": original(row) or ""},
+            "transcript": None if transcript is None else {"text": transcript, "original": row["transcript"] or ""},
             "captions": [(kind, text) for kind in CAPTIONS if (text := row[f"caption_{kind}"])],
             "format": ", ".join(filter(None, (f"{row['width']}×{row['height']}", delivery.words(), rate))),
             "scores": values,
@@ -205,9 +205,7 @@ class Browser:
 
 
 def _ids_of(scores: ScoreTable) -> pa.Array:
-    return pa.chunked_array(
-        [chunk for _, table in scores.stream(["clip_id"]) for chunk in table["clip_id"].chunks]
-    ).combine_chunks()
+    return pa.concat_tables(table for _, table in scores.stream(["clip_id"]))["clip_id"].combine_chunks()
 
 
 def _shown(value: Any) -> str:

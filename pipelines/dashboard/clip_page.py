@@ -10,6 +10,7 @@ from curation.dataset.segment import PRUNED
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit, judged_score
+from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog import formatting
 from pipelines.catalog.display import has_thumbnail, shown_as_delivered, stored_media
 from pipelines.catalog.reason_words import reasons_words
@@ -146,7 +147,9 @@ def _scores(
     found = []
     for score in dataset.scores.known:
         value, error, model = row[score.column], row[f"{score.column}_error"], row[f"{score.column}_model"]
-        if error:
+        if error and error.startswith("no_audio"):
+            shown = "no audio"
+        elif error:
             shown = f"could not be scored: {error}"
         elif value is None:
             shown = "not measured"
@@ -175,6 +178,8 @@ def _captions(row: dict[str, Any]) -> list[tuple[str, str]]:
         if text is not None or error:
             told = text if text is not None else f"could not be made: {error}"
             found.append((column.removeprefix("caption_"), f"{told}{f'  ({model})' if model else ''}"))
+    if (transcript := clip_transcript(row)) is not None:
+        found.append(("transcript", transcript or "nobody speaks"))
     return found
 
 

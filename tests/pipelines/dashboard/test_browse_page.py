@@ -11,6 +11,7 @@ import pytest
 from fastapi import FastAPI
 from playwright.sync_api import Browser, Page, expect
 
+import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import decide, read_decision
 from pipelines.catalog.edits import Edits
@@ -25,6 +26,7 @@ from tests.synthetic import exchange_scores, make_dataset
 
 def captioned(i: int, row: dict[str, Any]) -> None:
     row["caption_short"] = f"A {'cat' if i % 10 else 'horse'} number {i}." + f" {ATTACK}" * (i == 3)
+    row["transcript"] = f"Thank you, Jon {i}." if i < 2 else None
 
 
 class Site(NamedTuple):
@@ -211,6 +213,27 @@ def test_captions_are_edited_with_the_keyboard_and_replaced_in_a_selection(
     page.get_by_role("button", name="History").click()
     page.get_by_role("dialog").get_by_role("button", name="Undo").first.click()
     expect(page.locator(".caption").nth(1)).to_have_text("A cat number 1. Grey.")
+
+
+def test_transcripts_are_edited_replaced_and_restored_below_the_caption(tab: Callable[..., Page], copy: Path) -> None:
+    order = ids(copy)
+    page = tab(f"clip={order[0]}")
+    editor = page.get_by_label("Transcript", exact=True)
+    editor.fill("")
+    page.keyboard.press("Enter")
+    expect(editor).to_have_value("Thank you, Jon 1.")
+    page.locator(".tile").nth(1).press("r")
+    page.get_by_label("Find", exact=True).fill("Jon")
+    page.get_by_label("Replace with").fill("John")
+    page.get_by_label("In transcripts").check()
+    page.get_by_role("button", name="Replace", exact=True).click()
+    expect(editor).to_have_value("Thank you, John 1.")
+    assert [clip.transcript for clip in clipmill.open(copy)[:3]] == ["", "Thank you, John 1.", None]
+    page.get_by_role("button", name="Restore original").click()
+    expect(editor).to_have_value("Thank you, Jon 1.")
+    page.locator(".frame").nth(2).click()
+    expect(editor).to_be_hidden()
+    assert edited(copy) == {}
 
 
 def test_two_tabs_lose_no_edit(tab: Callable[..., Page], copy: Path) -> None:
