@@ -166,7 +166,8 @@ STAGES: dict[str, Callable[[Path], Stage]] = {
         spatial=Writer("a dog"), temporal=Writer("it runs"), merge=served("caption_merge")
     ),
 }
-EVERY = {each.loads: each for of_role in IMPLEMENTATIONS.values() for each in of_role.values()}
+OF_FRAMES = [of_role for role, of_role in IMPLEMENTATIONS.items() if role not in ("speech", "transcript")]
+EVERY = {each.loads: each for of_role in OF_FRAMES for each in of_role.values()}
 
 UNDECODABLE, STAMP, ONE_FRAME, STRIP = range(4)
 REASONS: dict[str, dict[int, str]] = {
