@@ -57,18 +57,19 @@ class Clips(catalog.Clips):
 
         Args:
             trainer: as for `clipmill export --for`.
-            options: `model`, `caption`, `trigger`, `even_motion` and `batch_size` as in that command; `lengths` in
-                frames; `size` as (width, height).
+            options: `model`, `caption`, `caption_template`, `piece_captions`, `trigger`, `even_motion` and `batch_size`
+                as in that command; `lengths` in frames; `size` or `exact_size` as (width, height).
 
         Raises:
             ValueError: the export is not possible; the message says why.
         """
         from pipelines.export.trainers.all import TRAINERS  # brings the encoders
         from pipelines.export.trainers.run import Order, export_for
+        from pipelines.job.spec.changes import job_models
 
         if trainer not in TRAINERS:
             raise ValueError(f"no trainer is called {trainer!r}; there are: {', '.join(TRAINERS)}")
-        order, target = Order(trainer, **options), os.path.expanduser(folder)
+        order, target = Order(trainer, job_models=job_models, **options), os.path.expanduser(folder)
         plan, written = export_for(self.dataset, replace(order, decision=self._decision()), target)
         absent = len(self) - len(plan.clips) + len(written.left_out) - len(plan.left_out)
         for note in [

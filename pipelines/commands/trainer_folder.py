@@ -23,12 +23,23 @@ _OPTIONS = {
     "output": click.option(
         "-o", "--output", metavar="FOLDER", help="Output folder or URL. An earlier export there is updated."
     ),
-    "model": click.option("--model", help="Model to train: wan, hunyuan-video, ... [default: the trainer's first]."),
+    "model": click.option("--model", help="Model to train: wan, minimax-h3, ... [default: the trainer's first]."),
     "caption": click.option(
         "--caption",
         metavar="WHICH",
         help="merged, short, long, spatial, temporal, none, or a list of your own (.csv, .xlsx ...) "
         "[default: the first caption that each clip has].",
+    ),
+    "caption_template": click.option(
+        "--caption-template",
+        metavar="TEXT",
+        help="Compose captions from columns, as in '{trigger}, {caption} {camera} {dialogue}'; or 'model' for the "
+        "model's ready template [default for minimax-h3, hunyuan-video-1.5 and kandinsky-5].",
+    ),
+    "piece_captions": click.option(
+        "--piece-captions/--no-piece-captions",
+        default=None,
+        help="Caption each piece of a clip with the job's captioner [default: where a template is used].",
     ),
     "trigger": click.option("--trigger", default="", metavar="WORD", help="Prefix for every caption."),
     "frames": click.option(
@@ -39,6 +50,9 @@ _OPTIONS = {
         metavar="WxH",
         help="Shards: scale and crop every clip to this size. "
         "With --for: maximum frame area [default: the model's size].",
+    ),
+    "exact_size": click.option(
+        "--exact-size", metavar="WxH", help="With --for: crop every clip to this size, and leave out smaller ones."
     ),
     "even_motion": click.option(
         "--even-motion", is_flag=True, help="Interpolate frames where the new frame rate would cause judder."
@@ -83,6 +97,7 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
     """Show or write the export. Exit code 1 if some clips could not be read."""
     # Half a second, which `clipmill decide` and its like, whose module this one belongs to, need not wait.
     from pipelines.export.trainers.run import Order, export_for, preview
+    from pipelines.job.spec.changes import job_models
 
     order = Order(
         trainer=chosen["trainer"],
@@ -95,6 +110,10 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         even_motion=chosen.get("even_motion", False),
         batch_size=chosen.get("batch_size"),
         split=chosen.get("split") or "train",
+        exact_size=parse_size(chosen.get("exact_size"), "--exact-size"),
+        caption_template=chosen.get("caption_template"),
+        piece_captions=chosen.get("piece_captions"),
+        job_models=job_models,
     )
     folder = chosen["output"] or None
     if chosen["dry_run"] or folder is None:
@@ -128,6 +147,8 @@ def as_table(plan: "Plan") -> str:
         for lengths, seconds in {plan.lengths: plan.used_s, **plan.others}.items():
             these = "  (these)" * (lengths == plan.lengths)
             lines.append(f"  --frames {','.join(map(str, lengths)):<14} {clock(seconds):>9}{these}")
+    if plan.template:
+        lines.append(f"a caption: {plan.captions(plan.clips[0])[0]}")
     lines += [f"note: {note}" for note in plan.notes]
     return "\n".join(lines)
 
@@ -138,6 +159,8 @@ def _outcome(written: "Written", folder: str) -> str:
     said += [f"{count(there)} were there"] * bool(there) + [f"{count(removed)} removed"] * bool(removed)
     if written.captions_kept:
         said.append(f"{count(written.captions_kept)} captions left as you changed them")
+    if written.uncaptioned:
+        said.append(f"{count(written.uncaptioned)} pieces could not be captioned and have their clip's caption")
     said += [f"your changed file is now {name}" for name in written.set_aside]
     return ", ".join(said)
 
@@ -150,9 +173,9 @@ def _numbers(text: str | None) -> tuple[int, ...] | None:
     return tuple(map(int, text.split(",")))
 
 
-def parse_size(text: str | None) -> tuple[int, int] | None:
+def parse_size(text: str | None, option: str = "--size") -> tuple[int, int] | None:
     if text is None:
         return None
     if not (found := re.fullmatch(r"([1-9]\d*)x([1-9]\d*)", text)):
-        raise click.BadParameter(f"{text!r}: give width and height, as in 832x480", param_hint="--size")
+        raise click.BadParameter(f"{text!r}: give width and height, as in 832x480", param_hint=option)
     return int(found[1]), int(found[2])

@@ -13,9 +13,11 @@ from pipelines.dashboard.export_dialog import Cancelled
 from pipelines.dashboard.page import background, html, part
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order, export_for, place, preview
+from pipelines.job.spec.changes import job_models
 
 _BEST, _NONE = "best available", "none: the trigger word alone"
 _AS_CUT = "any: clips as they were cut"
+_EXAMPLE = "model, or your own: {trigger}, {caption} {camera} {dialogue}"
 
 
 class TrainerDialog:
@@ -32,6 +34,9 @@ class TrainerDialog:
                 self._model = self._select("Model", [])
                 self._caption = self._select("Caption", [_BEST, *CAPTIONS, _NONE])
                 self._trigger = ui.input("Trigger word", on_change=self._look).props("outlined dense debounce=400")
+            self._template = ui.input("Caption template", placeholder=_EXAMPLE, on_change=self._look)
+            self._template.props("outlined dense debounce=400").style("width: 100%")
+            self._pieces = ui.checkbox("With a template, caption each piece anew", value=True, on_change=self._look)
             self._even = ui.checkbox("Even motion (interpolate frames)", on_change=self._look)
             self._found = html()
             self._bar = ui.linear_progress(0, show_value=False).props('aria-label="Clips written"')
@@ -57,7 +62,15 @@ class TrainerDialog:
         caption = {_BEST: None, _NONE: "none"}.get(self._caption.value, self._caption.value)
         model = None if self._model.value == _AS_CUT else self._model.value
         return Order(
-            trainer.name, self._decision, model, caption, self._trigger.value or "", even_motion=bool(self._even.value)
+            trainer.name,
+            self._decision,
+            model,
+            caption,
+            self._trigger.value or "",
+            even_motion=bool(self._even.value),
+            caption_template=(self._template.value or "").strip() or None,
+            piece_captions=None if self._pieces.value else False,
+            job_models=job_models,
         )
 
     async def _look(self) -> None:

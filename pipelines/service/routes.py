@@ -13,7 +13,7 @@ from curation.data_files import read_json, read_yaml
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order
 from pipelines.job.spec import Spec
-from pipelines.job.spec.changes import Scoring
+from pipelines.job.spec.changes import Scoring, job_models
 from pipelines.service.auth import principal_of
 from pipelines.service.exports import Export, Exports
 from pipelines.service.jobs import Job, JobError, Jobs
@@ -100,6 +100,8 @@ class ExportIn(BaseModel):
     frames: list[int] | None = Field(None, description="Lengths of the clips.", min_length=1, max_length=10)
     even_motion: bool = Field(False, description="Interpolate frames where the model's frame rate would cause judder.")
     batch_size: int | None = Field(None, description="simpletuner: smaller buckets are repeated.", ge=1)
+    caption_template: str | None = Field(None, description="Fields in braces, or model.", max_length=1000)
+    piece_captions: bool | None = Field(None, description="Caption each piece anew; null: where a template is used.")
     dry_run: bool = Field(False, description="Only report what would be exported.")
 
 
@@ -323,6 +325,9 @@ def api(jobs: Jobs) -> APIRouter:
             tuple(wanted.frames) if wanted.frames else None,
             even_motion=wanted.even_motion,
             batch_size=wanted.batch_size,
+            caption_template=wanted.caption_template,
+            piece_captions=wanted.piece_captions,
+            job_models=job_models,
         )
         return ExportOut.of(exports.plan(job, order) if wanted.dry_run else exports.start(job, order))
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import yaml
 
 from pipelines.export.trainers._destination import Destination
-from pipelines.export.trainers.target import LTX_2, WAN, WAN_5B, Bucket, Model, Trainer
+from pipelines.export.trainers.target import LTX_2, MINIMAX_H3, WAN, WAN_5B, Bucket, Model, Trainer
 
 
 def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None) -> dict[str, str]:
@@ -26,7 +26,7 @@ def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Mode
             "num_frames": bucket.frames,
             "fps": model.rate_fps,
             "shrink_video_to_frames": True,
-            "do_audio": model == LTX_2,
+            "do_audio": model in (LTX_2, MINIMAX_H3),
         }
         for bucket in buckets
     ]
@@ -35,7 +35,7 @@ def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Mode
 
 TRAINER = Trainer(
     "ai-toolkit",
-    (WAN, WAN_5B, LTX_2),
+    (WAN, WAN_5B, LTX_2, MINIMAX_H3),
     configure,
     "replace `datasets` in your ai-toolkit job with the contents of '{folder}/datasets.yaml', and start run.py",
     keeps_sound=True,

@@ -1,10 +1,13 @@
 """What a planned export does to the clips that its table of buckets does not show."""
 
+from collections.abc import Iterable
+
+from curation.scorers.transcript.words import clip_transcript
 from pipelines.export.trainers.plan import Plan, Planned
 
 
 def notes(plan: Plan, batch_size: int | None) -> list[str]:
-    """One sentence each on judder, silent audio tracks and repeated clips, where there are any."""
+    """One sentence each on judder, audio, captions and repeated clips, where there is something to say."""
     if plan.model is None:
         return []
     rate, sizes = plan.model.rate_fps, [number for number, _ in plan.buckets().values()]
@@ -22,12 +25,45 @@ def notes(plan: Plan, batch_size: int | None) -> list[str]:
             f"{silent} of {sum(sizes)} clips have no audio and get a silent track, or the trainer would skip them; "
             "to train on video alone, pass --skip-audio to preprocess.sh and remove training_strategy.audio"
         )
+    found += _audio_notes(plan, sum(sizes)) + _caption_notes(plan, sum(sizes))
     if batch_size and (small := sum(number < batch_size for number in sizes)):
         found.append(
             f"{small} of {len(sizes)} buckets are repeated to fill a batch of {batch_size}; "
             "set --batch-size to your batch size x GPUs x gradient accumulation steps"
         )
     return found
+
+
+def _audio_notes(plan: Plan, files: int) -> list[str]:
+    found, audible = [], [clip for clip in plan.clips if clip.row["has_audio"] and not clip.mute]
+    if plan.model and not plan.model.learns_silence and (without := files - _files(audible)):
+        found.append(f"{without} of {files} clips have no audio or only silence; they get no audio track")
+    untranscribed = _files(clip for clip in audible if clip_transcript(clip.row) is None)
+    if plan.template and plan.template.has_speech and untranscribed:
+        found.append(
+            f"{untranscribed} of {files} clips have audio but no transcript, so their captions lack any spoken words; "
+            "add it with clipmill score and --set models.roles.transcript=whisper_base"
+        )
+    return found
+
+
+def _caption_notes(plan: Plan, files: int) -> list[str]:
+    if plan.template is None:
+        return []
+    found = []
+    undescribed = _files(clip for clip in plan.clips if not clip.caption)
+    if "caption" in plan.template.fields and undescribed:
+        found.append(f"{undescribed} of {files} captions do not describe the scene, as their clips have no caption")
+    if anew := sum(not piece.is_whole for clip in plan.clips if clip.anew for piece in clip.pieces(plan.model)):
+        found.append(
+            f"{anew} of {files} clips are pieces of a longer one and get their own caption from the job's captioner; "
+            "--no-piece-captions skips that"
+        )
+    return found
+
+
+def _files(clips: Iterable[Planned]) -> int:
+    return sum(len(clip.stretches) for clip in clips)
 
 
 def _juddering(clip: Planned, rate_fps: int) -> int:

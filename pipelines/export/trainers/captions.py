@@ -39,6 +39,13 @@ def captioner(which: str | None, trigger: str = "") -> Captioner:
     return caption
 
 
+def generated_kind(which: str | None, row: Mapping[str, Any]) -> str | None:
+    """The kind of the caption that `which` gives this clip, if a captioner wrote it and nobody has edited it."""
+    kinds = CAPTIONS if which is None else [which] if which in CAPTIONS else []
+    kind = next((each for each in kinds if row.get(f"caption_{each}")), None)
+    return None if kind == "source" or row.get(EDITED) else kind
+
+
 def _chosen(which: str | None) -> Callable[[Mapping[str, Any]], str | None]:
     if which is None:
         return clip_caption

@@ -3,6 +3,7 @@
 https://github.com/tdrussell/diffusion-pipe/blob/main/examples/dataset.toml, and cosmos_dataset.toml beside it for
 `size_buckets`. It resamples frames to the model's rate, drops clips shorter than the shortest bucket, and takes a file
 of the folder that is no caption for a picture: so nothing else lies there.
+It trains on audio for MiniMax-H3 (models/minimax_h3.py), but not for LTX-2 (models/ltx2.py).
 """
 
 import json
@@ -10,16 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from pipelines.export.trainers._destination import Destination
-from pipelines.export.trainers.target import (
-    HUNYUAN_VIDEO,
-    LTX_2,
-    LTX_VIDEO,
-    WAN,
-    WAN_5B,
-    Bucket,
-    Model,
-    Trainer,
-)
+from pipelines.export.trainers.target import Bucket, Model, Trainer, _models
 
 
 def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None) -> dict[str, str]:
@@ -34,7 +26,7 @@ def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Mode
 
 TRAINER = Trainer(
     "diffusion-pipe",
-    (WAN, WAN_5B, HUNYUAN_VIDEO, LTX_2, LTX_VIDEO),
+    _models("wan", "wan-5b", "hunyuan-video", "ltx-2", "ltx-video", "hunyuan-video-1.5", "minimax-h3"),
     configure,
     'set dataset = "{folder}/dataset.toml" in diffusion-pipe\'s configuration, and start train.py',
 )

@@ -5,8 +5,10 @@ learns long motion only from long clips. A few lengths are enough: each is one m
 """
 
 from collections import Counter
-from itertools import combinations
+from collections.abc import Sequence
+from itertools import accumulate, combinations
 
+from curation.clips.clip import Stretch
 from pipelines.export.trainers.target import Model
 
 MOST = 3
@@ -24,6 +26,19 @@ def pack(frames: int, lengths: Lengths) -> list[int]:
         number, frames = divmod(frames, length)
         pieces += [length] * number
     return pieces
+
+
+def placed(pieces: Sequence[int], frames: int, words: Sequence[tuple[float, float]] = ()) -> tuple[Stretch, ...]:
+    """Pieces of these lengths in a row, in the middle of a clip; or where they cut least into its spoken words, which
+    are given as (start, end) in frames."""
+    edges, spare = list(accumulate(pieces, initial=0)), frames - sum(pieces)
+
+    def cost(shift: int) -> tuple[int, int]:
+        depth = sum(max(0, min(shift + edge - start, end - shift - edge)) for edge in edges for start, end in words)
+        return round(depth), abs(shift - spare // 2)
+
+    shift = min(range(spare + 1), key=cost) if words else spare // 2
+    return tuple(Stretch(shift + start, length) for start, length in zip(edges, pieces, strict=False))
 
 
 def kept(clips: Counter[int], lengths: Lengths) -> int:
@@ -48,14 +63,14 @@ def extend(clips: Counter[int], model: Model, known: Lengths) -> Lengths:
     total = sum(frames * number for frames, number in clips.items())
     if 20 * (kept(clips, choose(clips, model)) - kept(clips, known)) < total:
         return known
-    others = (tuple(sorted({*known, length})) for length in range(model.shortest, model.longest + 1, model.frame_step))
+    others = (tuple(sorted({*known, length})) for length in model.lengths)
     return max(others, key=lambda lengths: (kept(clips, lengths), lengths))
 
 
 def _sets(clips: Counter[int], model: Model, number: int) -> list[Lengths]:
     """The sets of so many lengths with the longest one that enough clips reach."""
-    allowed = range(model.shortest, model.longest + 1, model.frame_step)
+    allowed = model.lengths
     reached = [n for n in allowed if sum(k for frames, k in clips.items() if frames >= n) >= _REACH * clips.total()]
     longest = max(reached, default=model.shortest)
-    shorter = range(model.shortest, longest, model.frame_step)
+    shorter = [length for length in allowed if length < longest]
     return [(*others, longest) for others in combinations(shorter, number - 1)]

@@ -2,6 +2,7 @@
 
 https://github.com/kohya-ss/musubi-tuner/blob/main/docs/dataset_config.md. It takes every frame of a clip for one at the
 model's rate, enlarges what is smaller than `resolution`, and wants a cache folder of its own for each data set.
+For MiniMax-H3 it reads the audio inside the clips, and trains only at `batch_size = 1` (docs/minimax_h3.md).
 """
 
 import json
@@ -9,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from pipelines.export.trainers._destination import Destination
-from pipelines.export.trainers.target import HUNYUAN_VIDEO, WAN, Bucket, Model, Trainer
+from pipelines.export.trainers.target import Bucket, Model, Trainer, _models
 
 
 def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None) -> dict[str, str]:
@@ -27,7 +28,7 @@ def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Mode
 
 TRAINER = Trainer(
     "musubi-tuner",
-    (WAN, HUNYUAN_VIDEO),
+    _models("wan", "hunyuan-video", "hunyuan-video-1.5", "kandinsky-5", "minimax-h3"),
     configure,
     "give --dataset_config '{folder}/dataset.toml' to musubi-tuner's scripts that cache latents and text, and train",
 )

@@ -3,20 +3,23 @@
 import math
 import shlex
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import accumulate
 from typing import Any, NamedTuple
 
 from curation.clips.clip import Stretch
 from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
-from curation.dataset.schema import CAPTIONS
+from curation.dataset.schema import CAPTIONS, clip_caption
+from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.missing_captions import caption_command, missing_captions_note
 from pipelines.export.kept import Kept, open_kept
-from pipelines.export.trainers import sizes
+from pipelines.export.trainers import _framing, sizes
+from pipelines.export.trainers._shared_sizes import Sizing
+from pipelines.export.trainers._template import Piece, Template
 from pipelines.export.trainers.captions import Captioner
-from pipelines.export.trainers.lengths import MOST, Lengths, choose, extend, kept, pack
+from pipelines.export.trainers.lengths import MOST, Lengths, choose, extend, kept, pack, placed
 from pipelines.export.trainers.sizes import Size
 from pipelines.export.trainers.target import AS_CUT, Bucket, Model
 
@@ -25,7 +28,10 @@ _COLUMNS = (
     *COLUMNS,
     *(f"caption_{kind}" for kind in (*CAPTIONS, "edited")),
 )
+_OPTIONAL_COLUMNS = (*_framing.COLUMNS, "loudness", *(f"caption_{kind}_model" for kind in CAPTIONS))
+_NO_CAPTION = "no caption"
 _ENOUGH = 0.01  # of a frame: durations are sums of rounded numbers
+_SILENT_LUFS = -70  # the `loudness` of a track on which nothing is heard
 
 
 @dataclass(frozen=True)
@@ -41,17 +47,29 @@ class Planned:
     """It has no audio, and gets a silent track."""
     label: str = ""
     """Ends the names of its files: `Model.label`."""
+    mute: bool = False
+    """Its audio is silent, and is removed."""
+    anew: str | None = None
+    """The kind of caption that is written anew for each piece that shows only a part of it."""
 
     def delivery(self, model: Model | None, audio: Audio) -> Delivery:
         """What makes its files."""
         if model is None:
             return self._repaired
-        wanted = OutputFormat("h264", self.size, model.rate_fps, self.even_motion, audio=audio)
+        wanted = OutputFormat("h264", self.size, model.rate_fps, self.even_motion, audio="drop" if self.mute else audio)
         return replace(self._repaired, format=wanted, pieces=self.stretches)
 
     @property
     def _repaired(self) -> Delivery:
         return self.row.get("_delivery") or plan_delivery(self.row, None)
+
+    def pieces(self, model: Model | None) -> list[Piece]:
+        """What each of its files shows."""
+        if model is None:
+            return [_whole(self.row)]
+        height = self._repaired.box.middle(self.size).height
+        ranges = [(each.start, each.start + each.frames) for each in self.stretches]
+        return [Piece(self.row, start / model.rate_fps, end / model.rate_fps, height) for start, end in ranges]
 
     @property
     def files(self) -> list[tuple[str, Bucket]]:
@@ -63,7 +81,7 @@ class Planned:
             clip_id += f"-crop{repaired.key}"
         if not self.stretches:
             return [(clip_id, AS_CUT)]
-        kind = "-even" * self.even_motion + "-silent" * self.silent + self.label
+        kind = "-even" * self.even_motion + "-silent" * self.silent + "-mute" * self.mute + self.label
         return [(f"{clip_id}-{each.start:04d}{kind}", Bucket(*self.size, each.frames)) for each in self.stretches]
 
 
@@ -89,6 +107,18 @@ class Plan:
     """Seconds that other lengths would keep."""
     notes: list[str] = field(default_factory=list)
     """What to know before training on it, one sentence each."""
+    sizing: Sizing | None = None
+    """None if clips are copied, or if each shape has its own size, as in the folders of earlier releases."""
+    template: Template | None = None
+    """Composes each file's caption; `Planned.caption` is then only its `{caption}`."""
+    captioners: Mapping[str, Choice] = field(default_factory=dict)
+    """By role, the models that write `Planned.anew`."""
+
+    def captions(self, clip: Planned) -> list[str]:
+        """Of the clip's files, before any is captioned anew."""
+        if self.template is None:
+            return [clip.caption] * len(clip.files)
+        return [self.template.caption(piece, clip.caption) for piece in clip.pieces(self.model)]
 
     def buckets(self) -> dict[Bucket, tuple[int, float]]:
         """Number and seconds of the pieces in each bucket, the largest and longest first."""
@@ -129,6 +159,8 @@ def plan(
     size: Size | None = None,
     known: Collection[Bucket] = (),
     split: str = "train",
+    sizing: Sizing | None = None,
+    template: Template | None = None,
 ) -> Plan:
     """Plan the export of a decision's clips for a model; for none, as they were cut.
 
@@ -137,35 +169,48 @@ def plan(
         size: (width, height) whose area no clip exceeds; the model's when None.
         known: buckets of an earlier export, whose lengths and sizes are kept to where they fit.
         split: of a decision with a validation split; the other one is left out.
+        sizing: in place of `size`. Without it, known buckets are taken for those of an earlier release.
+        template: composes the captions; `caption` gives its `{caption}`.
 
     Raises:
         DatasetError: there is no such decision, or no clip of it can be exported: which, and what to do.
     """
     exported = open_kept(dataset, decision)
-    rows = _rows(exported, split)
-    found = Plan(model, notes=exported.warnings())
+    stored = exported.clips.columns
+    columns = [name for name in _OPTIONAL_COLUMNS if name in stored]
+    rows = _rows(exported, split, [*columns, *(template.columns(stored) if template else ())])
+    found = Plan(model, notes=exported.warnings(), template=template)
     captioned = []
     for row in rows:
+        text = caption(row)
         if row["_split"] != split:
             found.left_out.append(_left_out(row, row["duration_s"], f"in the {row['_split']} split"))
-        elif text := caption(row):
+        elif template.caption(_whole(row), text) if template else text:
             captioned.append((row, text))
         else:
-            found.left_out.append(_left_out(row, row["duration_s"], "no caption"))
+            found.left_out.append(_left_out(row, row["duration_s"], _NO_CAPTION))
     if not captioned:
         raise DatasetError(
-            f"no clip that {decision!r} keeps has such a caption. Generate captions (clipmill score "
-            f"{shlex.quote(str(dataset))} --set models.profile=small), give a list of your own "
+            f"no clip that {decision!r} keeps has such a caption. Generate captions "
+            f"({shlex.join(caption_command(dataset, decision))}), give a list of your own "
             "(--caption FILE.csv), or train on a trigger word alone (--caption none --trigger WORD)"
         )
+    left_out = {each.clip_id for each in found.left_out if each.reason == _NO_CAPTION}
+    if missing := sum(row["clip_id"] in left_out and not clip_caption(row) for row in rows):
+        found.notes.append(missing_captions_note(dataset, decision, missing))
     if model is None:
         found.clips = [Planned(row, text, (row["width"], row["height"])) for row, text in captioned]
     else:
+        found.sizing = sizing or (None if known else Sizing(size or model.size))
         _cut(found, captioned, model, lengths, size or model.size, known)
     return found
 
 
-def _rows(exported: Kept, split: str) -> list[dict[str, Any]]:
+def _whole(row: Mapping[str, Any]) -> Piece:
+    return Piece(row, 0.0, row["duration_s"], row["height"])
+
+
+def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, Any]]:
     """The kept clips in order of their ids, in the size and rate that their `_delivery` gives."""
     decision, limit = exported.record["name"], exported.clips.crop_limit
     if not len(exported.clips):
@@ -174,7 +219,7 @@ def _rows(exported: Kept, split: str) -> list[dict[str, Any]]:
         )
     rows = []
     for side, clips in (exported.splits() or {"train": exported.clips}).items():
-        for row in clips.to_arrow(_COLUMNS).to_pylist():
+        for row in clips.to_arrow(list(dict.fromkeys([*_COLUMNS, *columns]))).to_pylist():
             delivery = plan_delivery(row, limit)
             rows.append(row | delivery.columns() | {"_delivery": delivery, "_split": side})
     if not any(row["_split"] == split for row in rows):
@@ -193,35 +238,64 @@ def _cut(
     """Choose sizes and lengths, and cut every clip into pieces."""
     frames = {row["clip_id"]: int(row["duration_s"] * model.rate_fps + _ENOUGH) for row, _ in clips}
     counts, longest = Counter(frames.values()), max(frames.values())
-    amounts: Counter[Size] = Counter()
-    for row, _ in clips:
-        amounts[row["width"], row["height"]] += frames[row["clip_id"]]
-    chosen = sizes.choose(amounts, math.prod(size), model.size_step_px, dict.fromkeys(each[:2] for each in known))
     if lengths is None:
         lengths = extend(counts, model, _lengths(known)) if known else choose(counts, model)
     found.lengths = tuple(length for length in lengths if length <= longest)
-    if not found.lengths or not chosen:
+    if not found.lengths or all(min(row["width"], row["height"]) < model.size_step_px for row, _ in clips):
         raise DatasetError(_too_small(len(clips), longest, lengths[0], model))
+    shapes = {row["clip_id"]: ((row["width"], row["height"]), frames[row["clip_id"]]) for row, _ in clips}
+    if found.sizing is None:
+        chosen = _own_sizes(shapes, size, model, known)
+    else:
+        long_enough = {name: shape for name, shape in shapes.items() if shape[1] >= found.lengths[0]}
+        chosen = found.sizing.assign(long_enough, model.size_step_px)
     shortest = f"shorter than {found.lengths[0]} frames ({found.lengths[0] / model.rate_fps:.1f} s)"
-    if lengths[0] == model.shortest:
+    if lengths[0] == model.shortest and not model.only_lengths:
         shortest += "; --frames takes shorter ones"
     for row, text in clips:
-        held, its_size = frames[row["clip_id"]], chosen.get((row["width"], row["height"]))
-        pieces = pack(held, found.lengths)
-        spare = held - sum(pieces)
-        if its_size is None:
-            found.left_out.append(_left_out(row, row["duration_s"], f"smaller than {model.size_step_px} pixels"))
+        its_size = chosen.get(row["clip_id"], shortest)
+        pieces = pack(frames[row["clip_id"]], found.lengths)
+        if isinstance(its_size, str):
+            found.left_out.append(_left_out(row, row["duration_s"], its_size))
         elif not pieces:
             found.left_out.append(_left_out(row, row["duration_s"], shortest))
         else:
-            starts = accumulate(pieces, initial=spare // 2)
-            stretches = tuple(Stretch(start, length) for start, length in zip(starts, pieces, strict=False))
-            found.clips.append(Planned(row, text, its_size, stretches, label=model.label))
-            if spare:
-                found.left_out.append(_left_out(row, spare / model.rate_fps, "trimmed at both ends to fit the lengths"))
+            _add(found, model, Planned(row, text, its_size, label=model.label), pieces, frames[row["clip_id"]])
+    if not found.clips:
+        raise DatasetError(f"all {len(clips)} clips are left out: {'; '.join(found.reasons())}")
     sets = {choose(counts, model, most) for most in range(1, MOST + 1)} | {(model.longest,)}
     for other in sorted(sets - {found.lengths}, key=lambda each: (len(each), each)):
         found.others[other] = kept(counts, other) / model.rate_fps
+
+
+def _own_sizes(
+    clips: Mapping[str, tuple[Size, int]], size: Size, model: Model, known: Collection[Bucket]
+) -> dict[str, Size | str]:
+    """As `Sizing.assign`, for the folder of an earlier release, whose files so stay as they are."""
+    amounts: Counter[Size] = Counter()
+    for shape, frames in clips.values():
+        amounts[shape] += frames
+    chosen = sizes.choose(amounts, math.prod(size), model.size_step_px, dict.fromkeys(each[:2] for each in known))
+    return {name: chosen.get(shape, f"smaller than {model.size_step_px} pixels") for name, (shape, _) in clips.items()}
+
+
+def _add(found: Plan, model: Model, clip: Planned, pieces: list[int], frames: int) -> None:
+    """Add a clip of so many frames, cut to these lengths."""
+    row = clip.row
+    if found.sizing is not None:
+        row = {**row, "_delivery": _framing.framed(row["_delivery"], row, clip.size)}
+    avoids_words = model.keeps_audio and model.template_is_default  # the pieces of released models stay in place
+    words = (row.get("transcript_words") or ()) if avoids_words else ()
+    spoken = [(word["start_s"] * model.rate_fps, word["end_s"] * model.rate_fps) for word in words]
+    is_silent = row.get("loudness") is not None and row["loudness"] <= _SILENT_LUFS
+    clip = replace(clip, row=row, stretches=placed(pieces, frames, spoken), mute=is_silent and not model.learns_silence)
+    if spare := frames - sum(pieces):
+        found.left_out.append(_left_out(row, spare / model.rate_fps, "trimmed at both ends to fit the lengths"))
+    captioned = tuple(each for each, text in zip(clip.stretches, found.captions(clip), strict=True) if text)
+    if lost := sum(pieces) - sum(each.frames for each in captioned):
+        found.left_out.append(_left_out(row, lost / model.rate_fps, _NO_CAPTION))
+    if captioned:
+        found.clips.append(replace(clip, stretches=captioned))
 
 
 def _lengths(buckets: Collection[Bucket]) -> Lengths:
@@ -234,10 +308,10 @@ def _too_small(clips: int, longest: int, shortest: int, model: Model) -> str:
         f"all {clips} clips are smaller than {model.size_step_px} pixels or shorter than {shortest} frames "
         f"({shortest / model.rate_fps:.1f} s at {model.rate_fps} fps); the longest has {longest}"
     )
-    if longest > model.frame_step:
+    if longest > model.frame_step and not model.only_lengths:
         return f"{said}: --frames {model.fitting(longest)} takes it"
     return f"{said}: cut longer clips (clips.min in the job's spec)"
 
 
-def _left_out(row: dict[str, Any], seconds: float, reason: str) -> LeftOut:
+def _left_out(row: Mapping[str, Any], seconds: float, reason: str) -> LeftOut:
     return LeftOut(row["clip_id"], row["source_uri"], row["start_s"], round(seconds, 3), reason)

@@ -6,17 +6,21 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, check_name
 from pipelines.export.trainers._notes import notes
+from pipelines.export.trainers._piece_captions import roles_for
+from pipelines.export.trainers._shared_sizes import Sizing
+from pipelines.export.trainers._template import OF_MODEL, Template
 from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.captions import captioner
+from pipelines.export.trainers.captions import captioner, generated_kind
 from pipelines.export.trainers.lengths import Lengths
 from pipelines.export.trainers.locations import remember
 from pipelines.export.trainers.plan import Plan, plan
 from pipelines.export.trainers.sizes import Size
 from pipelines.export.trainers.target import Model, Trainer
-from pipelines.export.trainers.write import Written, open_folder, write
+from pipelines.export.trainers.write import Record, Written, open_folder, write
 
 
 @dataclass(frozen=True)
@@ -39,6 +43,14 @@ class Order:
     """Clips per optimizer step, for a trainer that stops on a smaller bucket."""
     split: str = "train"
     """Of a decision with a validation split."""
+    exact_size: Size | None = None
+    """(width, height) of every clip, in place of `size`."""
+    caption_template: str | None = None
+    """A text with `{fields}`, or `model` for the model's ready one."""
+    piece_captions: bool | None = None
+    """Caption each piece of a clip anew; by default where a template is used."""
+    job_models: Callable[[Dataset], Mapping[str, Choice]] | None = None
+    """Gives the models of the dataset's job by role, for `piece_captions`: `pipelines.job.spec.changes.job_models`."""
 
 
 def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> Plan:
@@ -49,8 +61,13 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         DatasetError: the order cannot be met: why, and what to do.
     """
     trainer, model = _trainer(order), model_of(order)
-    known = open_folder(folder, trainer, model.name if model else None).buckets if folder else []
-    caption = captioner(order.caption, order.trigger)
+    name = model.name if model else None
+    record = open_folder(folder, trainer, name) if folder else Record(trainer.name, name)
+    template = _template(order, model)
+    if template is None:
+        caption = captioner(order.caption, order.trigger)
+    else:
+        caption = captioner(order.caption) if order.caption != "none" else lambda row: ""
     found = plan(
         dataset,
         order.decision,
@@ -58,13 +75,17 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         caption,
         lengths=_lengths(order, model),
         size=order.size,
-        known=known,
+        known=record.buckets,
         split=order.split,
+        sizing=_sizing(order, model, record) if model else None,
+        template=template,
     )
     found.clips = [
         replace(clip, even_motion=order.even_motion, silent=trainer.needs_audio and not clip.row["has_audio"])
         for clip in found.clips
     ]
+    if template and "caption" in template.fields and order.piece_captions is not False:
+        _plan_piece_captions(found, dataset, order)
     found.notes = [*notes(found, trainer.batch_size), *found.notes]
     return found
 
@@ -114,13 +135,67 @@ def _trainer(order: Order) -> Trainer:
     return replace(trainer, batch_size=order.batch_size, configure=partial(configure, batch_size=order.batch_size))
 
 
+def _template(order: Order, model: Model | None) -> Template | None:
+    """None for the caption with the trigger word before it, which models of earlier releases get unless asked."""
+    text = order.caption_template
+    if text is None and model and model.template_is_default:
+        text = OF_MODEL
+    if text is None and order.piece_captions:
+        text = "{caption}"
+    if text is None:
+        return None
+    return Template(text, model, order.trigger, needs_content=not (order.caption == "none" and order.trigger.strip()))
+
+
+def _plan_piece_captions(found: Plan, dataset: Dataset, order: Order) -> None:
+    """Mark the clips with a generated caption and a piece that it may not fit, if the job has the model for it."""
+    kinds = {
+        place: kind
+        for place, clip in enumerate(found.clips)
+        if (kind := generated_kind(order.caption, clip.row))
+        and not all(piece.is_whole for piece in clip.pieces(found.model))
+    }
+    choices = order.job_models(dataset) if kinds and order.job_models else {}
+    roles = {kind: roles_for(kind, choices) for kind in set(kinds.values())}
+    found.captioners = {role: choices[role] for needed in roles.values() for role in needed}
+    for place, kind in kinds.items():
+        if roles[kind]:
+            found.clips[place] = replace(found.clips[place], anew=kind)
+    if order.piece_captions and kinds and not found.captioners:
+        raise DatasetError(f"--piece-captions: the job of {dataset} has no captioner; see models.roles in its job.yaml")
+
+
+def _sizing(order: Order, model: Model, record: Record) -> Sizing | None:
+    """What is asked, else what the folder was written with; None for the folder of an earlier release."""
+    if order.exact_size is not None:
+        step = model.size_step_px
+        if order.size is not None:
+            raise DatasetError("give --size or --exact-size, not both")
+        if any(side < step or side % step for side in order.exact_size):
+            near = "x".join(str(max(step, side // step * step)) for side in order.exact_size)
+            raise DatasetError(f"--exact-size: {order.trainer} takes multiples of {step} for {model.name}: try {near}")
+        return Sizing(order.exact_size, exact=True)
+    if not record.files:
+        return Sizing(order.size or model.size)
+    if not record.sizing:
+        return None
+    earlier = Sizing.parse(record.sizing)
+    asked = Sizing(order.size) if order.size else earlier
+    return replace(asked, placed=record.sizes) if asked == earlier else asked
+
+
 def _lengths(order: Order, model: Model | None) -> Lengths | None:
     """The lengths that are asked for, if the model takes them."""
-    if order.lengths is None and order.size is None and not order.even_motion:
+    if order.lengths is None and order.size is None and order.exact_size is None and not order.even_motion:
         return None
     if model is None:
         raise DatasetError(f"{order.trainer} copies clips as they were cut; name a model (--model) to convert them")
     for frames in order.lengths or ():
+        if model.only_lengths and frames not in model.only_lengths:
+            raise DatasetError(
+                f"{model.name} takes clips of {model.frame_step}n+{model.extra_frames} frames, not of {frames}: "
+                f"with {order.trainer}, choose from {', '.join(map(str, model.only_lengths))}"
+            )
         if frames <= 1 or model.fitting(frames) != frames:
             near = max(model.fitting(frames), model.frame_step + 1)
             raise DatasetError(

@@ -14,24 +14,19 @@ from pathlib import Path
 from typing import Any
 
 from pipelines.export.trainers._destination import Destination
-from pipelines.export.trainers.target import (
-    HUNYUAN_VIDEO,
-    LTX_2,
-    LTX_VIDEO,
-    WAN,
-    WAN_5B,
-    Bucket,
-    Model,
-    Trainer,
-    captioned,
-)
+from pipelines.export.trainers.target import LTX_2, WAN, Bucket, Model, Trainer, _models, captioned
 
 _BATCH_SIZE = 4  # its default train_batch_size
 _AUDIO = {
-    "auto_split": True,
-    "allow_zero_audio": True,
-}  # the second: silence for a clip without audio
+    "ltx-2": {"auto_split": True, "allow_zero_audio": True},  # the second: silence for a clip without audio
+    "minimax-h3": {"auto_split": True, "sample_rate": 32000},  # that of its audio VAE; the default is 16000
+}
 _LTX_2 = replace(LTX_2, rate_fps=25, keeps_audio=True, label="-25fps")
+_ALIGNED_TO_64 = (
+    *_models("wan-5b", "hunyuan-video"),
+    _LTX_2,
+    *_models("ltx-video", "hunyuan-video-1.5", "kandinsky-5", "minimax-h3"),
+)
 
 
 def configure(
@@ -56,7 +51,7 @@ def configure(
         for bucket in buckets
     ]
     if model is not None and model.keeps_audio:
-        entries = [entry | {"audio": _AUDIO} for entry in entries]
+        entries = [entry | {"audio": _AUDIO[model.name]} for entry in entries]
     text = {"id": "text-embeds", "type": "local", "dataset_type": "text_embeds", "default": True}
     entries.append(text | {"cache_dir": str(folder / "cache/text")})
     return {"multidatabackend.json": json.dumps(entries, indent=2, ensure_ascii=False) + "\n"}
@@ -64,10 +59,7 @@ def configure(
 
 TRAINER = Trainer(
     "simpletuner",
-    (
-        replace(WAN, size_step_px=32),
-        *(replace(model, size_step_px=64) for model in (WAN_5B, HUNYUAN_VIDEO, _LTX_2, LTX_VIDEO)),
-    ),
+    (replace(WAN, size_step_px=32), *(replace(model, size_step_px=64) for model in _ALIGNED_TO_64)),
     configure,
     'set data_backend_config to "{folder}/multidatabackend.json" in SimpleTuner\'s configuration, and train',
     batch_size=_BATCH_SIZE,

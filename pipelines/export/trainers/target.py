@@ -29,6 +29,11 @@ AS_CUT = Bucket(0, 0, 0)
 """Where clips go that keep their sizes and lengths."""
 
 
+PLAIN_TEMPLATE = "{trigger}, {caption} {shot} {camera}"
+"""As in the prompt guides of Wan, HunyuanVideo and LTX: subject, action and scene, then shot and camera."""
+QUOTED_DIALOGUE = ('Someone says: "{words}"', 'Someone says in {language}: "{words}"')
+
+
 @dataclass(frozen=True)
 class Model:
     """What a video model takes."""
@@ -36,7 +41,7 @@ class Model:
     name: str
     rate_fps: int
     frame_step: int
-    """A clip has a multiple of this and one frame, as the model's VAE compresses time."""
+    """A clip has a multiple of this and `extra_frames` more, as the model's VAE compresses time."""
     size_step_px: int
     """What width and height are multiples of."""
     longest: int
@@ -47,15 +52,33 @@ class Model:
     """Even with a trainer that drops the audio for its other models."""
     label: str = ""
     """Ends the names of its files, where an earlier release wrote other content under the plain names."""
+    extra_frames: int = 1
+    only_lengths: tuple[int, ...] = ()
+    """All that it takes, where not every length of the right form will do."""
+    learns_silence: bool = True
+    """False if its trainers leave a clip without audio out of the audio loss: a silent track is then removed."""
+    template: str = PLAIN_TEMPLATE
+    """The ready `--caption-template`."""
+    template_is_default: bool = False
+    """Only for models that no release has exported without one."""
+    dialogue: tuple[str, str] = QUOTED_DIALOGUE
+    """`{dialogue}` if the language is unknown, and if it is known."""
 
     def fitting(self, frames: int) -> int:
         """The longest length that a clip of so many frames has; 1 is a picture."""
-        return frames - (frames - 1) % self.frame_step
+        return frames - (frames - self.extra_frames) % self.frame_step
+
+    @property
+    def lengths(self) -> Sequence[int]:
+        """Those that the export chooses from."""
+        return self.only_lengths or range(self.shortest, self.longest + 1, self.frame_step)
 
     @property
     def shortest(self) -> int:
         """Frames of the shortest clips that are made unless asked for: at least two seconds. A shorter piece shows
         hardly any motion, and counts as much as a long one in training."""
+        if self.only_lengths:
+            return self.only_lengths[0]
         return self.fitting(2 * self.rate_fps + self.frame_step - 1)
 
 
@@ -65,8 +88,33 @@ WAN = Model("wan", 16, 4, 16, 81, (832, 480))  # 2.1, and 2.2 with 14 billion pa
 WAN_5B = Model("wan-5b", 24, 4, 32, 121, (1280, 704))  # 2.2's small one, with a VAE of its own
 HUNYUAN_VIDEO = Model("hunyuan-video", 24, 4, 16, 129, (960, 544))
 LTX_VIDEO = Model("ltx-video", 25, 8, 32, 121, (768, 512))
-LTX_2 = Model("ltx-2", 24, 8, 32, 121, (960, 544))
-MODELS = (WAN, WAN_5B, HUNYUAN_VIDEO, LTX_2, LTX_VIDEO)
+LTX_2 = Model("ltx-2", 24, 8, 32, 121, (960, 544), template=f"{PLAIN_TEMPLATE} {{dialogue}}")
+HUNYUAN_VIDEO_1_5 = Model("hunyuan-video-1.5", 24, 4, 16, 121, (848, 480), template_is_default=True)
+KANDINSKY_5 = Model("kandinsky-5", 24, 4, 16, 121, (768, 512), template_is_default=True)
+# Its prompt guide has two more fields, overall_soundscape and non_diegetic_music. Nothing measures those, and "N/A"
+# would claim silence.
+MINIMAX_H3 = Model(
+    "minimax-h3",
+    rate_fps=24,
+    frame_step=17,
+    size_step_px=32,
+    longest=345,
+    size=(1344, 768),
+    keeps_audio=True,
+    extra_frames=5,
+    only_lengths=tuple(range(124, 346, 17)),
+    learns_silence=False,
+    template=f"integrated_multimodal_description: [Shot 1] {PLAIN_TEMPLATE} {{dialogue}}",
+    template_is_default=True,
+    dialogue=("A speaker (S1) says: <d>{words}</d>", "A speaker (S1) says: <d>[{language}] {words}</d>"),
+)
+MODELS = (WAN, WAN_5B, HUNYUAN_VIDEO, LTX_2, LTX_VIDEO, HUNYUAN_VIDEO_1_5, KANDINSKY_5, MINIMAX_H3)
+
+
+def _models(*names: str) -> tuple[Model, ...]:
+    """The models of these names, in this order."""
+    by_name = {model.name: model for model in MODELS}
+    return tuple(by_name[name] for name in names)
 
 
 def captioned(folder: Path | Destination, buckets: Sequence[Bucket]) -> list[tuple[str, str]]:

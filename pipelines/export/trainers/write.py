@@ -7,7 +7,7 @@
 
 The record comes before the clips, so that whatever stops the work, the next run knows which files are the export's: it
 writes what is missing, and removes what the decision no longer keeps. Nothing else in the folder is touched, nor is a
-caption that a person has changed; it goes along when its clip is cut to other lengths.
+caption that a person has changed; it goes along when its clip is cut to other lengths, unless it holds spoken words.
 """
 
 import csv
@@ -29,7 +29,10 @@ from pipelines.catalog.media import clip_media
 from pipelines.catalog.spreadsheet import cells
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._input_columns import write_input_columns
+from pipelines.export.trainers._piece_captions import PieceCaptions
+from pipelines.export.trainers._shared_sizes import Sizing
 from pipelines.export.trainers.plan import LeftOut, Plan, Planned
+from pipelines.export.trainers.sizes import Size
 from pipelines.export.trainers.target import AS_CUT, Bucket, Trainer
 from workers.tasks import each, threads
 
@@ -43,17 +46,25 @@ class Record:
     trainer: str
     model: str | None
     files: dict[str, dict[str, str]] = field(default_factory=dict)
-    """By the name of a clip without its suffix: the data set that it is from, and a mark of the caption as written."""
+    """By the name of a clip without its suffix: the data set that it is from, a mark of the caption as written,
+    and any caption of the piece itself with the models that wrote it."""
     own: dict[str, str] = field(default_factory=dict)
     """Marks of the trainer's own files as written."""
     version: int = 1
     """Of this record's own format."""
+    sizing: str = ""
+    """The `Sizing` of its clips; empty if they are copies, or if an earlier release chose their sizes."""
 
     @property
     def buckets(self) -> list[Bucket]:
         """Those that have a clip, the largest and longest first."""
         names = {name.partition("/")[0] for name in self.files}
         return sorted((_bucket(name) for name in names), reverse=True)
+
+    @property
+    def sizes(self) -> dict[str, Size]:
+        """Of each clip, by its id."""
+        return {_clip_id(name): _bucket(name.partition("/")[0])[:2] for name in self.files}
 
 
 @dataclass
@@ -68,6 +79,8 @@ class Written:
     set_aside: list[str] = field(default_factory=list)
     """Files of the trainer that a person has changed, under their new names."""
     left_out: list[LeftOut] = field(default_factory=list)
+    uncaptioned: int = 0
+    """Pieces that have the caption of their clip, because the captioner failed on them."""
 
 
 def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Record:
@@ -83,7 +96,9 @@ def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Reco
             there = Record(**json.loads(text))
             if there.version != 1:
                 raise ValueError
-        except (ValueError, TypeError):
+            if there.sizing:
+                Sizing.parse(there.sizing)
+        except (ValueError, TypeError, AttributeError):
             raise DatasetError(f"{folder}/{_RECORD} is damaged, or of a later version: use a new folder") from None
     if there is None:
         if other := out.entries():
@@ -111,17 +126,19 @@ def write(
     """
     record = open_folder(folder, trainer, plan.model.name if plan.model else None)
     out = Destination(folder)
+    pieces = PieceCaptions(plan, record.files)
     out.prepare()
+    record.sizing = str(plan.sizing or "")
     source, done = dataset.storage.url(), Written(left_out=list(plan.left_out))
     before = dict(record.files)
-    changed = _changed(out, before)
+    changed = _changed(out, before, plan)
     wanted = {f"{bucket.name}/{name}": clip for clip in plan.clips for name, bucket in clip.files}
     record.files |= {name: before.get(name, {}) | {"dataset": source} for name in wanted}
     _save(out, record)
     here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     missing = [clip for clip in plan.clips if any(f"{bucket.name}/{name}" not in here for name, bucket in clip.files)]
     show(len(plan.clips) - len(missing), len(plan.clips))
-    common = replace(plan, clips=[], left_out=[]), dataset.storage.uri, trainer, out.storage.uri
+    common = Plan(plan.model), dataset.storage.uri, trainer, out.storage.uri
     calls = ((clip, *common, here & {f"{bucket.name}/{name}" for name, bucket in clip.files}) for clip in missing)
     with closing(each(_write_task, calls, local_threads=threads())) as results:
         for number, failed in enumerate(results, len(plan.clips) - len(missing) + 1):
@@ -131,13 +148,17 @@ def write(
     present = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     for name in wanted.keys() - present:
         del record.files[name]
+    for progress in pieces.write(out, record.files):
+        _save(out, record)
+        show(*progress)
+    texts, done.uncaptioned = pieces.composed(record.files)
 
     def caption(name: str) -> bool:
-        clip = wanted[name]
-        if clip.row["clip_id"] in changed and "caption" not in record.files[name] and out.text(f"{name}.txt") is None:
-            out.put(f"{name}.txt", changed[clip.row["clip_id"]])
+        edited = changed.get(_footage(name, plan))
+        if edited is not None and "caption" not in record.files[name] and out.text(f"{name}.txt") is None:
+            out.put(f"{name}.txt", edited)
             record.files[name]["caption"] = ""  # the mark of no text: it is not ours
-        return _write_caption(out, name, clip.caption, record.files[name])
+        return _write_caption(out, name, texts[name], record.files[name])
 
     done.there, done.written = len(here), len(present - here)
     done.captions_kept = out.storage.each(caption, present).count(False)
@@ -176,14 +197,23 @@ def _write_clip(
     return None
 
 
-def _changed(out: Destination, files: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """Captions that a person has changed, by clip."""
+def _changed(out: Destination, files: Mapping[str, Mapping[str, str]], plan: Plan) -> dict[str, str]:
+    """Captions that a person has changed, by `_footage`."""
     texts = out.captions([name for name, file in files.items() if "caption" in file])
-    return {
-        name.partition("/")[2].partition("-")[0]: text
-        for name, text in texts.items()
-        if _mark(text.strip()) != files[name]["caption"]
-    }
+    return {_footage(name, plan): text for name, text in texts.items() if _mark(text.strip()) != files[name]["caption"]}
+
+
+def _footage(name: str, plan: Plan) -> str:
+    """Equal for files that one edited caption fits: those of a clip, or with spoken words, those of one time range."""
+    if plan.model is None or plan.template is None or not plan.template.has_speech:
+        return _clip_id(name)
+    folder, _, file = name.partition("/")
+    start = next(filter(str.isdigit, file.split("-")[1:]), "")
+    return f"{_clip_id(name)} {start} {_bucket(folder).frames}"
+
+
+def _clip_id(name: str) -> str:
+    return name.partition("/")[2].partition("-")[0]
 
 
 def _write_caption(out: Destination, name: str, caption: str, file: dict[str, str]) -> bool:

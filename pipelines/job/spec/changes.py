@@ -7,7 +7,10 @@ from typing import Any
 from curation import data_files
 from curation.dataset.storage import Storage
 from curation.decisions.rules import RULE_KEYS
-from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml_text
+from curation.weights.registry import Choice
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
+from pipelines.job.spec import Models, Spec, SpecError, parse_spec, read_yaml_text
 
 _SECTIONS = ("scores", "models", "resources", "scorers")
 
@@ -52,6 +55,18 @@ def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
             data["scorers"] = kept + [each for each in named if each not in kept]
     data["output"] = dataset
     return parse_spec(data, f"{dataset.rstrip('/')}/job.yaml")
+
+
+def job_models(dataset: Dataset) -> dict[str, Choice]:
+    """The models of a dataset's job, by role; none for a dataset without a job. Raises DatasetError."""
+    if not dataset.storage.exists("job.yaml"):
+        return {}
+    try:
+        return Models.model_validate(stored_job(dataset.storage.url()).get("models") or {}).choices()
+    except (SpecError, ValueError) as error:
+        raise DatasetError(
+            f"{dataset}/job.yaml: its models cannot be read ({error}); --no-piece-captions does without them"
+        ) from None
 
 
 def named_scorers(changes: Iterable[str]) -> list[str]:

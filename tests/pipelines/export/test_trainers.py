@@ -88,7 +88,8 @@ def test_long_clips_are_preferred_and_none_is_below_two_seconds() -> None:
     assert lengths.pack(116, (29, 81)) == [81, 29]
     assert lengths.choose(Counter([116]), WAN) == (33, 81)
     for model in MODELS:
-        assert model.shortest - model.frame_step < 2 * model.rate_fps <= model.shortest
+        assert 2 * model.rate_fps <= model.shortest
+        assert model.only_lengths or model.shortest - model.frame_step < 2 * model.rate_fps
 
 
 @given(st.tuples(st.integers(8, 4000), st.integers(8, 4000)), st.sampled_from([16, 32, 64]))
