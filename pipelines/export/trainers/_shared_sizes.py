@@ -19,7 +19,7 @@ _MOST_CUT = 0.45  # 16:9 may become square
 _WORTH_A_SIZE = 0.05  # the mean gain in quality for which a bucket is added
 _TAKEN = 10  # against a quality of at most 1: leaving a clip out is far worse than a small or tight frame
 _TINY_PX = 240  # the short side below which a clip is left out ...
-_TINY_OF_MEDIAN = 2 / 3  # ... unless most clips are nearly as small
+_TINY_OF_MEDIAN = 0.5  # ... unless most clips are small too
 _SAMPLE = 400  # distinct sizes of clips that are enough to choose by
 _ROUNDS = 3
 
