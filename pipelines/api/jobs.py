@@ -38,6 +38,7 @@ def curate(
     progress: bool = True,
     add: bool = False,
     retry_failed: bool = False,
+    partition: str | None = None,
     **spec: Any,
 ) -> Clips:
     """Cut videos into clips and score them, as `clipmill curate` does. Calling it again resumes the job.
@@ -51,6 +52,7 @@ def curate(
         progress: show it on standard error.
         add: add the videos to the existing dataset `output`, with the settings that it has.
         retry_failed: try every video that has failed again, not only those whose failure may pass.
+        partition: such as `"3/100"`: curate only this fraction of the videos. `merge` joins the partitions.
         spec: other keys of a job spec, e.g. `models={"profile": "small"}` or `gates={"black": {"max": 0.5}}`.
 
     Returns:
@@ -68,6 +70,8 @@ def curate(
         data = adding_to(os.fspath(output), uris, names)
         for change in _assignments(spec):
             apply(data, change)
+    if partition is not None:
+        data["input"]["partition"] = partition
     job = parse_spec(data, "curate")
     job = job.with_input(retry_failed=True) if retry_failed else job
     job = with_preset(job, preset, warnings.warn) if preset else with_own_preset(job, warnings.warn)

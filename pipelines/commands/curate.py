@@ -1,5 +1,6 @@
 """`clipmill curate`: run a job in place, or carry one on."""
 
+import json
 import shlex
 import signal
 import sys
@@ -38,6 +39,11 @@ retry_option = click.option(
     is_flag=True,
     help="Try every video that has failed again. Without it, only those whose failure may pass, such as a download.",
 )
+partition_option = click.option(
+    "--partition",
+    metavar="NUMBER/TOTAL",
+    help="Curate only this fraction of the inputs, e.g. 3/100, counted from 0. `clipmill merge` joins the partitions.",
+)
 _SPECS = (".yaml", ".yml")
 RETRY_FAILED = "input.retry_failed=true"
 
@@ -69,6 +75,7 @@ RETRY_FAILED = "input.retry_failed=true"
 @_scorer_option
 @click.option("--add", is_flag=True, help="Add these inputs to the dataset OUT, with the settings that it has.")
 @retry_option
+@partition_option
 def command(
     what: str,
     output: str | None,
@@ -81,6 +88,7 @@ def command(
     retry_failed: bool = False,
     more: tuple[str, ...] = (),
     add: bool = False,
+    partition: str | None = None,
 ) -> None:
     """Turn videos into a dataset of training clips, with shards and a report.
 
@@ -95,7 +103,7 @@ def command(
     if retry_failed:
         changes = (*changes, RETRY_FAILED)
     try:
-        spec = resolve(what, output, changes, scorers, more=more, add=add, preset=preset)
+        spec = resolve(what, output, changes, scorers, more=more, add=add, preset=preset, partition=partition)
     except SpecError as error:
         refuse(str(error))
     run(spec, address, add=add)
@@ -110,6 +118,7 @@ def resolve(
     more: tuple[str, ...] = (),
     add: bool = False,
     preset: str | None = None,
+    partition: str | None = None,
 ) -> Spec:
     """The spec that the arguments of `clipmill curate` mean. Raises SpecError."""
     if more and (specs := [each for each in (what, *more) if each == "-" or each.endswith(_SPECS)]):
@@ -129,6 +138,8 @@ def resolve(
             data["output"] = output
         for change in changes:
             apply(data, change)
+        if partition is not None:
+            apply(data, f"input.partition={json.dumps(partition)}")
         if scorers and isinstance(named := data.get("scorers") or [], list):
             data["scorers"] = named + [each for each in scorers if each not in named]
     spec = parse_spec(data, where)
@@ -191,6 +202,8 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     console.print(f"dataset  {dataset.storage.url()}", soft_wrap=True)
     if dataset.storage.exists("report.html"):
         console.print(f"report   {Path(report).as_uri() if report.startswith('/') else report}", soft_wrap=True)
+    if spec.input.partition is not None:
+        click.echo(f"partition {spec.input.partition}: when all have finished, join them with `clipmill merge`")
     if advice := retry_advice(sources):
         click.echo(f"clipmill: {advice}", err=True)
     if reasons := total_failure(sources):

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import click
 
 from curation.fetch.location import local_uri
-from pipelines.commands.curate import RETRY_FAILED, refuse, resolve, retry_option
+from pipelines.commands.curate import RETRY_FAILED, partition_option, refuse, resolve, retry_option
 from pipelines.job.execution.ray_jobs import DEFAULT_ADDRESS, RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import Scoring, named_scorers
@@ -45,10 +45,11 @@ _T = TypeVar("_T")
 @click.option("--wait", is_flag=True, help="Follow the job; its exit code becomes this command's.")
 @click.option("--add", is_flag=True, help="Add the videos in FOLDER to the dataset OUT, with the settings that it has.")
 @retry_option
+@partition_option
 def submit(
     spec: str, address: str | None, ray: bool, output: str | None, installed: bool, wait: bool,
     changes: tuple[str, ...] = (), score: bool = False, decision: str | None = None, retry_failed: bool = False,
-    preset: str | None = None, add: bool = False,
+    preset: str | None = None, add: bool = False, partition: str | None = None,
 ) -> None:  # fmt: skip
     """Run SPEC on a cluster; or, with --score, add scores to DATASET. Prints the job's id.
 
@@ -64,6 +65,8 @@ def submit(
         refuse("--add goes with the dataset to add to, and without --score: clipmill submit FOLDER --add -o OUT")
     if add and not ray and (changes or preset or spec.endswith((".yaml", ".yml"))):
         refuse("--add keeps the settings of the service's job: give a folder, URL or list, and no --set or --preset")
+    if partition is not None and (score or add):
+        refuse("--partition goes with a spec; with --score or --add, name the partition's dataset")
     if installed and not ray:
         refuse("--installed goes with --ray; for the service it is an option of `clipmill serve`")
     if retry_failed and (score or not ray):
@@ -76,7 +79,8 @@ def submit(
             if score:
                 asked = resolve_dataset(spec, changes)
             else:
-                asked = resolve(spec, output, changes, tuple(named_scorers(changes)), add=add, preset=preset)
+                scorers = tuple(named_scorers(changes))
+                asked = resolve(spec, output, changes, scorers, add=add, preset=preset, partition=partition)
             jobs = _ray_jobs(address)
             _once_started(jobs.list)
             job = jobs.submit(asked, installed=installed, scoring=scoring, add=add)
@@ -91,7 +95,7 @@ def submit(
         elif add:
             job = _once_started(lambda: service.add(str(output), [local_uri(spec)]))
         else:
-            asked = resolve(spec, output, changes, preset=preset)
+            asked = resolve(spec, output, changes, preset=preset, partition=partition)
             job = _once_started(lambda: service.submit(asked))
         click.echo(job)
         if wait:

@@ -6,6 +6,7 @@ from typing import Any
 import pyarrow as pa
 
 from curation.dataset.entries import CAPTION, types_of
+from curation.dataset.list_layout import plain_name
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.errors import Refused
@@ -54,8 +55,11 @@ def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     named = gather(shown())
     named.remarks, named.parts.types = remarks, reading.columns.types()
     named.pace, named.parts.commas = reading.pace, reading.columns.commas
+    named.seen = reading.owner.seen
     if named and (unseen := reading.columns.unseen()):
-        raise Refused(f"input.columns: no list or sidecar has the column {min(unseen)!r}")
+        if spec.input.partition is None:
+            raise Refused(f"input.columns: no list or sidecar has the column {min(unseen)!r}")
+        remarks.append(f"input.columns: no list or sidecar of this partition has the column {min(unseen)!r}")
     return named
 
 
@@ -69,11 +73,21 @@ def with_inputs(spec: Spec, named: Named, dataset: Dataset) -> Spec:
     stored = types_of(dataset.clip_schema())
     parts.types = stored | {name: widest(kind, stored.get(name)) or "text" for name, kind in parts.types.items()}
     spec = spec.with_input_columns(parts.types)
+    if spec.input.partition is not None:
+        spec = _for_partition(spec, is_empty=not named and not dataset.committed_ids())
     try:
         spec.check_rules()
     except ValueError as error:
         raise Refused(str(error)) from None
     return spec
+
+
+def _for_partition(spec: Spec, is_empty: bool) -> Spec:
+    """Without the rules on columns that only other partitions may have. `merge` applies them."""
+    lacking = set(map(plain_name, spec.input.columns or ())) - set(spec.extra_schema().names)
+    rules = {name: rule for name, rule in spec.decision.rules.items() if not is_empty and name not in lacking}
+    decision = spec.decision.model_copy(update={"rules": rules})
+    return spec.model_copy(update={"decision": decision, "gates": {} if is_empty else spec.gates})
 
 
 def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Progress], None]) -> Survey:

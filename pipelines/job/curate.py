@@ -36,6 +36,7 @@ from pipelines.job.preflight import (
 from pipelines.job.removal.remove import finish_removal
 from pipelines.job.sources.found import Found
 from pipelines.job.sources.inputs import InputError, absolute
+from pipelines.job.sources.partition import write_seen
 from pipelines.job.sources.survey import Named, NoRoom, Survey
 from pipelines.job.spec import Spec
 from pipelines.job.spec.former_models import with_former_models
@@ -66,7 +67,7 @@ def prepare(spec: Spec, show: Show = lambda progress: None, add: bool = False) -
         named = read_inputs(spec, show)
     except (InputError, NoRoom) as error:
         raise Refused(str(error)) from None
-    if not named:
+    if not named and not named.seen.inputs:  # a partition may be empty
         inside = f"{absolute(spec.output)}/"
         hidden = any(f"{absolute(uri)}/".startswith(inside) for uri in spec.input.uris)
         why = f" outside of the output folder {spec.output}, which is not searched" if hidden else ""
@@ -116,6 +117,8 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
             written(dataset),
             Workplace(spec, address, dataset, progress) as place,
         ):
+            if spec.input.partition is not None:
+                write_seen(dataset.storage, named.seen)
             if work.pending:
                 with _shared_pace(named.pace, dataset):
                     _curate_sources(spec, dataset, work, place, progress, show)
@@ -184,7 +187,7 @@ def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: 
     show(progress)
     clips = open_clips(dataset)  # while it is open, shards and report use the scores that it has read
     clips.decide(job_rules(spec, clips.catalog.now().all_scores, rules), name)
-    if spec.shards.write:
+    if spec.shards.write and spec.input.partition is None:  # a partition's percentiles and duplicates are not final
         progress.stage = "writing shards"
         show(progress)
         shards = spec.shards

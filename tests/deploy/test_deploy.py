@@ -7,15 +7,20 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
 
+import click
 import jsonschema
 import kubernetes_validate
 import pytest
 import yaml
 
+from pipelines.commands.curate import resolve
+from pipelines.commands.main import main
 from pipelines.job.execution.growth import MOST_CPUS, MOST_GPUS
+from pipelines.job.spec import parse_spec
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 MANIFESTS = sorted((DEPLOY / "kubernetes").glob("*.yaml"))
@@ -137,8 +142,10 @@ def test_pods_are_bounded_probed_and_unprivileged(path: Path) -> None:
         assert pod["spec"]["securityContext"]["runAsNonRoot"] is True
         for container in pod["spec"]["containers"]:
             assert container["resources"]["limits"].keys() >= {"cpu", "memory"}
-            assert container.keys() >= {"livenessProbe", "readinessProbe"}
             assert container["securityContext"]["allowPrivilegeEscalation"] is False
+            if pod["spec"].get("restartPolicy") == "Never":  # a Job's: it serves nobody, and joins no cluster
+                continue
+            assert container.keys() >= {"livenessProbe", "readinessProbe"}
             environment = {each["name"]: each for each in container["env"]}
             assert environment["RAY_AUTH_MODE"]["value"] == "token"
             assert "secretKeyRef" in environment["RAY_AUTH_TOKEN"]["valueFrom"]
@@ -234,6 +241,39 @@ def test_the_commands_in_the_files_exist() -> None:
     used = {word.split("=")[0] for word in words if word.startswith("--")}
     assert used
     assert used <= known
+
+
+def parsed(arguments: list[str]) -> dict[str, Any]:
+    """What the command line makes of the arguments of `clipmill`."""
+    command = main.get_command(click.Context(main), arguments[0])
+    return command.make_context(arguments[0], arguments[1:]).params
+
+
+def test_each_index_of_the_kubernetes_job_curates_its_partition_and_the_merge_finds_them() -> None:
+    config, partitions, merge = documents(DEPLOY / "kubernetes" / "partitions.yaml")
+    curating, merging = (each["spec"]["template"]["spec"]["containers"][0] for each in (partitions, merge))
+    assert partitions["spec"]["completionMode"] == "Indexed"
+    assert [each["name"] for each in curating["env"]] == ["INDEX"]
+    given = parsed([each.replace("$(INDEX)", "7") for each in curating["command"][1:]])
+    assert given["partition"] == f"7/{partitions['spec']['completions']}"
+    assert parse_spec(yaml.safe_load(config["data"][Path(given["what"]).name]), "job.yaml").input.partition is None
+    joined = parsed(merging["command"][1:])
+    assert fnmatch(given["output"], *joined["parts"])
+    assert not fnmatch(joined["output"], *joined["parts"])
+
+
+def test_each_task_of_the_slurm_array_curates_its_partition(tmp_path: Path) -> None:
+    (tmp_path / "clipmill").write_text('#!/bin/sh\nprintf "%s\\n" "$@"\n')
+    (tmp_path / "clipmill").chmod(0o755)
+    script = [DEPLOY / "slurm-array.sh", "my videos", "s3://clips/run", "100", "--preset", "clean"]
+    task = {"PATH": str(tmp_path), "SLURM_ARRAY_TASK_ID": "7", "SLURM_CPUS_PER_TASK": "16"}
+    given = parsed(subprocess.run(script, env=task, capture_output=True, text=True, check=True).stdout.splitlines())
+    spec = resolve(given["what"], given["output"], given["changes"], partition=given["partition"])
+    assert (spec.input.uris, spec.output, spec.input.partition) == (["my videos"], "s3://clips/run/part-7", "7/100")
+    assert (spec.resources.cpus, given["preset"]) == (16, "clean")
+    outside = subprocess.run(script, env={"PATH": str(tmp_path)}, capture_output=True, text=True)
+    assert outside.returncode == 2
+    assert "sbatch --array" in outside.stderr
 
 
 def test_prometheus_accepts_its_configuration() -> None:

@@ -35,11 +35,15 @@ def globbed(pattern: str) -> list[Found]:
     return sorted((found_at(fs, entry) for entry in entries if entry["type"] == "file"), key=lambda each: each.uri)
 
 
+def top_of(pattern: str) -> str:
+    """The folder that all matches of a glob are below."""
+    fs, path = file_system(pattern)
+    return _uri(fs, re.split(r"[*?[]", path)[0].rpartition("/")[0] or "/")
+
+
 def of_files(pattern: str, files: Sequence[Found], reading: Reading) -> Iterator[Found]:
     """The sources among the files that a glob matches. Whatever is not known to be something else is tried."""
-    fs, path = file_system(pattern)
-    top = re.split(r"[*?[]", path)[0].rpartition("/")[0]
-    unwanted = NotFootage(_uri(fs, top or "/"), keep_unfinished=has_unfinished_name(pattern))
+    unwanted = NotFootage(top_of(pattern), keep_unfinished=has_unfinished_name(pattern))
     yield from unwanted.without_split_clips(_matched(files, reading, unwanted))
     unwanted.report(reading.say)
 
@@ -57,8 +61,9 @@ def _matched(files: Sequence[Found], reading: Reading, unwanted: NotFootage) -> 
         named = {name: each for name, each in matches.items() if name not in left_out[folder]}
         rest = [name for name in named if not _has_videos_name(name)]
         others: list[str] = []
-        yield from _among(folder, [named[name] for name in named if _has_videos_name(name)], rest, reading, others)
-        yield from with_sidecars((named[name] for name in others), reading)
+        videos = [named[name] for name in named if _has_videos_name(name)]
+        yield from _among(folder, videos, rest, reading, unwanted, others)
+        yield from with_sidecars(_owned([named[name] for name in others], reading, unwanted), reading)
 
 
 def in_folder(
@@ -71,24 +76,26 @@ def in_folder(
     def sources() -> Iterator[Found]:
         for folder, videos, rest in _local(path, skip) if is_local else _remote(fs, path, skip):
             if rest is None:
-                yield Found(folder)
+                yield from _owned([Found(folder)], reading, unwanted)
                 continue
             left_out = unwanted.among(folder, {*rest, *(_name(each.uri) for each in videos)})
             videos = [each for each in videos if _name(each.uri) not in left_out]
             left: list[str] = []
-            yield from _among(folder, videos, [name for name in rest if name not in left_out], reading, left)
+            yield from _among(folder, videos, [name for name in rest if name not in left_out], reading, unwanted, left)
             for name in left:
                 others.add(name)
             if not reading.options.fps and any(len(each) >= _LIKELY_VIDEO for each in sequences(left).values()):
                 reading.say(f"{path}: has numbered images; to read them as videos, give their rate: --set input.fps=24")
 
-    found_any = False
+    found_any, seen = False, reading.owner.seen
     for source in unwanted.without_split_clips(sources()):
         found_any = True
         yield source
     unwanted.report(reading.say)
+    found_any |= reading.owner.seen != seen
     if is_web(uri) and not found_any and not uri.endswith("/"):  # its links made it look like a folder
-        yield Found(uri)
+        if reading.owner.owns_input(uri):
+            yield Found(uri)
     elif others:
         reading.say(f"{path}: left out {others}")
 
@@ -148,18 +155,37 @@ class Located:
         return self._inside[archive]
 
 
-def _among(folder: str, videos: list[Found], rest: list[str], reading: Reading, left: list[str]) -> Iterator[Found]:
+def _owned(videos: list[Found], reading: Reading, search: NotFootage) -> Iterator[Found]:
+    """Those of this partition."""
+    for video in videos:
+        if reading.owner.owns_file(video.uri, search.top):
+            yield video
+        else:
+            search.note_video(video.uri)
+
+
+def _among(
+    folder: str, videos: list[Found], rest: list[str], reading: Reading, search: NotFootage, left: list[str]
+) -> Iterator[Found]:
     """The sources of one folder, given its videos and the names of its other files. `left` takes the unused names."""
-    yield from with_sidecars(videos, reading)
+
+    def owns(name: str) -> bool:
+        return reading.owner.owns_file(_joined(folder, name), search.top)
+
+    yield from with_sidecars(list(_owned(videos, reading, search)), reading)
     used = set[str]()
     if reading.options.sidecars:
         used.update(name for video in videos for name in names_beside(_name(video.uri)))
     if reading.options.fps:
-        yield from _frames(folder, rest, reading)
-        used.update(name for frames in sequences(rest).values() for _, name in frames)
+        numbered = {pattern: [name for _, name in frames] for pattern, frames in sequences(rest).items()}
+        yield from _frames(folder, [name for pattern in filter(owns, numbered) for name in numbered[pattern]], reading)
+        used.update(*numbered.values())
     archives = {name: kind for name in rest if (kind := archive_kind(name)) and not name.startswith("._")}
-    yield from members((Member(kind, "", _joined(folder, name)) for name, kind in archives.items()), reading)
+    yield from members((Member(archives[name], "", _joined(folder, name)) for name in filter(owns, archives)), reading)
     for name in (name for name in rest if name.lower().endswith(".parquet")):
+        if not owns(name):
+            used.add(name)
+            continue
         try:
             reading.check(_joined(folder, name))
             inside = embedded(_joined(folder, name), reading)

@@ -24,7 +24,8 @@ class NotFootage:
     """One search below the folder `top`. Folders are given to `among` before those inside them."""
 
     def __init__(self, top: str, keep_unfinished: bool = False) -> None:
-        self._top, self._keep_unfinished = top.rstrip("/"), keep_unfinished
+        self.top, self._keep_unfinished = top.rstrip("/"), keep_unfinished
+        self._stems = array("q")  # hashes of the videos' names
         self._outputs: dict[str, str] = {}  # folders that are left out whole, and what each is
         self._datasets: dict[str, None] = {}
         self._unfinished: list[str] = []
@@ -35,7 +36,7 @@ class NotFootage:
         folder = folder.rstrip("/")
         if any(each in self._outputs for each in self.down_to(folder)):
             return set(names)
-        if folder != self._top and (kind := _kind_of_output(folder, names)):
+        if folder != self.top and (kind := _kind_of_output(folder, names)):
             self._outputs[folder] = kind
             return set(names)
         partial = set() if self._keep_unfinished else unfinished(folder, names)
@@ -44,22 +45,26 @@ class NotFootage:
 
     def down_to(self, folder: str) -> Iterator[str]:
         """The folders below `top` on the way to this one, and itself."""
-        way = self._top
-        for step in filter(None, folder.removeprefix(self._top).split("/")):
+        way = self.top
+        for step in filter(None, folder.removeprefix(self.top).split("/")):
             yield (way := f"{way}/{step}")
+
+    def note_video(self, uri: str) -> None:
+        """Clips that were cut out of it are left out, also if another partition curates it."""
+        self._stems.append(hash(os.path.splitext(os.path.basename(local_path(uri) or ""))[0]))
 
     def without_split_clips(self, sources: Iterable[Found]) -> Iterator[Found]:
         """All but what `clipmill clip` has cut out of another of the sources."""
-        stems, clips = array("q"), []
+        clips = []
         for source in sources:
             path = local_path(source.uri) or ""
             name = os.path.basename(path)
             if (clip := _SPLIT_CLIP.fullmatch(name)) and source.size and has_mark(path):
                 clips.append((source, hash(clip[1])))
             else:
-                stems.append(hash(os.path.splitext(name)[0]))
+                self.note_video(source.uri)
                 yield source
-        has_original = np.isin([stem for _, stem in clips], stems)
+        has_original = np.isin([stem for _, stem in clips], self._stems)
         self._split += int(has_original.sum())
         yield from (source for (source, _), left_out in zip(clips, has_original, strict=True) if not left_out)
 
@@ -71,9 +76,9 @@ class NotFootage:
         if self._unfinished:
             number = len(self._unfinished)
             what = f"{number} unfinished downloads, such as" if number > 1 else "the unfinished download"
-            say(f"{self._top}: left out {what} {self._unfinished[0]}")
+            say(f"{self.top}: left out {what} {self._unfinished[0]}")
         if self._split:
-            say(f"{self._top}: left out {self._split} clips that `clipmill clip` has cut out of its other videos")
+            say(f"{self.top}: left out {self._split} clips that `clipmill clip` has cut out of its other videos")
 
     def _stored_clips(self, folder: str, names: Collection[str]) -> set[str]:
         """The tars of a dataset's `media/` and `shards/`."""

@@ -17,6 +17,7 @@ from curation.fetch.location import file_system, local_uri, readable
 from curation.fetch.pace import Pace, asks_to_slow_down, host_of, retry_after
 from curation.fetch.version import local_version, remote_version
 from pipelines.job.sources.columns import Columns
+from pipelines.job.sources.partition import Owner
 from pipelines.job.spec.sections import Input
 
 _AT_ONCE = 10_000
@@ -56,6 +57,7 @@ class Reading:
         self.options, self.policy = options, from_environment()
         self.choices = Choices(options.column, options.path, options.span, options.caption)
         self.columns = Columns(options.columns, taken, self.say)
+        self.owner = Owner(options.partition)
         self.lists: set[str] = set()
         """Those that were read: `a.txt` is not the caption of `a.mp4` if it is the list that names it."""
         self.pace = Pace()

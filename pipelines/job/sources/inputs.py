@@ -13,6 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import cache, partial
 from itertools import chain, islice
 from typing import IO, NamedTuple
 
@@ -32,12 +33,13 @@ from curation.fetch.location import file_system, local_path, local_uri, on_disk,
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.web_page import is_known_page
 from pipelines.job.sources._archived import listings, member_ids
-from pipelines.job.sources._files import Located, globbed, in_folder, members, of_files
+from pipelines.job.sources._files import Located, globbed, in_folder, members, of_files, top_of
 from pipelines.job.sources._rows import Rows, embedded
 from pipelines.job.sources._sidecars import with_sidecars
 from pipelines.job.sources.folder import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from pipelines.job.sources.folder import _has_videos_name, has_films_name
 from pipelines.job.sources.found import Found, Reading, found_at, is_web, tables
+from pipelines.job.sources.partition import Owner
 from pipelines.job.spec.sections import Input
 
 logger = logging.getLogger(__name__)
@@ -168,11 +170,12 @@ def is_there(uri: str) -> bool:
 
 
 def _expand(uri: str, reading: Reading, skip: str | None) -> Iterator[pa.Table]:
-    if is_known_page(uri) or (has_films_name(_plain(uri)) and not reading.may_ask(uri)):
-        yield from tables([Found(uri)])
-        return
     member = member_of(uri)
     whole = member.archive if member else uri
+    is_owned = cache(partial(reading.owner.owns_input, whole))
+    if is_known_page(uri) or (has_films_name(_plain(uri)) and not reading.may_ask(uri)):
+        yield from tables([Found(uri)] if is_owned() else [])
+        return
     try:
         fs, path = file_system(whole)
     except Exception as error:  # no such protocol, its package is missing, an archive that is none
@@ -185,31 +188,36 @@ def _expand(uri: str, reading: Reading, skip: str | None) -> Iterator[pa.Table]:
             if not matches:
                 raise InputError(f"input: {uri}: the glob matches no file")
             if member:
-                yield from tables(members((member._replace(archive=each.uri) for each in matches), reading))
+                owned = filter(partial(reading.owner.owns_file, top=top_of(whole)), (each.uri for each in matches))
+                yield from tables(members((member._replace(archive=each) for each in owned), reading))
             elif is_list:
                 for each in matches:
                     reading.check(each.uri)
                     yield from _expand(each.uri, reading, skip)
             else:
                 yield from tables(of_files(whole, matches, reading))
+        elif member and member.kind in ("zip", "tar") and suffix_of(member.name):  # a list: its rows are divided
+            yield from _inside(member, reading, reading.owner)
         elif member or (archive_kind(name) and not (isinstance(fs, LocalFileSystem) and fs.isdir(path))):
-            yield from _inside(member or Member(str(archive_kind(name)), "", uri), reading)
+            if is_owned():
+                yield from _inside(member or Member(str(archive_kind(name)), "", uri), reading, Owner(None))
         elif not _is_web_file(name) and fs.isdir(path):
             yield from tables(in_folder(fs, path, uri, reading, skip))
         elif suffix_of(name) == "parquet" and (videos := _embedded(uri, reading)) is not None:
-            yield from tables(videos)
+            yield from tables(videos if is_owned() else [])
         elif is_list:
             with fs.open(path, "rb") as file, _seekable(file, fs, path) as opened:
-                yield from _listed(opened, _plain(uri), uri, reading)
-        else:
-            yield from tables(with_sidecars([found_at(fs, fs.info(path))], reading, remote=not is_web(uri)))
+                yield from _listed(opened, _plain(uri), uri, reading, reading.owner)
+        elif not has_films_name(name) or is_owned():  # a folder that is not there stops every partition
+            found = found_at(fs, fs.info(path))
+            yield from tables(with_sidecars([found] if is_owned() else [], reading, remote=not is_web(uri)))
     except (InputError, ListError, Forbidden):
         raise
     except Exception as error:  # HTTP, object stores and archives have their own kinds
         if not has_films_name(name) or pattern:
             raise InputError(f"input: {uri}: {_reason(error)}") from None
         reading.note_failure(uri, error)
-        yield from tables([Found(uri)])
+        yield from tables([Found(uri)] if is_owned() else [])
 
 
 def _is_web_file(name: str) -> bool:
@@ -224,8 +232,8 @@ def _embedded(uri: str, reading: Reading) -> Iterator[Found] | None:
         return None
 
 
-def _inside(asked: Member, reading: Reading) -> Iterator[pa.Table]:
-    """The videos of one archive; where it has none, those that its lists name."""
+def _inside(asked: Member, reading: Reading, owner: Owner) -> Iterator[pa.Table]:
+    """The videos of one archive; where it has none, those that its lists name and `owner` owns."""
     if asked.kind in ("parquet", "frames"):
         sources = list(members([asked], reading))
         if not sources:
@@ -245,7 +253,7 @@ def _inside(asked: Member, reading: Reading) -> Iterator[pa.Table]:
             with tempfile.TemporaryFile() as copy:
                 archive.copy(name, {}, copy)
                 copy.seek(0)
-                yield from _listed(copy, f"{_plain(asked.archive)}/{readable(name)}", asked.archive, reading)
+                yield from _listed(copy, f"{_plain(asked.archive)}/{readable(name)}", asked.archive, reading, owner)
 
 
 def _plain(uri: str) -> str:
@@ -261,8 +269,8 @@ def _reason(error: Exception) -> str:
     return f"cannot be read ({type(error).__name__}: {error})"
 
 
-def _listed(file: IO[bytes], name: str, uri: str, reading: Reading) -> Iterator[pa.Table]:
-    """The sources that a list names, relative to the folder of `uri`."""
+def _listed(file: IO[bytes], name: str, uri: str, reading: Reading, owner: Owner) -> Iterator[pa.Table]:
+    """The sources that a list names, relative to the folder of `uri`, as far as `owner` owns them."""
     folder = (local_path(uri) or _plain(uri)).rpartition("/")[0]
     rows, located = Rows(name, reading), Located(reading)
     reading.lists.add(local_path(uri) or uri)
@@ -270,9 +278,11 @@ def _listed(file: IO[bytes], name: str, uri: str, reading: Reading) -> Iterator[
     def batches() -> Iterator[pa.ChunkedArray | list[Found]]:
         for records in read_records(file, name, header_names(reading.choices), reading.say, reading.options.encoding):
             if (names := rows.only_names(records)) is not None:
+                if not owner.owns_all:
+                    names = names.filter(pa.array(map(owner.owns_row, names.to_pylist()), pa.bool_()))
                 yield _absolute(names, folder)
                 continue
-            left = rows.sources(records)
+            left = (each for each in rows.sources(records) if owner.owns_row(each.uri))
             while sources := list(islice(left, _AT_ONCE)):
                 uris = _absolute(pa.chunked_array([[each.uri for each in sources]], pa.string()), folder).to_pylist()
                 yield [each._replace(uri=whole.decode()) for each, whole in zip(sources, uris, strict=True)]

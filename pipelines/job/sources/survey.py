@@ -22,6 +22,7 @@ from pipelines.job.sources._given import CHANGED, Parts
 from pipelines.job.sources._unfinished import SUFFIX as UNFINISHED
 from pipelines.job.sources.found import Found
 from pipelines.job.sources.inputs import SourceFile
+from pipelines.job.sources.partition import Seen
 from pipelines.job.sources.removed import NAME as REMOVED
 from pipelines.job.sources.removed import read_removed
 
@@ -147,13 +148,14 @@ class Named:
     Attributes:
         remarks: what a person should know of the inputs, a sentence each.
         pace: knows which web servers asked for a pause while the inputs were read.
+        seen: of a partition, the inputs of all partitions.
     """
 
     def __init__(self) -> None:
         self.remarks: list[str] = []
         self.con = connect(memory_limit=MEMORY)
         self.con.execute("CREATE TABLE listed (uri BLOB, size BIGINT, version BIGINT, place BIGINT)")
-        self.pace = Pace()
+        self.pace, self.seen = Pace(), Seen()
         self._number, self.parts = 0, Parts(self.con)
 
     def __len__(self) -> int:

@@ -52,6 +52,8 @@ class Input(_Section):
     """Frame rate of folders of numbered images. Without it, they are left out."""
     encoding: str | None = None
     """Encoding of the lists and sidecars that are not Unicode, e.g. gbk, cp932 or cp1251. null: detect it."""
+    partition: str | None = None
+    """`3/100`: curate only partition 3 of 100 of the inputs (`--partition`). `clipmill merge` joins the partitions."""
     retry_failed: bool = False
     """Try every video that has failed again, whatever the reason (`--retry-failed`). It holds for one run only."""
 
@@ -59,6 +61,16 @@ class Input(_Section):
     @classmethod
     def _one_or_many(cls, value: Any) -> Any:
         return [value] if isinstance(value, str) else value
+
+    @field_validator("partition")
+    @classmethod
+    def _number_of_total(cls, value: str | None) -> str | None:
+        if value is None:
+            return None
+        found = re.fullmatch(r" *([0-9]{1,6}) */ *([0-9]{1,6}) *", value)
+        if not found or not int(found[2]) or int(found[1]) > int(found[2]):
+            raise ValueError(f"write NUMBER/TOTAL, e.g. 3/100, with a number from 0 to TOTAL - 1 (got {value!r})")
+        return f"{int(found[1])}/{int(found[2])}"
 
     @field_validator("encoding")
     @classmethod

@@ -87,11 +87,14 @@ def _groups(storage: Storage, pieces: Iterable[Piece], new: Collection[str]) -> 
 
 
 def _only_new(storage: Storage) -> bool:
-    """Whether the dataset's job has the shard layout `append`."""
+    """Whether packs stay as they are: with the shard layout `append`, and in a partition, whose packs a merged dataset
+    points into."""
     try:
         job = read_yaml(storage.read("job.yaml"))
+        if job.get("input", {}).get("partition"):
+            return True
         return appends(storage, job["decision"]["name"], job["shards"]["layout"])
-    except (FileNotFoundError, ValueError, KeyError, TypeError):  # a job from before there were layouts, or none
+    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):  # a job without layouts, or none
         return False
 
 
