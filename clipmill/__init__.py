@@ -17,7 +17,7 @@ if _typing.TYPE_CHECKING:
     from curation.scoring.scorer import Audio, ClipInput, Context, Frames, Scorer
     from pipelines.api.clips import Clip, Clips
     from pipelines.api.clips import open_clips as open
-    from pipelines.api.jobs import curate, score
+    from pipelines.api.jobs import curate, merge, score
     from pipelines.api.removal import Deletion, prune, remove
     from pipelines.catalog.decide import DatasetError
     from pipelines.job.errors import JobFailed, Refused
@@ -42,6 +42,7 @@ __all__ = [
     "Scorer",
     "SpecError",
     "curate",
+    "merge",
     "open",
     "prune",
     "remove",
@@ -57,7 +58,7 @@ _MODULES = {
     "curation.errors": "CannotScore",
     "pipelines.api.clips": "Clip Clips open",
     "pipelines.job.errors": "JobFailed Refused",
-    "pipelines.api.jobs": "curate score",
+    "pipelines.api.jobs": "curate merge score",
     "pipelines.api.removal": "Deletion prune remove",
     "pipelines.job.execution.cluster": "ClusterError",
     "pipelines.job.spec": "SpecError",

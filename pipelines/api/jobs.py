@@ -1,4 +1,4 @@
-"""`clipmill.curate` and `clipmill.score`: jobs from Python, with scorers as objects and errors as exceptions."""
+"""`clipmill.curate`, `score` and `merge`: jobs from Python, with scorers as objects and errors as exceptions."""
 
 import json
 import os
@@ -17,6 +17,7 @@ from pipelines.job import curate as curating
 from pipelines.job import score as scoring
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.errors import JobFailed, Refused
+from pipelines.job.merging import merge as merging
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.adding import adding_to
 from pipelines.job.spec.changes import apply, resolve
@@ -96,6 +97,35 @@ def score(
     names, objects = _named(scorers)
     job = resolve(os.fspath(dataset), tuple(_assignments({**changes, **({"scorers": names} if names else {})})))
     return _run(partial(scoring.score, decision=decision), with_scorers(job, objects, only=names), address, progress)
+
+
+def merge(
+    parts: Place | Iterable[Place],
+    output: Place,
+    *,
+    copy: bool = False,
+    shards: bool = False,
+    partial: bool = False,
+    mixed_models: bool = False,
+    address: str | None = None,
+    progress: bool = True,
+) -> Clips:
+    """Join partitions or unrelated datasets, as `clipmill merge` does. Returns all clips; errors are those of `curate`.
+
+    Args:
+        parts: folders, URLs or globs.
+        copy: copy the clips too, so that `output` no longer needs its parts.
+        shards: write the shards of the job's decision.
+        partial: go on without the partitions that are missing or unfinished.
+        mixed_models: accept a column whose scores are from different models.
+    """
+    names = [os.fspath(each) for each in ([parts] if isinstance(parts, str | os.PathLike) else parts)]
+    options = merging.Options(copy, shards, partial, mixed_models)
+    with Display() if progress else nullcontext(lambda _: None) as show:
+        merged = merging.merge(names, os.fspath(output), options, address, show)
+    for line in () if progress else merged.warnings:  # the display has shown them
+        warnings.warn(line, stacklevel=2)
+    return open_clips(merged.dataset.storage.root)
 
 
 def _assignments(changes: Mapping[str, Any], above: str = "") -> Iterable[str]:

@@ -24,6 +24,8 @@ def remove(dataset: Place, sources: Place | Iterable[Place], *, dry_run: bool = 
     done = remove_videos(os.fspath(dataset), _listed(sources), dry_run, lambda _: True, lambda _: None)
     if done.exports and not dry_run:
         warnings.warn(f"exported folders may still hold removed clips: {', '.join(done.exports)}", stacklevel=2)
+    if not dry_run and (lost := [part for part, clips in done.parts.items() if clips < 0]):
+        warnings.warn(f"parts that were not found may still hold removed clips: {', '.join(lost)}", stacklevel=2)
     return done
 
 

@@ -28,6 +28,8 @@ from workers.tasks import each
 COMPACTION = "clips/.compaction.json"
 NEXT = ".next-"
 """The plan of a compaction, and the prefix of its new files until it is done: see `pipelines.job.store.commit`."""
+NEW_FILES = {"clips": "rename", "sources": "sources"}
+"""By folder, the key of the plan that lists its new files. Only a merge replaces both folders at once."""
 SCORED = ".scored-"
 """Scores that `clipmill score` has measured and that are not yet among the clips' rows: see `pipelines.job.score`."""
 
@@ -98,9 +100,9 @@ class Dataset:
 
     def part_files(self, folder: str) -> list[str]:
         """Names of the folder's Parquet parts: every row once, also while a compaction is under way."""
-        if folder == "clips" and (planned := self.compaction()) is not None:
-            there = set(self.storage.list("clips"))
-            return [NEXT + name if NEXT + name in there else name for name in planned["rename"]]
+        if planned := (self.compaction() or {}).get(NEW_FILES.get(folder, "")):
+            there = set(self.storage.list(folder))
+            return [NEXT + name if NEXT + name in there else name for name in planned]
         return [name for name in self.storage.list(folder) if name.startswith("part-") and name.endswith(".parquet")]
 
     def compaction(self) -> dict[str, list[str]] | None:

@@ -140,6 +140,11 @@ class Edits:
         with self._lock:
             return {key[len(TAG) :]: len(ids) for key, ids in sorted(self._fields.items()) if key.startswith(TAG)}
 
+    def current(self) -> dict[tuple[str, str], str]:
+        """Every value, by field and clip id."""
+        with self._lock:
+            return {(field, key): value for field, values in self._fields.items() for key, value in values.items()}
+
     def tagged(self, tag: str) -> pa.Array:
         """Ids of the clips with this tag."""
         with self._lock:

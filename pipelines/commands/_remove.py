@@ -30,12 +30,16 @@ def remove_command(dataset: str, sources: tuple[str, ...], yes: bool, dry_run: b
     SOURCE is a path or URL, a file name, a pattern such as '*/trailers/*', a source_id, or the clip_id of one of the
     video's clips. The video file itself is not touched. It is listed in DATASET/removed.jsonl, so that `clipmill
     curate` does not add it again. Exported folders that hold its clips are named, not changed.
+
+    From a merged dataset, the video is removed in its parts too.
     """
     done = remove_videos(dataset, sources, dry_run, partial(_ask, _removal_lines, yes, dry_run), _show)
     _show("")
     if not dry_run:
         if not done.done_before:
             click.echo(f"removed {_videos(done)} and {clip_count(done.clips)}")
+        if -1 in done.parts.values():
+            click.echo("warning: run this again when the parts that were not found are back", err=True)
         if done.exports:
             click.echo("warning: check the exported folders above: export to them again, or delete them", err=True)
 
@@ -71,6 +75,9 @@ def _removal_lines(plan: Deletion) -> list[str]:
     lines += ["Videos with near-duplicates of these clips, which are not removed:"] * bool(plan.similar)
     lines += [f"  {uri}: {clip_count(n)}" for uri, n in list(plan.similar.items())[:_LISTED]]
     lines += [f"  and {count(len(plan.similar) - _LISTED)} more"] * (len(plan.similar) > _LISTED)
+    lines += ["Parts that this dataset was merged from:"] * bool(plan.parts)
+    for part, n in plan.parts.items():
+        lines.append(f"  {part}: " + (clip_count(n) if n >= 0 else "not found; it may still hold them"))
     lines += ["Exported folders, which are not changed:"] * bool(plan.exports)
     for folder, n in plan.exports.items():
         lines.append(

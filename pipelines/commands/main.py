@@ -22,6 +22,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "evaluate": ("model.commands.evaluate:evaluate", "measure sampled videos: FVD, similarity, a study with raters"),
     "curate": ("pipelines.commands.curate:command", "turn videos into a dataset of training clips"),
     "score": ("pipelines.commands.score:command", "add scores to the clips of a dataset, without its sources"),
+    "merge": ("pipelines.commands._merge:command", "join partitions or unrelated datasets into one"),
     "demo": ("pipelines.commands.demo:command", "curate a few real videos and show the report"),
     "spec": ("pipelines.commands.spec:command", "write and validate job specs"),
     "cluster": ("pipelines.commands.serve:cluster_command", "run Ray on this machine, for serve and submit"),

@@ -33,6 +33,7 @@ class Deletion:
         decisions: of `prune`, by decision that was not named, how many of these clips it keeps.
         similar: of `remove`, by URI of another video, how many of its clips are near-duplicates of these. They stay.
         done_before: of `remove`, an earlier run has removed these videos, and nothing is left to delete.
+        parts: of `remove` from a merged dataset, by part, how many clips are deleted there; -1 if it was not found.
     """
 
     sources: tuple[str, ...] = ()
@@ -44,6 +45,7 @@ class Deletion:
     decisions: dict[str, int] = field(default_factory=dict)
     similar: dict[str, int] = field(default_factory=dict)
     done_before: bool = False
+    parts: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_rows
 from pipelines.job.removal.decisions import readable
 from pipelines.job.removal.media import Show, moved_out
+from pipelines.job.removal.parts import uses_parts
 from pipelines.job.removal.plan import Deletion, totals
 from pipelines.job.removal.remove import Confirm, opened
 from pipelines.job.store.commit import compact
@@ -31,6 +32,10 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
         raise DatasetError("name at least one decision whose clips stay")
     with opened(path, dry_run, show) as dataset:
         storage = dataset.storage
+        if uses_parts(dataset):
+            raise DatasetError(
+                f"the media of {dataset} belong to its parts; prune those and merge again, or merge with --copy first"
+            )
         if not dry_run and storage.exists(_UNFINISHED):
             show("finishing an interrupted prune")
             compact(dataset)

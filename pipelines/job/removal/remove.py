@@ -7,6 +7,7 @@ after each: what refers to a clip goes before the clip. The next `remove`, `prun
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -23,7 +24,9 @@ from pipelines.export.shards.card import write_card
 from pipelines.job.errors import Refused
 from pipelines.job.removal import decisions, shards
 from pipelines.job.removal.media import Show, moved_out
-from pipelines.job.removal.plan import Deletion, plan_removal
+from pipelines.job.removal.parts import JOURNAL as JOURNAL
+from pipelines.job.removal.parts import parts_holding, relocated, uris_of, uses_parts
+from pipelines.job.removal.plan import Deletion, Removal, plan_removal
 from pipelines.job.sources.removed import Removed, add_removed
 from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import resolve
@@ -31,7 +34,6 @@ from pipelines.job.store.commit import Complete, compact, finish_compaction
 from pipelines.job.store.duplicates import near_duplicates_of
 from pipelines.job.store.output import locked
 
-JOURNAL = ".removal.json"
 Confirm = Callable[[Deletion], bool]
 
 
@@ -58,16 +60,44 @@ def remove_videos(path: str | Path, asked: Sequence[str], dry_run: bool, confirm
     with opened(path, dry_run, show) as dataset:
         show("looking for the clips")
         plan = plan_removal(dataset, asked)
-        if confirm(plan.deletion) and not (dry_run or plan.deletion.done_before):
-            journal: dict[str, object] = {"videos": plan.videos, "seconds": plan.seconds, "media": plan.media}
-            journal["exports"] = sorted({folder.split("/")[1] for folder in plan.deletion.shards})
-            dataset.storage.write(JOURNAL, json.dumps(journal | {"report": decisions.reported(dataset)}).encode())
-            finish_removal(dataset, show)
-    return plan.deletion
+        deletion = _with_parts(dataset, plan.videos, plan.deletion)
+        if confirm(deletion) and not (dry_run or deletion.done_before):
+            _carry_out(dataset, plan, show, in_parts=True)
+    return deletion
+
+
+def remove_only_here(dataset: Dataset, videos: Sequence[Removed], show: Show) -> None:
+    """Take the videos that another dataset has removed out of this one, but not its parts. The caller has the lock."""
+    if uris := uris_of(dataset, videos):
+        _carry_out(dataset, plan_removal(dataset, uris), show, in_parts=False)
+
+
+def _with_parts(dataset: Dataset, videos: Sequence[Removed], deletion: Deletion) -> Deletion:
+    """The deletion, with what it comes to in the parts of a merged dataset."""
+    for place, uris in parts_holding(dataset, videos).items():
+        if uris is None:
+            deletion = replace(deletion, parts=deletion.parts | {place: -1})
+            continue
+        part = Dataset(place)
+        its = _with_parts(part, videos, plan_removal(part, uris).deletion if uris else Deletion())
+        parts, exports = deletion.parts | {place: its.clips} | its.parts, deletion.exports | its.exports
+        deletion = replace(deletion, parts=parts, exports=exports, done_before=False)
+    return deletion
+
+
+def _carry_out(dataset: Dataset, plan: Removal, show: Show, in_parts: bool) -> None:
+    journal = {"videos": plan.videos, "seconds": plan.seconds, "media": plan.media, "parts": in_parts}
+    journal["exports"] = sorted({folder.split("/")[1] for folder in plan.deletion.shards})
+    dataset.storage.write(JOURNAL, json.dumps(journal | {"report": decisions.reported(dataset)}).encode())
+    finish_removal(dataset, show)
 
 
 def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
-    """Carry out the journal, if there is one. The caller holds the dataset's lock."""
+    """Carry out the journal, if there is one. The caller holds the dataset's lock.
+
+    Raises:
+        DatasetError: after all else is done, if a part of a merged dataset could not be changed.
+    """
     storage = dataset.storage
     if not storage.exists(JOURNAL):
         return
@@ -80,6 +110,7 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     forget(dataset, list(journal["seconds"]))
     show("updating tables")
     _drop_videos(dataset, videos, journal["media"], show)
+    failures = _remove_from_parts(dataset, videos, show) if journal.get("parts") else []
     delete_cached(dataset)
     with open_clips(dataset).connect() as con:
         for name in journal["exports"]:
@@ -88,6 +119,28 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     for folder in ("", "decisions", "sets", "statistics"):
         storage.remove_leftovers(folder)
     storage.remove(JOURNAL)
+    if failures:
+        raise DatasetError(f"removed from {dataset}, but not from all its parts ({failures[0]}); run this again later")
+
+
+def _remove_from_parts(dataset: Dataset, videos: Sequence[Removed], show: Show) -> list[str]:
+    """Returns what went wrong: a part may be locked by its job, or read-only."""
+    failures = []
+    for place, uris in parts_holding(dataset, videos).items():
+        if uris is None:
+            continue
+        show(f"removing from {place}")
+        try:
+            with opened(place, False, show) as part:
+                if uris := uris_of(part, videos):  # an interrupted removal, which is finished now, may have taken them
+                    _carry_out(part, plan_removal(part, uris), show, in_parts=True)
+                else:
+                    failures += _remove_from_parts(part, videos, show)
+        except (DatasetError, OSError) as error:
+            failures.append(str(error))
+    if uses_parts(dataset):
+        compact(dataset, relocated(dataset))
+    return failures
 
 
 def _drop_videos(dataset: Dataset, videos: list[Removed], media: list[str], show: Show) -> None:

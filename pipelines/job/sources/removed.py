@@ -4,13 +4,19 @@ It is text, so that deleting a line is all it takes to let a video back in.
 """
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.dataset.parts import NAME as PARTS
 from curation.dataset.storage import Storage
 from pipelines.job.errors import Refused
 
 NAME = "removed.jsonl"
+_MERGED = {"merged": "keep this line: a Clipmill that stops at it is too old to remove videos from the parts too"}
+"""The first line in a merged dataset. Earlier releases take it for damaged, and refuse `remove`."""
 
 
 class Removed(NamedTuple):
@@ -30,7 +36,8 @@ def read_removed(storage: Storage) -> list[Removed]:
     found = []
     for number, line in enumerate(lines, start=1):
         try:
-            found += [_entry(json.loads(line))] if line.strip() else []
+            if line.strip() and (data := json.loads(line)) != _MERGED:
+                found.append(_entry(data))
         except (ValueError, TypeError, KeyError):
             raise Refused(f"{storage.url(NAME)}: line {number} is damaged; correct or delete it") from None
     return found
@@ -49,7 +56,24 @@ def add_removed(storage: Storage, more: Iterable[Removed]) -> None:
     for each in (*read_removed(storage), *more):
         if len(each.clip_ids) >= len(entries.get(each[:2], each).clip_ids):
             entries[each[:2]] = each
-    storage.write(NAME, "".join(json.dumps(each._asdict()) + "\n" for each in entries.values()).encode())
+    lines = [_MERGED] if storage.exists(PARTS) else []
+    lines += [each._asdict() for each in entries.values()]
+    storage.write(NAME, "".join(json.dumps(each) + "\n" for each in lines).encode())
+
+
+def is_removed(sources: pa.Table, videos: Sequence[Removed]) -> pa.ChunkedArray:
+    """Which rows of another dataset's `sources/` are of these videos.
+
+    The content decides where both sides know it, since two datasets can have different videos under one path.
+    """
+
+    def among(column: str, values: Iterable[str | None]) -> pa.ChunkedArray:
+        return pc.is_in(sources[column], pa.array(set(values) - {None}, pa.string()))
+
+    by_content = among("source_id", (each.source_id for each in videos))
+    by_name = among("source_uri", (each.source_uri for each in videos if each.source_id is None))
+    unread = pc.and_(pc.equal(sources["status"], "failed"), among("source_uri", (each.source_uri for each in videos)))
+    return pc.or_(pc.or_(by_content, by_name), unread)
 
 
 class Blocklist:

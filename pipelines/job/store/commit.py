@@ -30,7 +30,7 @@ from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.timings import add_timings
 from curation.source import failed_row
-from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
+from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
 from pipelines.job.sources.contents import Contents
 from pipelines.job.sources.removed import Blocklist
 from pipelines.job.status.metrics import job_name
@@ -260,14 +260,28 @@ def _rechunk(pieces: Iterator[pa.Table]) -> Iterator[pa.Table]:
         yield pa.concat_tables(held or [CLIPS.empty_table()]).combine_chunks()
 
 
+def replace_tables(dataset: Dataset, clips: list[str], sources: list[str]) -> None:
+    """Make these files, which are there with the prefix `NEXT`, the dataset's only tables, all at once."""
+    plan = {
+        "rename": clips,
+        "delete": sorted(set(dataset.part_files("clips")).difference(clips)),
+        "sources": sources,
+        "delete_sources": sorted(set(dataset.part_files("sources")).difference(sources)),
+    }
+    dataset.storage.write(COMPACTION, json.dumps(plan).encode())
+    finish_compaction(dataset)
+
+
 def finish_compaction(dataset: Dataset) -> None:
     """Carry out a compaction that is written down; without one, delete files that an earlier one left half done."""
     storage = dataset.storage
     if (plan := dataset.compaction()) is not None:
-        for name in plan["rename"]:
-            if storage.exists(f"clips/{NEXT}{name}"):
-                storage.rename(f"clips/{NEXT}{name}", f"clips/{name}")
+        for folder, key in NEW_FILES.items():
+            for name in plan.get(key, ()):
+                if storage.exists(f"{folder}/{NEXT}{name}"):
+                    storage.rename(f"{folder}/{NEXT}{name}", f"{folder}/{name}")
         storage.each(storage.remove, [f"clips/{name}" for name in plan["delete"]])
+        storage.each(storage.remove, [f"sources/{name}" for name in plan.get("delete_sources", ())])
         storage.remove(COMPACTION)
     for name in storage.list("clips"):
         if name.startswith(NEXT):

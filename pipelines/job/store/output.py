@@ -14,6 +14,7 @@ from typing import Any
 
 from curation.data_files import read_yaml
 from curation.dataset.lease import Held, leased
+from curation.dataset.parts import NAME as PARTS
 from curation.dataset.storage import Storage
 from pipelines.job.errors import Refused
 from pipelines.job.spec import Spec, SpecError, parse_spec
@@ -43,6 +44,11 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
         spec = with_text_detector(spec).with_input(retry_failed=False)
         if storage.is_local:
             os.makedirs(storage.path(), exist_ok=True)
+        if storage.exists(PARTS):
+            raise Refused(
+                f"{spec.output} is a merged dataset; curate into one of its parts or into a new folder, and add that "
+                "with `clipmill merge`"
+            )
         if storage.exists("job.yaml"):
             theirs = read_yaml(storage.read("job.yaml"))
             differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))

@@ -21,6 +21,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.data_files import read_yaml
+from curation.dataset.parts import NAME as PARTS
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED, FinishedClip, media_file
 from curation.dataset.storage import Storage
@@ -87,11 +88,11 @@ def _groups(storage: Storage, pieces: Iterable[Piece], new: Collection[str]) -> 
 
 
 def _only_new(storage: Storage) -> bool:
-    """Whether packs stay as they are: with the shard layout `append`, and in a partition, whose packs a merged dataset
-    points into."""
+    """Whether packs stay as they are: with the shard layout `append`; in a partition, whose packs a merged dataset
+    points into; and in a merged dataset, where they are fresh copies."""
     try:
         job = read_yaml(storage.read("job.yaml"))
-        if job.get("input", {}).get("partition"):
+        if job.get("input", {}).get("partition") or storage.exists(PARTS):
             return True
         return appends(storage, job["decision"]["name"], job["shards"]["layout"])
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):  # a job without layouts, or none
@@ -103,7 +104,7 @@ def _group(clips: pa.Table, small: set[str], new: Collection[str]) -> _Group:
     mine = [row for row in mine if row["media_file"] != PRUNED]
     files = {row["media_file"] for row in mine}
     as_released = small.isdisjoint(new) and not any(name.startswith(PACK) for name in files)
-    return clips, [] if as_released or files == {_name(mine)} else mine
+    return clips, [] if as_released or files == {pack_name(mine)} else mine
 
 
 def _packed(storage: Storage, groups: list[_Group]) -> Iterator[pa.Table]:
@@ -126,7 +127,7 @@ def copy_to_new_tar(storage: Storage, rows: list[dict[str, Any]]) -> None:
     files = dict.fromkeys(row["media_file"] for row in rows)
     tars = dict(zip(files, storage.each(lambda name: storage.read(f"media/{name}"), files), strict=True))
     rows = [row for row in rows if _end(row) <= len(tars[row["media_file"]])]  # what is damaged stays where it is
-    name = _name(rows)
+    name = pack_name(rows)
     media, stored = media_file(name, [_clip(row, memoryview(tars[row["media_file"]])) for row in rows])
     storage.write(f"media/{name}", media)
     for row, now in zip(rows, stored, strict=True):
@@ -144,7 +145,7 @@ def with_new_locations(clips: pa.Table, moved: list[dict[str, Any]]) -> pa.Table
     return clips
 
 
-def _name(rows: list[dict[str, Any]]) -> str:
+def pack_name(rows: list[dict[str, Any]]) -> str:
     """Of the file with these clips, and no others."""
     inside = "\n".join(f"{row['clip_id']} {row['media_size']} {row['thumbnail_size']}" for row in rows)
     return f"{PACK}{hashlib.blake2b(inside.encode(), digest_size=16).hexdigest()}.tar"

@@ -1,0 +1,1 @@
+"""Join partitions or unrelated datasets into one: what `clipmill merge` runs."""

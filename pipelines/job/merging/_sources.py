@@ -1,0 +1,131 @@
+"""The merged `sources/`, and from which part each video's clips are taken.
+
+DuckDB compares the rows, and goes to the temporary folder where its memory ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.dataset.schema import SOURCES
+from curation.decisions.score_table import connect
+from pipelines.catalog.dataset import Dataset
+from pipelines.job.merging._members import Member, reading
+from pipelines.job.sources.removed import Removed, is_removed
+from pipelines.job.store import commit
+
+_ID_DIGITS = 8  # of the id that tells two videos with one name apart
+
+# As in a single job, the copy that is curated already stays, and else the first by name. Two videos may have had the
+# same path, on two machines or at two times: since a uri has one row, the later video's gets its id appended.
+_CHOSEN = f"""
+    CREATE TABLE chosen AS
+    WITH candidates AS (
+        SELECT found.source_id, found.source_uri, found.member, found.clips,
+            coalesce(earlier.source_uri IN (found.source_uri, suffixed), false) AS was_chosen,
+            coalesce(earlier.source_uri = found.source_uri, false) AS had_name,
+            was_chosen AND earlier.input_hash IS NOT DISTINCT FROM found.input_hash AS is_unchanged, suffixed
+        FROM (SELECT *, source_uri || '#' || source_id[:{_ID_DIGITS}] AS suffixed FROM found WHERE status = 'ok') found
+        LEFT JOIN earlier USING (source_id)
+        QUALIFY row_number() OVER (PARTITION BY source_id ORDER BY was_chosen DESC, found.source_uri, member) = 1
+    )
+    SELECT source_id, member, is_unchanged, source_uri AS found_uri,
+        if(row_number() OVER (PARTITION BY source_uri ORDER BY had_name DESC, member) = 1, source_uri, suffixed) AS uri,
+        (sum(coalesce(clips, 0)) OVER (ORDER BY source_id) - coalesce(clips, 0))::BIGINT // $rows AS bucket
+    FROM candidates ORDER BY source_id
+"""
+
+_ROWS = """
+    WITH own AS (
+        SELECT found.*, chosen.uri, status = 'ok' AND chosen.member = found.member AS is_chosen
+        FROM found LEFT JOIN chosen ON found.status = 'ok' AND found.source_id = chosen.source_id
+    ), named AS (
+        SELECT own.* REPLACE (if(own.is_chosen, own.uri, own.source_uri) AS source_uri),
+            if(own.is_chosen, NULL, coalesce(own.uri, original.uri)) AS original
+        FROM own LEFT JOIN own original ON own.duplicate_of = original.source_uri AND own.member = original.member
+    )
+    SELECT * EXCLUDE (member, uri, is_chosen) FROM named
+    QUALIFY row_number() OVER (PARTITION BY source_uri ORDER BY is_chosen DESC, status = 'failed', member) = 1
+    ORDER BY source_uri
+"""
+
+
+class MergedSources:
+    """The videos, in buckets: ranges of `source_id` with about one file of clips each.
+
+    Attributes:
+        removed: by the number of a member, how many videos it still has that are listed as removed.
+        clips: by the number of a member, how many clips its sources should have.
+        starts: the first `source_id` of every bucket but the first.
+    """
+
+    def __init__(self, members: Sequence[Member], merged: Dataset, removed: Sequence[Removed]) -> None:
+        self._con = con = connect()
+        self.removed, self.clips = [0] * len(members), [0] * len(members)
+        con.from_arrow(SOURCES.empty_table().append_column("member", pa.array([], pa.int32()))).create("found")
+        con.execute("CREATE TABLE earlier AS SELECT source_id, source_uri, input_hash FROM found")
+        for number, member in enumerate(members):
+            for table in _tables(member):
+                gone = is_removed(table, removed)
+                self.removed[number] += table.filter(gone).filter(pc.field("status") == "ok").num_rows
+                self.clips[number] += pc.sum(table["clips"]).as_py() or 0
+                table = table.filter(pc.invert(gone))
+                numbers = pa.repeat(pa.scalar(number, pa.int32()), len(table))
+                con.from_arrow(table.append_column("member", numbers)).insert_into("found")
+        for table in merged.source_parts(["source_id", "source_uri", "input_hash", "status"]):
+            con.from_arrow(table.filter(pc.field("status") == "ok").drop_columns("status")).insert_into("earlier")
+        con.execute(_CHOSEN, {"rows": commit.ROWS_PER_FILE})
+        firsts = con.execute("SELECT min(source_id) FROM chosen GROUP BY bucket ORDER BY bucket").fetchall()
+        self.starts: list[str] = [first for (first,) in firsts[1:]]
+
+    def buckets(self) -> Iterator[pa.Table]:
+        """Of each, its videos: `source_id`, `uri`, the `member` that gives their clips, and `is_unchanged` for those
+        that the merged dataset has already. Without any video there is one that is empty."""
+        numbers = self._con.execute("SELECT DISTINCT bucket FROM chosen ORDER BY bucket").fetchall()
+        for (number,) in numbers or [(0,)]:
+            sql = "SELECT source_id, uri, member, is_unchanged FROM chosen WHERE bucket = ?"
+            yield self._con.execute(sql, [number]).to_arrow_table()
+
+    def tables(self) -> Iterator[pa.Table]:
+        """The rows of `sources/`, sorted by uri; at least one table."""
+        is_empty = True
+        for batch in self._con.execute(_ROWS).to_arrow_reader(commit.ROWS_PER_FILE):
+            is_empty = False
+            yield _with_duplicates(pa.table(batch))
+        if is_empty:
+            yield SOURCES.empty_table()
+
+    def totals(self) -> tuple[int, int]:
+        """How many different videos there are, and how many more copies of these in other parts."""
+        sql = "SELECT (SELECT count(*) FROM chosen) AS videos, count(*) - videos FROM found WHERE status = 'ok'"
+        ((videos, copies),) = self._con.execute(sql).fetchall()
+        return videos, copies
+
+    def renamed(self) -> list[str]:
+        """The uris that have an id appended."""
+        return [uri for (uri,) in self._con.execute("SELECT uri FROM chosen WHERE uri != found_uri").fetchall()]
+
+    def lost(self) -> int:
+        """How many videos of the merged dataset no part has."""
+        ((number,),) = self._con.execute("SELECT count(*) FROM earlier ANTI JOIN chosen USING (source_id)").fetchall()
+        return int(number)
+
+
+def _tables(member: Member) -> Iterator[pa.Table]:
+    with reading(member):
+        yield from member.dataset.source_parts(SOURCES.names)
+
+
+def _with_duplicates(table: pa.Table) -> pa.Table:
+    """The rows with an `original` become what a job writes for a copy."""
+    is_copy = pc.is_valid(table["original"])
+    copies = [
+        commit.duplicate_row(row["source_uri"], row["original"], row["size_bytes"])
+        | {name: row[name] for name in ("file_version", "checksum")}
+        for row in table.filter(is_copy).to_pylist()
+    ]
+    others = table.filter(pc.invert(is_copy)).select(SOURCES.names).cast(SOURCES)
+    return pa.concat_tables([others, pa.Table.from_pylist(copies, SOURCES)]).sort_by("source_uri").combine_chunks()

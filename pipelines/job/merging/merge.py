@@ -1,0 +1,271 @@
+"""Join datasets into one, which has its own tables and leaves the media where it is.
+
+    checks -> removals -> sources, clips -> [commit] -> deduplication, [copy] -> edits -> decisions, [shards], report
+
+The parts are only read. The tables are replaced in one step, and all later steps can be repeated, so a merge can be
+killed at any time and is finished by the same command.
+"""
+
+import os
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+
+import pyarrow as pa
+
+from curation.dataset.entries import CAPTION
+from curation.dataset.parts import NAME, Parts, read_parts, write_parts
+from curation.dataset.segment import parquet_bytes
+from curation.dataset.storage import TEMPORARY_PREFIX, Storage
+from curation.decisions.rules import RulesError
+from curation.decisions.score_table import SchemaError
+from curation.fetch.location import local_uri
+from pipelines.catalog.dataset import NEXT, Dataset
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.snapshot import table_files
+from pipelines.job._second_pass import deferred
+from pipelines.job.curate import Show, finish, written
+from pipelines.job.errors import Refused
+from pipelines.job.execution.workplace import Workplace
+from pipelines.job.merging._clips import StagedClips, stage_clips
+from pipelines.job.merging._copy import with_own_media
+from pipelines.job.merging._manual import Carrier
+from pipelines.job.merging._members import Member, open_members, reading, some_of
+from pipelines.job.merging._sources import MergedSources
+from pipelines.job.removal.remove import finish_removal, remove_only_here
+from pipelines.job.sources.removed import NAME as REMOVED
+from pipelines.job.sources.removed import Removed, add_removed, read_removed
+from pipelines.job.spec import Spec
+from pipelines.job.spec.changes import resolve
+from pipelines.job.status.live import Progress, describe, told
+from pipelines.job.store.commit import compact, finish_compaction, replace_tables
+from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.job.store.output import locked
+
+Step = Callable[[str], None]
+
+
+@dataclass(frozen=True)
+class Options:
+    """Those of `clipmill merge`. `copy` and `shards` also hold for later merges into the same dataset."""
+
+    copy: bool = False
+    shards: bool = False
+    partial: bool = False
+    mixed_models: bool = False
+
+
+@dataclass(frozen=True)
+class Merged:
+    """`copies`: how often a video was found again in another part."""
+
+    dataset: Dataset
+    spec: Spec
+    parts: Parts
+    videos: int
+    copies: int
+    warnings: list[str]
+
+
+def merge(
+    names: Sequence[str], output: str, options: Options, address: str | None = None, show: Show = lambda progress: None
+) -> Merged:
+    """Merge these datasets, and those of an earlier merge into `output`.
+
+    Raises:
+        Refused: a part is missing, unfinished or unreadable, or does not fit the others.
+        JobFailed: the merged dataset cannot be written.
+        pipelines.job.execution.cluster.ClusterError: Ray cannot be reached.
+    """
+    progress = Progress(stage="checking the parts")
+
+    def step(stage: str) -> None:
+        progress.stage = stage
+        show(progress)
+
+    with reading(output):
+        dataset = Dataset(output)
+    with written(dataset), _claimed(dataset.storage) as before:
+        members = open_members(names, dataset.storage, before, options.partial, progress.warnings)
+        spec = _spec(members, dataset, options, progress.warnings)
+        parts = replace(before, copied=before.copied or options.copy)
+        try:
+            with Workplace(spec, address, dataset, progress):
+                finish_compaction(dataset)
+                finish_removal(dataset, step)
+                carrier = Carrier(members, dataset, progress.warnings)
+                sources = _chosen_sources(members, dataset, before, progress.warnings, step)
+                progress.sources, copies = sources.totals()
+                parts = _write_tables(members, dataset, sources, spec, parts, options, progress.warnings, step)
+                progress.sources_done = progress.sources
+                progress.clips = sum(len(dataset.clip_part(name, ["clip_id"])) for name in dataset.part_files("clips"))
+                with told(dataset.storage, lambda ended: describe(progress, ended)):
+                    _compact(spec, dataset, parts.copied, step)
+                    step("carrying over edits and decisions")
+                    finish(spec, dataset, progress, show, carrier.carry_over(spec))
+                    carrier.remember()
+        except (DatasetError, RulesError, SchemaError) as error:
+            raise Refused(str(error)) from None
+    return Merged(dataset, spec, parts, progress.sources, copies, progress.warnings)
+
+
+@contextmanager
+def _claimed(storage: Storage) -> Iterator[Parts]:
+    """Lock the output, and give the parts of its last merge. A first merge that is refused leaves nothing behind."""
+    is_new = not storage.exists()
+    if storage.is_local:
+        os.makedirs(storage.path(), exist_ok=True)
+    try:
+        with locked(storage):
+            with reading(storage.root):
+                before = read_parts(storage)
+            if before is None and _has_files(storage):
+                raise Refused(f"{storage.root} is not empty and is no merged dataset; choose another output folder")
+            if before is None:
+                write_parts(storage, Parts())
+            try:
+                yield before or Parts()
+            except Refused:
+                if before is None and not storage.exists("job.yaml"):
+                    storage.each(storage.remove, [*(f"clips/{name}" for name in storage.list("clips")), REMOVED, NAME])
+                    if storage.is_local:
+                        shutil.rmtree(storage.path("clips"), ignore_errors=True)
+                raise
+    except Refused:
+        if is_new and storage.is_local:
+            with suppress(OSError):
+                os.rmdir(storage.path())
+        raise
+
+
+def _has_files(storage: Storage) -> bool:
+    paths = storage.fs.ls(storage.path(), detail=False) if storage.exists() else []
+    return any(not os.path.basename(path).startswith((TEMPORARY_PREFIX, ".lease")) for path in paths)
+
+
+def _spec(members: Sequence[Member], dataset: Dataset, options: Options, warnings: list[str]) -> Spec:
+    """The merged dataset's own from an earlier merge, which `clipmill score` may have changed; else the first part's."""
+    first = members[0].spec
+    for section in ("cuts", "clips", "gates"):
+        if others := [each for each in members if getattr(each.spec, section) != getattr(first, section)]:
+            warnings.append(f"{some_of(others)}: curated with other settings in `{section}` than {members[0]}")
+    data = first.model_dump()
+    data["shards"]["write"], data["resources"]["cpus"] = False, None
+    if dataset.storage.exists("job.yaml"):
+        with reading(dataset):
+            data = resolve(str(dataset), ()).model_dump()
+    data["input"] |= {"uris": list({uri: None for each in members for uri in each.spec.input.uris}), "partition": None}
+    data["output"] = local_uri(str(dataset))
+    data["shards"]["write"] |= options.shards
+    data["models"]["near_duplicates"] |= any(each.spec.models.near_duplicates for each in members)
+    spec = Spec.model_validate(data)
+    if deferred(spec) and any({"drop_lowest", "drop_highest"} & rule.keys() for rule in spec.decision.rules.values()):
+        warnings.append(
+            "each part chose the clips for its expensive scores by its own percentiles, so kept clips may lack them; "
+            "`clipmill score` with --decision adds them"
+        )
+    return spec
+
+
+def _chosen_sources(
+    members: Sequence[Member], dataset: Dataset, before: Parts, warnings: list[str], step: Step
+) -> MergedSources:
+    """Without the videos that any part has removed; these leave the merged dataset's shards and edits too."""
+    removed: list[Removed] = read_removed(dataset.storage)
+    for member in members:
+        with reading(member):
+            removed += read_removed(member.dataset.storage)
+    remove_only_here(dataset, removed, step)
+    add_removed(dataset.storage, removed)
+    step("comparing sources")
+    sources = MergedSources(members, dataset, removed)
+    keys = {member.part.key for member in members}
+    if (gone := [part.uri for part in before.parts if part.key not in keys]) and (lost := sources.lost()):
+        way_out = f"merge {dataset} and the other parts into a new folder" if before.copied else "start a new folder"
+        raise Refused(
+            f"{some_of(gone)}: not found, and {lost} videos of {dataset} are in no other part; "
+            f"if it has moved, name its new place; else {way_out}"
+        )
+    if holding := [f"{member} ({number})" for member, number in zip(members, sources.removed, strict=True) if number]:
+        warnings.append(
+            f"videos in {dataset.storage.url(REMOVED)} are left out, but still in {some_of(holding)}; "
+            "`clipmill remove` on the merged dataset deletes them there"
+        )
+    if renamed := sources.renamed():
+        warnings.append(f"different videos have the same path, so their source_id is appended: {some_of(renamed)}")
+    return sources
+
+
+def _write_tables(
+    members: Sequence[Member],
+    dataset: Dataset,
+    sources: MergedSources,
+    spec: Spec,
+    before: Parts,
+    options: Options,
+    warnings: list[str],
+    step: Step,
+) -> Parts:
+    storage = dataset.storage
+    try:
+        staged = stage_clips(members, dataset, sources, before.copied, step)
+        for member, rows, expected in zip(members, staged.rows, sources.clips, strict=True):
+            if table_files(member.dataset) != member.files:
+                raise Refused(f"{member} changed while it was being read; merge again when it has finished")
+            if rows < expected:
+                raise Refused(f"{member} is damaged: clips/ has {rows} rows, and sources/ counts {expected} clips")
+        warnings += _check_models(members, staged, options.mixed_models)
+    except Refused:
+        finish_compaction(dataset)  # deletes what is staged
+        raise
+    storage.each(storage.remove, [f"sources/{name}" for name in storage.list("sources") if name.startswith(NEXT)])
+    source_files = []
+    for number, table in enumerate(sources.tables()):
+        source_files.append(f"part-{number:05d}.parquet")
+        storage.write(f"sources/{NEXT}{source_files[-1]}", parquet_bytes(table))
+    both = {part.key: part for part in (*before.parts, *(member.part for member in members))}
+    write_parts(storage, replace(before, parts=tuple(both.values())))  # the old rows and the new ones find their media
+    storage.write("job.yaml", spec.as_yaml().encode())
+    replace_tables(dataset, staged.names, source_files)
+    parts = tuple(replace(member.part, models=models) for member, models in zip(members, staged.models, strict=True))
+    write_parts(storage, Parts(parts, before.copied))
+    return Parts(parts, before.copied)
+
+
+def _check_models(members: Sequence[Member], staged: StagedClips, may_mix: bool) -> list[str]:
+    """What a user must know of the scores. Raises Refused if a column has several models' and that is not allowed."""
+
+    def named(numbers: set[int]) -> str:
+        return some_of(members[number] for number in sorted(numbers))
+
+    mixed, lacking = [], dict[str, list[str]]()
+    for column, models in staged.scored.items():
+        if len(models) > 1:
+            origins = (f"{model} for {named(numbers)}" for model, numbers in sorted(models.items()))
+            mixed.append(f"{column} is from {' and from '.join(origins)}")
+        if column != CAPTION and (without := staged.giving.difference(*models.values())):
+            lacking.setdefault(named(without), []).append(column)
+    said = f"scores of different models cannot be compared: {some_of(mixed, '; ')}"
+    if mixed and not may_mix:
+        raise Refused(
+            f"{said}. Give the parts the same models with `clipmill score`, or merge with --mixed-models and score "
+            "the result"
+        )
+    warnings = [
+        f"the clips of {names} lack {some_of(columns)}, so rules on these treat them as not scored; "
+        "`clipmill score` adds scores"
+        for names, columns in lacking.items()
+    ]
+    return [said, *warnings] if mixed else warnings
+
+
+def _compact(spec: Spec, dataset: Dataset, copy: bool, step: Step) -> None:
+    step("deduplicating")
+    duplicates = near_duplicates_of(spec, dataset, show=lambda stage, done, tasks: step(f"{stage} ({done}/{tasks})"))
+
+    def complete(clips: pa.Table) -> pa.Table:
+        return with_own_media(dataset, duplicates(clips), step) if copy else duplicates(clips)
+
+    step("compacting")
+    compact(dataset, complete)
