@@ -55,6 +55,18 @@ def add_scores(dataset: Dataset, scored: pa.Table) -> None:
     _write(dataset, measured)
 
 
+def copy_scores(part: Dataset, merged: Dataset, clip_ids: Iterable[str]) -> None:
+    """Give a merged dataset the scores that a part has of these clips. Its own come later, and so count."""
+    theirs = read_scores(part)
+    if copied := theirs.keys() & clip_ids:
+        measured = read_scores(merged)
+        for clip_id in sorted(copied):
+            ours = measured.get(clip_id, {})
+            only_theirs = {key: scores for key, scores in theirs[clip_id].items() if key not in ours}
+            measured[clip_id] = only_theirs | {key: theirs[clip_id].get(key, {}) | ours[key] for key in ours}
+        _write(merged, measured)
+
+
 def forget_scores(dataset: Dataset, clip_ids: Iterable[str]) -> None:
     """Erase the scores of these clips."""
     measured = read_scores(dataset)

@@ -73,7 +73,7 @@ def plan_command(
     show(found, rates.video_s, decision)
     if within_h is not None and found.total_hours > within_h:
         click.echo(
-            f"warning: the driver's own work does not fit into {days:g} days; split the corpus into several jobs"
+            f"warning: the driver's own work does not fit into {days:g} days; divide it with `curate --partition`"
         )
 
 
@@ -96,9 +96,13 @@ def show(plan: Plan, video_s: float, decision: str | None = None) -> None:
         actors = {group.name: group.balanced for group in plan.groups}[plan.bottleneck]
         key = _KEYS.get(plan.bottleneck, f"resources.scorers.{plan.bottleneck}.actors")
         console.print(f"                   first set {key} to {actors}", soft_wrap=True)
+    console.print()  # the rows from here on add up
     console.print(f"actors as balanced {_span(plan.balanced_hours)}" + _price(plan))
     if plan.driver_hours > plan.balanced_hours:
-        console.print(f"                   but the driver takes {_span(plan.driver_hours)} to dispatch the videos")
+        waiting = plan.driver_hours - plan.balanced_hours
+        partitions = math.ceil(plan.driver_hours / plan.balanced_hours)
+        said = f"{_span(waiting)} for one driver to dispatch the videos; none with {partitions} partitions at once"
+        console.print(f"waiting            {said}", soft_wrap=True)
     for number, (step, hours) in enumerate(plan.after):
         where = "on the driver" if step.on_driver else f"({count(round(step.cpu_hours))} CPU hours)"
         console.print(f"{'' if number else 'after scoring':<19}{step.name}: {_span(hours)} {where}")

@@ -95,3 +95,9 @@ def test_its_trainer_folder_is_found_complete_and_loses_a_dropped_clip(place: Pa
     run(*export, "-o", place / "edited-set")
     assert len(files()) == len(before) - 2
     assert files().items() <= before.items()
+
+
+def test_what_the_person_did_carries_over_into_a_merge(place: Path) -> None:
+    run("merge", place / "edited", "-o", place / "merged")
+    check_what_the_person_did(place / "merged")
+    assert all(clip.read_bytes() for clip in clipmill.open(place / "merged", "cropped"))

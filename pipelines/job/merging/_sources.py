@@ -86,13 +86,13 @@ class MergedSources:
         that the merged dataset has already. Without any video there is one that is empty."""
         numbers = self._con.execute("SELECT DISTINCT bucket FROM chosen ORDER BY bucket").fetchall()
         for (number,) in numbers or [(0,)]:
-            sql = "SELECT source_id, uri, member, is_unchanged FROM chosen WHERE bucket = ?"
-            yield self._con.execute(sql, [number]).to_arrow_table()
+            sql = f"SELECT source_id, uri, member, is_unchanged FROM chosen WHERE bucket = {number}"
+            yield self._con.sql(sql).to_arrow_table()
 
     def tables(self) -> Iterator[pa.Table]:
         """The rows of `sources/`, sorted by uri; at least one table."""
         is_empty = True
-        for batch in self._con.execute(_ROWS).to_arrow_reader(commit.ROWS_PER_FILE):
+        for batch in self._con.sql(_ROWS).to_arrow_reader(commit.ROWS_PER_FILE):
             is_empty = False
             yield _with_duplicates(pa.table(batch))
         if is_empty:
@@ -100,7 +100,7 @@ class MergedSources:
 
     def totals(self) -> tuple[int, int]:
         """How many different videos there are, and how many more copies of these in other parts."""
-        sql = "SELECT (SELECT count(*) FROM chosen) AS videos, count(*) - videos FROM found WHERE status = 'ok'"
+        sql = "SELECT count(DISTINCT source_id) AS videos, count(*) - videos FROM found WHERE status = 'ok'"
         ((videos, copies),) = self._con.execute(sql).fetchall()
         return videos, copies
 

@@ -145,7 +145,7 @@ def _has_files(storage: Storage) -> bool:
 
 
 def _spec(members: Sequence[Member], dataset: Dataset, options: Options, warnings: list[str]) -> Spec:
-    """The merged dataset's own from an earlier merge, which `clipmill score` may have changed; else the first part's."""
+    """The merged dataset's own, which `clipmill score` may have changed; for a new one, the first part's."""
     first = members[0].spec
     for section in ("cuts", "clips", "gates"):
         if others := [each for each in members if getattr(each.spec, section) != getattr(first, section)]:

@@ -40,6 +40,7 @@ TAKES_URLS = {
     "export": "dataset output",
     "find": "dataset",
     "join": "dataset file",
+    "merge": "parts output",
     "plan": "spec sample",
     "prune": "dataset",
     "remove": "dataset",

@@ -171,9 +171,9 @@ def test_the_command_counts_a_video_once_finds_copies_across_parts_and_leaves_th
 
 
 def test_a_merged_dataset_is_scored_exported_and_trained_on_like_any_other(root: Path) -> None:
-    @clipmill.scorer(frames=clipmill.Frames.KEY)
-    def brightness(clip: clipmill.ClipInput) -> float:
-        return float(clip.frames[0].mean())
+    @clipmill.scorer(frames=clipmill.Frames(fps=2, short_side=64))
+    def brightness(frames: Any) -> float:
+        return float(frames.mean())
 
     scored = clipmill.score(root / "all", scorers=[brightness], progress=False)
     assert all(clip.brightness > 0 for clip in scored)
@@ -206,6 +206,28 @@ def test_merging_again_after_the_parts_grew_gives_the_grown_job(contents: list[b
     assert f"videos may be missing: {names[1]} chose from 3 inputs, but there were others for {names[0]} (2)" in warning
     curated(tmp_path / "videos", tmp_path / "one")
     assert outcome(tmp_path / "all") == outcome(tmp_path / "one")
+
+
+def test_corrections_carry_over_with_their_scores_and_never_overlap(root: Path) -> None:
+    early, late = (clip.clip_id for clip in twice(root))
+    first, second = (clipmill.open(root / f"part-{number}") for number in range(2))
+    _, half = first.split_clip(early, 0.4)
+    first.crop_clip(half.clip_id, (0, 0, 0.5, 1))
+    first = clipmill.score(root / "part-0", progress=False)
+    second.join_clips(early, late)
+    (warning,) = merge([f"{root}/part-*"], f"{root}/all", Options()).warnings
+    assert f"the first one counts, in footage of video {half.source_id}" in warning
+
+    def corrected(clips: clipmill.Clips) -> list[tuple[Any, ...]]:
+        own = (clip for clip in clips if clip.source_id == half.source_id)
+        return [(each.clip_id, each.duration_s, each.manual_right, each.sharpness, each.read_bytes()) for each in own]
+
+    assert corrected(clipmill.open(root / "all")) == corrected(first)
+    assert len(corrected(first)) == 3
+    assert half.clip_id in read_rows(Dataset(root / "all"), "default")["clip_id"].to_pylist()
+    first.join_clips(early, half.clip_id)
+    merge([f"{root}/part-*"], f"{root}/all", Options())
+    assert len(corrected(clipmill.open(root / "all"))) < 3
 
 
 def test_missing_and_unfinished_partitions_are_named(root: Path) -> None:

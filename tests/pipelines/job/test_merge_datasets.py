@@ -9,6 +9,8 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from click.testing import CliRunner
+from fastapi import FastAPI
+from fastapi.testclient import TestClient
 
 import clipmill
 from curation.dataset.segment import parquet_bytes
@@ -17,6 +19,8 @@ from pipelines.catalog.decide import read_decision
 from pipelines.catalog.edits import Edits
 from pipelines.catalog.sets import read_set, write_set
 from pipelines.commands.main import main
+from pipelines.dashboard.datasets import Registry
+from pipelines.dashboard.files import routes
 from pipelines.job.merging.merge import Options, merge
 from pipelines.job.store import commit
 from pipelines.job.store.commit import compact
@@ -60,7 +64,8 @@ def edit(of: Dataset, field: str, clip_id: str, value: str | None) -> None:
 
 
 def choices(of: Dataset, name: str) -> dict[str, list[str]]:
-    return dict(read_decision(of, name)["rules"].get("by_hand", {}).get("rule", {}))
+    rule = read_decision(of, name)["rules"]["by_hand"]["rule"]
+    return {choice: rule[choice] for choice in ("keep", "drop") if choice in rule}
 
 
 def rescore(of: Dataset, model: str | None) -> None:
@@ -237,3 +242,13 @@ def test_no_other_dataset_is_overwritten(parts: tuple[Dataset, Dataset], tmp_pat
         merged([merged([whole], "top")[0]])
     with pytest.raises(clipmill.Refused, match="is a merged dataset"):
         open_output(job("/videos", str(whole)))
+
+
+def test_the_dashboard_serves_clips_from_the_parts(parts: tuple[Dataset, Dataset]) -> None:
+    _, b = parts
+    row, app = b.clips().to_pylist()[0], FastAPI()
+    app.include_router(routes(Registry([str(merged(parts)[0])])))
+    with TestClient(app) as client:
+        video, thumbnail = (client.get(f"/d/all/clip/{row['clip_id']}.{kind}").content for kind in ("mp4", "jpg"))
+    assert video == b.clip_bytes(row)
+    assert thumbnail == b.media.read(row["media_file"], row["thumbnail_offset"], row["thumbnail_size"])

@@ -1,5 +1,6 @@
 """Plans of corpora: arithmetic that can be checked by hand, on rates that a dataset has measured."""
 
+import re
 from pathlib import Path
 
 import pyarrow as pa
@@ -150,6 +151,16 @@ def test_the_command_plans_the_papers_corpus(sample: Dataset, tmp_path: Path) ->
     assert "first set scores.text.actors to 1229" in text
     assert max(map(len, text.splitlines())) < 100, "no column is broken into two lines"
     assert CliRunner().invoke(main, arguments).output == ("clipmill: say how much video there is: --years or --hours\n")
+
+
+@pytest.mark.parametrize(("nodes", "waits"), [(96, False), (5000, True)])
+def test_the_printed_times_add_up_to_the_total(sample: Dataset, tmp_path: Path, nodes: int, waits: bool) -> None:
+    (tmp_path / "job.yaml").write_text("{input: {uris: films}}")
+    arguments = ["plan", f"{tmp_path}/job.yaml", "--measured", str(sample), "--years", "212", "--nodes", str(nodes)]
+    rows = CliRunner().invoke(main, arguments).output.partition("actors as balanced")[2].partition("comes out")[0]
+    *hours, total = (float(n) * (24 if unit == "days" else 1) for n, unit in re.findall(r"([\d.]+) (days|h)\b", rows))
+    assert sum(hours) == pytest.approx(total, rel=0.02)
+    assert ("partitions at once" in rows) == waits
 
 
 @pytest.mark.parametrize(
