@@ -99,5 +99,7 @@ def test_its_trainer_folder_is_found_complete_and_loses_a_dropped_clip(place: Pa
 
 def test_what_the_person_did_carries_over_into_a_merge(place: Path) -> None:
     run("merge", place / "edited", "-o", place / "merged")
-    check_what_the_person_did(place / "merged")
+    clips = clipmill.open(place / "merged")
+    assert videos(clips.decision("cropped")) == list("00334")
+    assert (videos(clips.where("caption~box")), videos(clips.where("tag=good"))) == (list("33"), ["4"])
     assert all(clip.read_bytes() for clip in clipmill.open(place / "merged", "cropped"))

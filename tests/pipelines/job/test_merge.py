@@ -177,7 +177,12 @@ def test_a_merged_dataset_is_scored_exported_and_trained_on_like_any_other(root:
 
     scored = clipmill.score(root / "all", scorers=[brightness], progress=False)
     assert all(clip.brightness > 0 for clip in scored)
-    assert run("export", root / "all", "--for", "folder", "-o", root / "folder").exit_code == 0
+    assert (
+        run(
+            "export", root / "all", "--for", "folder", "-o", root / "folder", "--caption", "none", "--trigger", "x"
+        ).exit_code
+        == 0
+    )
     kept = len(scored.decision("default"))
     assert len(list((root / "folder").rglob("*.mp4"))) == kept > 0
     frames = []
