@@ -82,9 +82,8 @@ def _report(clips: Clips, done: correcting.Corrected) -> None:
         click.echo(f"{clip.clip_id}  {clip.duration_s:.2f} s, {clip['frames']} frames  {verdicts}".rstrip())
     if is_stale:
         decision = " --decision default" if "default" in clips.decisions else ""
-        click.echo(
-            f"Scores and captions are from before the correction; update them: clipmill score {dataset}{decision}"
-        )
+        command = f"clipmill score {shlex.quote(dataset)}" + decision
+        click.echo(f"Scores and captions are from before the correction; update them: {command}")
 
 
 def _verdict(clips: Clips, decision: str, clip_id: str) -> str:

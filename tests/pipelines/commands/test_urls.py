@@ -35,7 +35,7 @@ TAKES_URLS = {
     "decide": "dataset",
     "diff": "names",
     **{f"edit {each}": "dataset" for each in ("caption", "drop", "history", "keep", "replace", "reset", "restore")},
-    **{f"edit {each}": "dataset" for each in ("tag", "undo", "untag")},
+    **{f"edit {each}": "dataset" for each in ("tag", "undo", "untag", "trim", "split", "join", "crop", "transcript")},
     "evaluate study make": "models",
     "export": "dataset output",
     "find": "dataset",
