@@ -103,10 +103,11 @@ def _signed(text: str) -> str:
 
 def _models(con: duckdb.DuckDBPyConnection, rows: str, columns: Sequence[str]) -> dict[str, list[str]]:
     named = [each for each in columns if each.endswith("_model") and each.removesuffix("_model") in columns]
-    lists = ", ".join(f"list(DISTINCT {quote(each)})" for each in named)
+    # One table of combinations: a DISTINCT for each column takes a hash table each, and exceeds the memory limit.
+    combinations = con.execute(f"SELECT DISTINCT {', '.join(map(quote, named))} {rows}").fetchall()
     found: dict[str, list[str]] = {}
-    for column, models in zip(named, con.execute(f"SELECT {lists} {rows}").fetchall()[0], strict=True):
-        for model in filter(None, models or ()):
+    for number, column in enumerate(named):
+        for model in sorted({each[number] for each in combinations if each[number]}):
             found.setdefault(str(model), []).append(column.removesuffix("_model"))
     return found
 

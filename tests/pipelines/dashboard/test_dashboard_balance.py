@@ -22,7 +22,7 @@ def test_clusters_show_their_sizes_before_and_after_and_the_draw_is_saved(
     page.get_by_role("switch", name="Balance content").click()
     shows(page, "cluster-before", "64", "16", "4")
     shows(page, "cluster-after", "16", "8", "4")
-    expect(page.locator(".cluster").first.locator(".clip").last).to_contain_text("balance budget")
+    expect(page.locator(".cluster").first.locator(".clip").last).to_contain_text("over the budget")
     page.get_by_label("Validation").fill("30")
     page.wait_for_url("**/*fraction*")
     page.reload()
