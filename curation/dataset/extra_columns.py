@@ -17,11 +17,11 @@ def with_free_names(stored: pa.Schema) -> pa.Schema:
     """The schema of a file of `clips/`, where a user's column whose name is now built in is called `source_NAME`, as
     an input's column is today. A user's score of the built-in type keeps its name: `_model` tells them apart."""
     there = set(stored.names)
-    if "speech_times" in there:  # written since
+    if "speech_times" in there or "manual_left" in there:  # written since
         return stored
     clashes = [
         name
-        for name in there.intersection((*ONCE_FREE, "transcript_language", "transcript_words"))
+        for name in there.intersection((*ONCE_FREE, "transcript_language", "transcript_words", "correction"))
         if f"{name}_model" not in there or name not in ONCE_FREE or stored.field(name).type != CLIPS.field(name).type
     ]
     renamed = {name + end for name in clashes for end in ("", "_error", "_model", SCORED_ON)}

@@ -144,7 +144,17 @@ def intake(con: duckdb.DuckDBPyConnection) -> list[dict[str, Any]]:
             {"step": name.removesuffix("_s"), "kind": "loss", "clips": None, "seconds": round(took, 6)}
             | {"doc": LOSSES[name]}
         )
+    if trimmed_s := _trimmed_s(con):
+        steps.append({"step": "trimmed", "kind": "loss", "clips": None, "seconds": trimmed_s, "doc": "trimmed manually"})
     return steps
+
+
+def _trimmed_s(con: duckdb.DuckDBPyConnection) -> float:
+    """Seconds of the stored clips that corrections leave out."""
+    corrected = "source_id IN (SELECT source_id FROM clips WHERE correction IS NOT NULL)"
+    stored = f"SELECT sum(kept_s) FROM sources WHERE status = 'ok' AND {corrected}"
+    ((seconds,),) = _rows(con, f"SELECT ({stored}) - (SELECT sum(duration_s) FROM clips WHERE {corrected})")
+    return round(float(seconds or 0), 6)
 
 
 def funnel(taken_in: Sequence[dict[str, Any]], result: Outcome) -> dict[str, Any]:

@@ -36,6 +36,7 @@ WORDS = {
     "validation_split": "Duplicates of training clips",
     "lost_transition": "Transitions",
     "lost_short": "Short shots",
+    "trimmed": "Trimmed manually",
     "lost_keyframe": "Snapped to keyframes",
     "lost_error": "Errors",
 }

@@ -17,6 +17,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule, run_state_machine_as_test
 
 import clipmill
+from curation.clips.correction import MANUAL_CROP
+from curation.decisions.statistics import statistics
 from pipelines.catalog import correcting
 from pipelines.catalog.decide import DatasetError, read_decision, read_rows
 from pipelines.catalog.media import clip_thumbnail
@@ -24,6 +26,7 @@ from pipelines.commands.main import main
 from pipelines.export.shards.write import export
 from pipelines.job.removal.prune import prune_clips
 from pipelines.job.removal.remove import remove_videos
+from tests.model.data.small_dataset import small_dataset
 from tests.pipelines.job.in_process import in_process
 
 FPS, FRAMES, WIDTH, HEIGHT, HZ = 10, 60, 128, 96, 48000
@@ -213,6 +216,9 @@ def test_audio_stays_in_sync_through_joins_and_a_trim(out, clips, ids):
     clips.trim_clip(ids[0], 0.3, 5.8)
     ((mp4, _, _),) = exported(out).values()
     assert shown(mp4)[0] == list(range(3, 58))
+    funnel = statistics(clips.catalog.now().all_scores, [])["funnel"]
+    assert [step["seconds"] for step in funnel["steps"] if step["step"] == "trimmed"] == [0.5]
+    assert funnel["unaccounted_s"] == 0
     assert beeps_s(mp4) == pytest.approx(np.arange(5, 58, 5) / FPS - 0.3 + 0.045, abs=0.004)
 
 
@@ -378,3 +384,21 @@ def test_a_transcript_has_the_words_of_the_corrected_range_before_it_is_scored_a
     assert clip.transcript == "two three"
     assert [word["start_s"] for word in clip.transcript_words] == pytest.approx([0.2, 1.2])
     assert clip.speech == pytest.approx(0.8)
+
+
+def test_shards_that_exist_are_written_again_and_the_bundled_trainer_draws_the_corrected_frames(out, clips, ids):
+    export(str(out), "default", layout="append")
+    clips.join_clips(ids[0], ids[1])
+    clips.trim_clip(ids[0], 1.8, 2.2)
+    clips.crop_clip(ids[0], (0, 0, 0.75, 1))  # square, as the trainer's bucket
+    clips[1:].drop()
+    export(str(out), "default")
+    frames = small_dataset(out / "shards/default", batch=1, rates_fps=(FPS, FPS))[0, 0].frames
+    assert numbers_of(frames.repeat(HEIGHT // 32, axis=1)) == [18, 19, 20, 21]
+
+
+def test_a_users_column_from_before_corrections_keeps_its_values(out):
+    path = out / "clips/part-00000.parquet"
+    older = pq.read_table(path).drop_columns(["correction", *MANUAL_CROP, "speech_times"])
+    pq.write_table(older.append_column("correction", pa.array(["gamma"] * 3)), path)
+    assert [(clip.source_correction, clip.delivery.is_stored) for clip in clipmill.open(out)] == [("gamma", True)] * 3

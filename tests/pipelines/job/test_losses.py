@@ -7,6 +7,7 @@ import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.missing_captions import caption_command
 from pipelines.commands.main import main
+from pipelines.export.trainers.run import Order, preview
 from pipelines.job.score import score
 from pipelines.job.spec.changes import resolve
 from tests.chat_server import MODEL, ChatServer, serving
@@ -40,6 +41,7 @@ def test_the_command_that_an_export_names_captions_only_the_kept_clips_in_steps(
         clips[1:7].keep()
         command = caption_command(Dataset(out), "default")
         assert command == ["clipmill", "score", out, "--decision", "default"]
+        assert any(" ".join(command) in note for note in preview(Dataset(out), Order("folder")).notes)
         done = []
         score(resolve(out, ()), show=lambda progress: done.append(progress.sources_done), decision="default")
     assert [bool(clip.caption) for clip in clips] == [True] * 7 + [False] * 5
