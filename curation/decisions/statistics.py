@@ -145,7 +145,7 @@ def intake(con: duckdb.DuckDBPyConnection) -> list[dict[str, Any]]:
             | {"doc": LOSSES[name]}
         )
     if trimmed_s := _trimmed_s(con):
-        steps.append({"step": "trimmed", "kind": "loss", "clips": None, "seconds": trimmed_s, "doc": "trimmed manually"})
+        steps.append({"step": "trimmed", "kind": "loss", "clips": None, "seconds": trimmed_s, "doc": "trimmed away"})
     return steps
 
 
