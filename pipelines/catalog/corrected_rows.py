@@ -112,7 +112,7 @@ def corrected_clips(dataset: Dataset, columns: Sequence[str]) -> pa.Table:
 
 
 def _stored_rows(dataset: Dataset, schema: pa.Schema, clip_ids: Iterable[str]) -> dict[str, Row]:
-    wanted, found = pa.array(clip_ids, pa.string()), {}
+    wanted, found = pa.array(clip_ids, pa.string()), dict[str, Row]()
     for name in dataset.part_files("clips"):
         is_wanted = pc.is_in(dataset.clip_part(name, ["clip_id"], schema)["clip_id"], wanted)
         if pc.any(is_wanted).as_py():
@@ -212,12 +212,12 @@ def _retimed(parts: list[Row], footage: Footage) -> Row:
 
 def _common_rectangles(parts: list[Row]) -> Row:
     """What lies inside the bars, and inside the clean rectangle, in all of these clips."""
-    row = {}
+    row: Row = {}
     for area, prefix in _RECTANGLES.items():
         names = [f"{prefix}_{side}" for side in ("left", "top", "right", "bottom")]
         sides = np.array([[each[name] for name in names] for each in parts], np.float64)
         if np.isfinite(sides).all():
-            left, top, right, bottom = *sides[:, :2].max(axis=0).tolist(), *sides[:, 2:].min(axis=0).tolist()
+            left, top, right, bottom = np.append(sides[:, :2].max(axis=0), sides[:, 2:].min(axis=0)).tolist()
             row |= dict(zip(names, (left, top, right, bottom), strict=True))
             row[area] = max(0.0, right - left) * max(0.0, bottom - top)
     return row

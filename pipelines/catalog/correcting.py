@@ -6,7 +6,7 @@ All functions raise DatasetError for what cannot be done, and then change nothin
 """
 
 import json
-import math
+import sys
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -108,7 +108,8 @@ def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle) -> Corrected:
     with _locked(catalog) as snapshot:
         sides = _sides(_row(snapshot, clip_id), rectangle)
         words = rectangle if isinstance(rectangle, str) else ",".join(f"{side:.3g}" for side in rectangle)
-        return Corrected(_commit(catalog, f"crop {words}", {(CROP, clip_id): sides and json.dumps(sides)}), (clip_id,))
+        values = {(CROP, clip_id): json.dumps(sides) if sides else None}
+        return Corrected(_commit(catalog, f"crop {words}", values), (clip_id,))
 
 
 def undo(catalog: Catalog, number: int) -> Change | None:
@@ -177,14 +178,14 @@ def _commit(
 
 def _check_no_overlap(footages: Mapping[str, str | None]) -> None:
     """No frame may be exported twice."""
-    used: dict[str, list[tuple[float, float, str]]] = {}
+    used: dict[str, list[tuple[int, int, str]]] = {}
     for clip_id, value in footages.items():
         if footage := read_footage(value):
             for stored_id, first, end in footage.ranges():
                 used.setdefault(stored_id, []).append((first, end, clip_id))
     for stored_id, ranges in used.items():
         if footages.get(stored_id) is None:
-            ranges.append((0, math.inf, stored_id))
+            ranges.append((0, sys.maxsize, stored_id))
         for (_, end, one), (start, _, other) in pairwise(sorted(ranges)):
             if start < end:
                 raise DatasetError(f"clips {one} and {other} would overlap; trim the other one first, or join them")
