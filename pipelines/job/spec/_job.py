@@ -217,7 +217,7 @@ class Spec(_Section):
             min_s=self.clips.min,
             max_s=self.clips.max,
             motion=any(task.stage == SOURCE for task in tasks),
-            overlays="crop_area" in given_by(tasks),
+            overlays=any(task.stage == SOURCE and task.scorer.only_with_role for task in tasks),
             gates=gates,
             key_frames=uses(tasks, KEY_FRAMES),
             exact_key_frames=uses((each for each in tasks if each.frames and each.frames.exact), KEY_FRAMES),

@@ -282,6 +282,8 @@ def test_score_measures_only_what_a_correction_made_stale_on_the_delivered_frame
     assert {each.partition("@")[0] for each in here.stored} == {ids[0], ids[2], second}
     assert [clip.first for clip in clips.decision()] == pytest.approx([12.128, 20.128, 40.128, 45.064])
     assert "warnings" not in export(str(out), "default")
+    measured = [[name for name in clip if name.endswith("_model") and clip[name]] for clip in clips]
+    assert measured == [measured[1]] * 4, "a corrected clip has every score that the uncorrected one has"
     here.stored.clear()
     for _ in range(3):
         clips.undo_edit()
