@@ -1,7 +1,8 @@
 """The full extent of a transition.
 
 The networks mark the middle of a wipe, a flash or a zoom transition, often as one hard cut. Its other frames change
-far faster than the shot beside them, so a transition grows on each side until the shot has settled.
+far faster than the shot beside them, so a transition grows on each side until the shot has settled. But a step that
+stands out from these is a hard cut into fast motion, and keeps its place.
 """
 
 from dataclasses import replace
@@ -18,19 +19,37 @@ _UNSETTLED, _NOISE = 1.8, 0.4  # a step belongs to the transition above this man
 _EFFECT, _EFFECT_LEVELS = 4.0, 6.0  # likewise, the step beside a hard cut that shows it to be more than one
 _EFFECT_AREA = 0.3  # fraction of the frame that such an effect changes; an animated title changes less
 _BLENDED = 0.4  # cosine of two consecutive changes, above which the frame between them mixes both shots
+_STANDS_OUT = 1.5  # the step of a hard cut over the largest unsettled one beside it
+_BLENDED_FRAMES = 2  # so few are left out beside any cut
+_UNSETTLED_CONFIDENCE = 0.4
 
 
-def widened(thumbs: np.ndarray, found: list[Transition], rate_fps: float) -> list[Transition]:
-    """Transitions among thumbs (N, THUMB_BYTES), in order and apart, each with the unsettled frames beside it."""
+def widened(thumbs: np.ndarray, found: list[Transition], rate_fps: float) -> tuple[list[Transition], list[Transition]]:
+    """Transitions among thumbs (N, THUMB_BYTES), in order and apart, each with the unsettled frames beside it.
+
+    Those beside a cut that stays hard are returned apart, as candidates, which a job trims.
+    """
     shot = round(_SHOT_S * rate_fps)
-    wider: list[Transition] = []
+    wider, candidates = list[Transition](), list[Transition]()
     for k, each in enumerate(found):
         before = thumbs[wider[-1].end if wider else 0 : each.start + 1][::-1]
         after = thumbs[each.end - 1 : found[k + 1].start if k + 1 < len(found) else None]
         left, right = (_unsettled(side[:shot], each.kind == "hard", rate_fps) for side in (before, after))
         grown = replace(each, kind="gradual", start=each.start - left, end=each.end + right)
-        wider.append(grown if left or right else each)
-    return wider
+        if each.kind == "hard" and left + right > _BLENDED_FRAMES and _stands_out(thumbs, each.start, grown):
+            sides = (grown.start, each.start), (each.end, grown.end)
+            candidates += [
+                Transition("gradual", start, end, _UNSETTLED_CONFIDENCE) for start, end in sides if start < end
+            ]
+            wider.append(each)
+        else:
+            wider.append(grown if left or right else each)
+    return wider, candidates
+
+
+def _stands_out(thumbs: np.ndarray, cut: int, around: Transition) -> bool:
+    steps, at = plain_steps(thumbs[around.start - 1 : around.end + 1]), cut - around.start
+    return bool(steps[at] > _STANDS_OUT * np.delete(steps, at).max())
 
 
 def _unsettled(side: np.ndarray, hard: bool, rate_fps: float) -> int:

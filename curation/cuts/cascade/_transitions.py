@@ -1,4 +1,4 @@
-"""The transitions in consecutive frames: what the networks find at two frame rates, bursts of motion and jump cuts.
+"""The transitions in consecutive frames: what the networks find at two frame rates, bursts, hidden cuts and jump cuts.
 
 Thresholds here and in the modules that this one calls were chosen on the training and validation videos, and on the
 tuning part of the benchmark of clean clips.
@@ -12,6 +12,8 @@ from curation.cuts.cascade import judge, verify
 from curation.cuts.cascade._bars import without_bars
 from curation.cuts.cascade._bursts import bursts
 from curation.cuts.cascade._extent import widened
+from curation.cuts.cascade._held import new_frames
+from curation.cuts.cascade._hidden import hidden_cuts
 from curation.cuts.cascade._jumps import jump_cuts
 from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import luma
@@ -31,8 +33,19 @@ def transitions(
 ) -> tuple[list[Transition], list[Transition]]:
     """The accepted transitions among thumbs (N, THUMB_BYTES) in order, and the rejected candidates between them."""
     thumbs = without_bars(thumbs)
+    shown = new_frames(thumbs, rate_fps)
+    at = [*shown.tolist(), len(thumbs)]
+    accepted, rejected = (
+        [replace(each, start=at[each.start], end=at[each.end]) for each in found]
+        for found in _search(thumbs[shown], rate_fps * len(shown) / len(thumbs), min_confidence)
+    )
+    return accepted, rejected
+
+
+def _search(thumbs: np.ndarray, rate_fps: float, min_confidence: float) -> tuple[list[Transition], list[Transition]]:
     found = verify.published().verified(thumbs, judge.published().transitions(thumbs))
-    slow, sudden = _slow(thumbs, rate_fps), bursts(thumbs, rate_fps) + jump_cuts(thumbs)
+    slow = _slow(thumbs, rate_fps)
+    sudden = bursts(thumbs, rate_fps) + hidden_cuts(thumbs, rate_fps) + jump_cuts(thumbs)
 
     def sure(candidates: list[Transition]) -> list[Transition]:
         return [each for each in candidates if each.probability >= min_confidence and not _comes_back(thumbs, each)]
@@ -47,8 +60,8 @@ def transitions(
     for each in sure(sudden):
         if not _touching(each, accepted):
             accepted.append(each)
-    accepted = widened(thumbs, sorted(accepted, key=lambda each: each.start), rate_fps)
-    return accepted, [each for each in (*found, *slow, *sudden) if not _touching(each, accepted)]
+    accepted, unsettled = widened(thumbs, sorted(accepted, key=lambda each: each.start), rate_fps)
+    return accepted, [each for each in (*found, *slow, *sudden) if not _touching(each, accepted)] + unsettled
 
 
 def _touching(one: Transition, others: list[Transition]) -> list[Transition]:

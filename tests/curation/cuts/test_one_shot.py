@@ -3,6 +3,7 @@
 import subprocess
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from curation.cuts import detector
@@ -15,6 +16,7 @@ from tests.curation.cuts.cut_films import SIZE, spans
 from tests.media import Join, Shot, film, make_film, small_bikes
 
 JUMP = "[0]select='not(between(n,40,69))',setpts=N/FRAME_RATE/TB"
+SMEAR = ",".join(f"avgblur={3 * 2**k}:sizeY=1:enable='between(n,{50 + k},{57 - k})'" for k in range(4))
 TWO = (
     "[0]scale=256:144,setsar=1,fps=25[a];"
     "[1]scale=256:144,setsar=1,fps=25,trim=start_frame=137:end_frame=187,setpts=PTS-STARTPTS,fps=25[b];"
@@ -76,8 +78,42 @@ def test_a_hidden_cut_is_found(tmp_path: Path, graph: str) -> None:
     assert 54 <= cuts[-1].end_frame <= 64
 
 
-def test_a_flash_inside_a_shot_is_no_cut(tmp_path: Path) -> None:
-    assert cuts_of(edited(tmp_path, "[0]eq=brightness='0.7*exp(-pow((n-54)/3,2))':eval=frame")) == []
+def test_a_whip_between_two_views_of_one_scene_is_a_cut(tmp_path: Path) -> None:
+    closer = "crop=iw*0.7:ih*0.7,scale=176:144,setsar=1"
+    views = f"[0]setsar=1,split[a][b];[a]trim=end_frame=54[c];[b]trim=start_frame=60,setpts=PTS-STARTPTS,{closer}[d];"
+    (cut,) = cuts_of(edited(tmp_path, f"{views}[c][d]concat,{SMEAR}"))
+    assert [cut.start_frame, cut.end_frame] == pytest.approx([54, 54], abs=6)
+
+
+@pytest.mark.parametrize(
+    "graph", ["eq=brightness='0.7*exp(-pow((n-54)/3,2))':eval=frame", SMEAR], ids=["flash", "blur"]
+)
+def test_an_effect_inside_a_shot_is_no_cut(tmp_path: Path, graph: str) -> None:
+    assert cuts_of(edited(tmp_path, f"[0]{graph}")) == []
+
+
+@pytest.mark.parametrize("hold", [2, 3])
+def test_fast_motion_with_held_frames_has_only_its_own_cuts(tmp_path: Path, hold: int) -> None:
+    expected = [cut.frame for cut in cuts_of(small_bikes())]
+    held = cuts_of(edited(tmp_path, f"[1]framestep={hold},fps=25"))
+    assert [cut.frame for cut in held] == pytest.approx(expected, abs=hold)
+
+
+def test_a_fast_series_of_photos_is_not_one_shot(tmp_path: Path) -> None:
+    photos = "select='eq(n,10)+eq(n,50)+eq(n,100)+eq(n,160)+eq(n,210)',loop=5:5,setpts=N*4/25/TB,fps=25"
+    frames = [cut.frame for cut in cuts_of(edited(tmp_path, f"[1]{photos}"))]
+    assert np.diff([0, *frames, 120]).max() < 25
+
+
+def test_a_cut_into_fast_motion_stays_hard_and_the_job_trims_the_motion(tmp_path: Path) -> None:
+    settling = "crop=200:112:'56*pow(0.6,n)':16,scale=256:144,setsar=1"
+    street = "[1]scale=256:144,trim=start_frame=150:end_frame=151,loop=79:1,setpts=N/25/TB"
+    man = "[0]scale=256:144,setsar=1,fps=25,trim=end_frame=60"
+    path = edited(tmp_path, f"{man}[a];{street},{settling}[b];[a][b]concat,fps=25")
+    assert spans(cuts_of(path)) == [("hard", 60, 60)]
+    segment, _ = SourceStage(SourceSettings(motion=False)).run(path)
+    assert isinstance(segment, Segment)
+    assert segment.clips[1].row["start_s"] > 62 / 25
 
 
 @pytest.mark.parametrize("chunk", [3000, 500])
