@@ -13,12 +13,12 @@ rules:
   screen_recording: {max: 0.7}
   graphics: {max: 0.5}
   inset: {max: 0.8}
-  split_screen: {max: 0.8}
+  split_screen: {max: 0.85}
   animated_still: {max: 0.9}
   slideshow: {max: 0.5}
   sharpness: {min: 0.28}
   shake: {max: 0.7}
-  true_fps: {min: 9.9}
+  true_fps: {min: 7.9}
   scan: {not_in: [interlaced], on_error: keep}
   copies: {keep: best}
 on_error: drop

@@ -79,13 +79,16 @@ def inside_bars(frames: Luma, of_source: Box | None = None) -> Box:
 
 
 def split_screen(frames: Luma) -> float:
-    """Length of the longest seam through the middle of the frames, as a fraction of their width or height."""
+    """Length of the longest seam through the middle of the frames, as a fraction of their width or height.
+
+    Steps are compared with those two rows away. A door frame or a pole is softer than that, or slightly tilted.
+    """
     frames = evenly(frames, _FRAMES)
     longest = 0.0
     for view in (frames, _transposed(frames)):
-        steps = _steps(view)
-        around = np.maximum(np.roll(steps, 3, axis=0), np.roll(steps, -3, axis=0))
-        seams = (steps > 1.5 * around + 2).mean(axis=1)
+        steps = _mean_response(view, [[0], [-1], [1]])
+        around = np.maximum(np.roll(steps, 2, axis=0), np.roll(steps, -2, axis=0))
+        seams = (steps > 2 * around + 1).mean(axis=1)
         longest = max(longest, float(seams[len(seams) // 5 : -len(seams) // 5].max()))
     return longest
 

@@ -5,6 +5,7 @@ takes every frame, tiny. The constants were chosen on the tuning part of tests/b
 """
 
 import itertools
+import math
 
 import cv2
 import numpy as np
@@ -14,6 +15,7 @@ from curation.scorers.overlays.bars import Luma, evenly
 
 _FRAMES = 5
 _SHAKE_S = 6.0  # from the middle of a clip
+_STEADY = 0.3  # percent of the frame; less is not examined further
 
 
 def sharpness(frames: Luma) -> float:
@@ -61,26 +63,30 @@ def shake(frames: Luma, rate_fps: float) -> float:
     count = round(_SHAKE_S * rate_fps)
     first = max(0, (len(frames) - count) // 2)
     frames, fps = frames[first : first + count : step], rate_fps / step
-    whole = _jitter(frames, fps)
-    if whole < 0.3:
+    whole = float(np.median(np.linalg.norm(_jitter(frames, fps), axis=1)))
+    if whole < _STEADY:
         return whole
-    # A dancer before a plain wall looks like shake, but not at both ends of the frame.
-    thirds = np.array_split(frames, 3, axis=1 + int(frames.shape[2] > frames.shape[1]))
-    return min(whole, max(0.3, 2 * min(_jitter(thirds[0], fps), _jitter(thirds[2], fps)) / 3))
+    # A dancer before a plain wall looks like shake. But only the camera moves opposite sides of the frame together.
+    shared = 0.0
+    for axis, scale in ((2, (1 / 3, 1)), (1, (1, 1 / 3))):
+        one, other = (_jitter(side, fps) * scale for side in np.array_split(frames, 3, axis)[::2])
+        shared = max(shared, float(np.median((one * other).sum(axis=1))))
+    return min(whole, max(_STEADY, math.sqrt(shared)))
 
 
-def _jitter(frames: Luma, fps: float) -> float:
+def _jitter(frames: Luma, fps: float) -> NDArray[np.float64]:
+    """(N - 1, 2) offsets of the image from its smoothed path, in percent of its width and height."""
     window = cv2.createHanningWindow((64, 64), cv2.CV_32F)
     squares = [cv2.resize(frame, (64, 64)).astype(np.float32) for frame in frames]
     found = [cv2.phaseCorrelate(a, b) for a, b in itertools.pairwise((s - s.mean()) * window for s in squares)]
     sure = np.flatnonzero([response > 0.25 for _, response in found])
     if len(sure) < 5:
-        return 0.0
+        return np.zeros((max(1, len(found)), 2))
     shifts = np.array([shift for shift, _ in found])[sure]
     speed = np.column_stack([np.interp(np.arange(len(found)), sure, axis) for axis in shifts.T])
     jitter = (speed - cv2.GaussianBlur(speed, (1, 0), sigmaX=1, sigmaY=0.15 * fps)).cumsum(axis=0)
     jitter -= cv2.GaussianBlur(jitter, (1, 0), sigmaX=1, sigmaY=0.15 * fps)
-    return float(np.median(np.linalg.norm(jitter, axis=1)) / 64 * 100)
+    return np.asarray(jitter / 64 * 100)
 
 
 def _histogram(image: Luma, mask: Luma | None = None) -> NDArray[np.float32]:

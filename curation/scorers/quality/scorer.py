@@ -8,6 +8,9 @@ from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column
 from curation.scoring.scorer import SOURCE, ClipInput
 
+_MODELS = {"split_screen": "exact_seam", "shake": "shared_jitter"}
+_MODELS |= dict.fromkeys(("repeated_frames", "true_fps"), "regular_repeats")
+
 
 class Quality(BuiltIn):
     stage = SOURCE
@@ -29,7 +32,7 @@ class Quality(BuiltIn):
         return "image_quality"
 
     def model(self, column: Column) -> str:
-        return "regular_repeats" if column.name in ("repeated_frames", "true_fps") else self.name
+        return _MODELS.get(column.name, self.name)
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]

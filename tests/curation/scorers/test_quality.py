@@ -86,3 +86,19 @@ def test_jitter_is_shake_and_a_pan_is_not(shot: tuple[str, int]) -> None:
     assert max(steady, pan) < slight < strong
     assert passes("shake", pan)
     assert not passes("shake", strong)
+
+
+def test_a_dancer_before_a_fixed_camera_is_no_shake() -> None:
+    dancer = luma(*SHOTS[1], 1, (128, 72))[0]
+    frames = np.full((60, 72, 128), 120, np.uint8)
+    for k, frame in enumerate(frames):  # each arm swings its own way
+        frame[24:, :70] = warped(dancer, 4 * np.sin(0.7 * k), 0)[24:, :70]
+        frame[24:, 70:] = warped(dancer, 0, 3 * np.sin(0.4 * k))[24:, 70:]
+    assert passes("shake", quality.shake(frames, 25))
+
+
+def test_a_slightly_tilted_pole_is_no_split_screen() -> None:
+    frames = cv2.GaussianBlur(luma(*SHOTS[1])[0], (0, 0), 1)[None].repeat(5, 0)
+    for frame in frames:
+        cv2.line(frame, (250, 0), (253, 288), 255, 12, cv2.LINE_AA)
+    assert passes("split_screen", split_screen(frames))
