@@ -54,7 +54,7 @@ class DeliveredFrames:
             self._numbers = self._numbers[frames_to_keep(self._changes(), count)]
             self.timing = at_rate(info, rate, count)
         elif delivery.format.even_motion:
-            self._numbers = self._numbers[~find_repeats(self._changes())]
+            self._numbers = self._numbers[~find_repeats(self._changes(), float(info.nominal_rate))]
             self.has_repeats = len(self._numbers) < end - first
             self.timing = replace(self.timing, pts=info.pts[self._numbers])
 

@@ -20,14 +20,15 @@ _AREA_PX = 128 * 72  # frames are compared at this size, at which most coding no
 _LONGEST_HOLD = 6  # frames; an image that stays longer is a pause, not a lower frame rate
 _NOISE = 1.0  # grey levels by which coding may change a repeat; less is no motion
 _REPEAT = 0.4  # the most that a repeat changes, as a fraction of the motion around it
-_KEYFRAME_NOISE = 4.0  # grey levels by which a repeat may change that is coded afresh
-_MAX_NOISY = 0.5  # fraction of the repeats that may be such
-_MAX_KEYFRAMES = 0.2  # fraction that may, besides, change nearly as much as the frames around them
+_KEYFRAME_NOISE = 6.0  # grey levels by which a repeat may change that is coded afresh
+_DIP = 0.35  # the most that a noisy repeat changes, as a fraction of the frames beside it
+_MIN_UNCHANGED = 0.3  # fraction of the repeats; between the flashes of a strobe, all frames are dips
+_MAX_KEYFRAMES = 0.25  # fraction of the repeats that may change nearly as much as the frames beside them
 _MIN_MOVING, _MIN_MOVING_FRAMES = 0.25, 12  # of a clip, for its pattern to be known
 _MIN_REPEATS, _MIN_REPEAT_FRAMES = 0.035, 3  # of the moving frames; 24 in 25 fps has 0.04
 _MAX_LEFT = 0.2  # fraction of the repeats that may lie outside the pattern
-_MAX_SHIFT = 3.0  # frames by which removing the repeats may move one frame in time against another
-_MAX_UNUSUAL_SHIFT = 1.5  # the same at a rate that no usual conversion gives, which chance fits more easily
+_MAX_SHIFT_S = 0.095  # by which removing the repeats may move one frame in time against another
+_ROUNDING_SHIFT = 1.5  # frames; the same at a low rate, where an exact conversion moves them further
 _MAX_TRIMMED = 2  # real frames at the ends, which a whole number of frames at the new rate may have no time for
 
 _CONVERSIONS = np.array(
@@ -49,10 +50,10 @@ def frame_changes(frames: Iterable[np.ndarray]) -> Changes:
     return np.array([0.0, *steps])
 
 
-def find_repeats(changes: Changes) -> NDArray[np.bool_]:
+def find_repeats(changes: Changes, rate_fps: float) -> NDArray[np.bool_]:
     """Which frames repeat the one before; none unless they are regular over the whole clip."""
     repeated = np.zeros(len(changes), bool)
-    if (fraction := _real_fraction(changes)) < 1:
+    if (fraction := _real_fraction(changes, rate_fps)) < 1:
         kept = _kept_at(changes, fraction)
         repeated[1:] = _moving_and_unchanged(changes)[1][1:]
         repeated[kept[0] : kept[-1]] = True
@@ -65,13 +66,26 @@ def true_fps(changes: Changes, rate_fps: float) -> float:
 
     Animation on twos or threes keeps `rate_fps`, because its drawings are meant to be held.
     """
-    fraction = _real_fraction(changes)
+    fraction = _real_fraction(changes, rate_fps)
     fps = fraction * rate_fps
-    if fraction == 1 or np.isclose(fps, _ANIMATION_FPS, rtol=0.02).any():
+    if fraction == 1 or np.isclose(fps, _ANIMATION_FPS, rtol=0.035).any():
         return rate_fps
     usual = [round(fps), round(fps) / 1.001] if round(fps) % 3 == 0 else [round(fps)]
     nearest = min(usual, key=lambda each: abs(each - fps))
     return float(nearest) if abs(nearest / fps - 1) < _ROUNDED else fps
+
+
+def stutter(changes: Changes) -> float:
+    """The fraction of the frames that are a single repeat in steady motion, regular or not.
+
+    Repeats within two frames of another do not count: animation holds its drawings that way.
+    """
+    if len(changes) <= _MIN_MOVING_FRAMES:
+        return 0.0
+    moving, unchanged = _moving_and_unchanged(changes)
+    repeats = np.convolve(unchanged | _dips(changes), np.ones(5))[2:-2]
+    usual = np.median(sliding_window_view(np.pad(changes, 3, "reflect"), 7), axis=1)  # not a strobe's flashes
+    return float(np.mean(moving & _dips(changes) & (changes < _DIP * usual) & (repeats == 1)))
 
 
 def frames_to_keep(changes: Changes, count: int) -> NDArray[np.int64]:
@@ -123,61 +137,70 @@ def _moving_and_unchanged(changes: Changes) -> tuple[NDArray[np.bool_], NDArray[
     return moving, changes < np.where(moving, np.minimum(_REPEAT * around, _NOISE), _NOISE)
 
 
-def _real_fraction(changes: Changes) -> float:
+def _dips(changes: Changes, ratio: float = _DIP) -> NDArray[np.bool_]:
+    """Which frames change far less than both their neighbours, as a repeat with much coding noise does."""
+    beside = np.pad(changes, 1)
+    return np.asarray(changes < np.minimum(ratio * np.minimum(beside[:-2], beside[2:]), _KEYFRAME_NOISE))
+
+
+def _real_fraction(changes: Changes, rate_fps: float) -> float:
     """The fraction of the frames that remain without the regular repeats; 1 if there are none."""
     if len(changes) <= _MIN_MOVING_FRAMES:
         return 1.0
     moving, unchanged = _moving_and_unchanged(changes)
     if moving.sum() < max(_MIN_MOVING_FRAMES, _MIN_MOVING * len(changes)):
         return 1.0
-    repeats = np.count_nonzero(moving & unchanged)
+    repeats = np.count_nonzero(moving & (unchanged | _dips(changes)))
     if repeats < max(_MIN_REPEAT_FRAMES, _MIN_REPEATS * moving.sum()):
         return 1.0
     measured = float(1 - repeats / moving.sum())
     if measured < 1 / (_LONGEST_HOLD + 1):
         return 1.0
-    off = np.abs(_CONVERSIONS / measured - 1)
-    for fraction in _CONVERSIONS[np.argsort(off)][np.sort(off) < _NEAR].tolist():
-        if _is_regular(changes, fraction, _MAX_SHIFT):
+    usual = _CONVERSIONS[np.abs(_CONVERSIONS / measured - 1) < _NEAR].tolist()
+    # A short still moment counts as a repeat, and one repeat too many would cost a real frame.
+    unusual = [measured + spared / len(changes) for spared in range(_MIN_REPEAT_FRAMES)]
+    for fractions in (usual, unusual):
+        shift, fraction = min(((_shift(changes, each), each) for each in fractions), default=(math.inf, 1.0))
+        if shift <= max(_MAX_SHIFT_S * rate_fps, _ROUNDING_SHIFT):
             return float(fraction)
-    return measured if _is_regular(changes, measured, _MAX_UNUSUAL_SHIFT) else 1.0
+    return 1.0
 
 
 def _kept_at(changes: Changes, fraction: float) -> NDArray[np.int64]:
     return frames_to_keep(changes, max(1, int(fraction * len(changes) + 0.01)))
 
 
-def _is_regular(changes: Changes, fraction: float, max_shift: float) -> bool:
-    """Whether at this fraction of the rate the repeats are gone, no real frame is lost, and the timing is kept."""
+def _shift(changes: Changes, fraction: float) -> float:
+    """By how many frames this fraction of the rate moves one in time; infinite if repeats stay or a real frame goes."""
     moving, unchanged = _moving_and_unchanged(changes)
     kept = _kept_at(changes, fraction)
     dropped = np.setdiff1d(np.arange(len(changes)), kept)
     inside = (dropped > kept[0]) & (dropped < kept[-1])
     if np.count_nonzero(~unchanged[dropped[~inside]]) > _MAX_TRIMMED:
-        return False
-    if not _are_repeats(changes, dropped[inside], unchanged):
-        return False
+        return math.inf
+    if not _are_repeats(changes, dropped[inside], unchanged, 1 / (1 - fraction)):
+        return math.inf
     clear = moving & unchanged
     if clear[kept].sum() > _MAX_LEFT * clear.sum():
-        return False
+        return math.inf
     shifts = (kept - np.arange(len(kept)) / fraction)[moving[kept]]
-    return bool(len(shifts) and np.ptp(shifts) <= max_shift)
+    return float(np.ptp(shifts)) if len(shifts) else math.inf
 
 
-def _are_repeats(changes: Changes, dropped: NDArray[np.int64], unchanged: NDArray[np.bool_]) -> bool:
-    """Whether all these frames are unchanged, but for a few that changed a little and lie exactly in the cadence."""
-    doubtful = np.flatnonzero(~unchanged[dropped])
-    if not len(doubtful):
-        return True
-    noisy = dropped[doubtful]
-    if len(noisy) > _MAX_NOISY * len(dropped) or changes[noisy].max() > _KEYFRAME_NOISE:
+def _are_repeats(changes: Changes, dropped: NDArray[np.int64], unchanged: NDArray[np.bool_], period: float) -> bool:
+    """Whether many of these frames are unchanged, and the others are dips, but for a few that were coded afresh.
+
+    Those must lie exactly in the cadence: `period` frames apart, as are the two dropped frames on either side.
+    """
+    if not len(dropped) or unchanged[dropped].mean() < _MIN_UNCHANGED:
         return False
-    like_motion = changes[noisy] >= _REPEAT * _motion_around(changes)[noisy]
-    if like_motion.sum() > _MAX_KEYFRAMES * len(dropped):
+    faint = (changes < _NOISE) & _dips(changes, 1)
+    doubtful = np.flatnonzero(~(unchanged | faint | _dips(changes))[dropped])
+    if len(doubtful) > _MAX_KEYFRAMES * len(dropped) or (changes[dropped] > _KEYFRAME_NOISE).any():
         return False
-    gaps = np.diff(dropped)
-    beside = np.pad(gaps, 1, "edge")[np.append(doubtful, doubtful + 1)]
-    return bool(np.abs(beside - np.median(gaps)).max() <= 1)
+    gaps = np.pad(np.diff(dropped), 2, constant_values=round(period))
+    beside = gaps[doubtful[:, None] + np.arange(4)]
+    return bool((np.abs(beside - period).round(2) < 1).all())
 
 
 def _novelty(changes: Changes, reach: int) -> np.ndarray:
@@ -192,4 +215,5 @@ def _novelty(changes: Changes, reach: int) -> np.ndarray:
     cycle = min(cycles, key=lambda lag: np.square(own[lag:] - own[:-lag]).mean() * (1 + lag / 25), default=len(own))
     around = sliding_window_view(np.pad(own, 4 * cycle, constant_values=np.nan), 8 * cycle + 1)[:, ::cycle]
     mixed = (1 - _CADENCE) * own + _CADENCE * np.nanmean(around, axis=1)
-    return np.append(0, np.minimum(mixed, 2 * own))  # a clear repeat needs no cadence
+    mixed = np.minimum(mixed, 2 * own)  # a clear repeat needs no cadence
+    return np.append(0, np.where(changes[1:] > _KEYFRAME_NOISE, 1, mixed))

@@ -55,6 +55,7 @@ _REASONS = {
     "sharpness below": "blurry",
     "shake above": "shaky camera",
     "repeated_frames above": "repeated frames",
+    "stutter above": "stutters",
     "true_fps below": "low frame rate",
     "rate_fps below": "low frame rate",
     "duration_s below": "too short",

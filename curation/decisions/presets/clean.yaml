@@ -18,6 +18,7 @@ rules:
   slideshow: {max: 0.5}
   sharpness: {min: 0.28}
   shake: {max: 0.7}
+  stutter: {max: 0.08}
   true_fps: {min: 7.9}
   scan: {not_in: [interlaced], on_error: keep}
   copies: {keep: best}

@@ -9,7 +9,7 @@ from curation.scoring.column import Column
 from curation.scoring.scorer import SOURCE, ClipInput
 
 _MODELS = {"split_screen": "exact_seam", "shake": "shared_jitter"}
-_MODELS |= dict.fromkeys(("repeated_frames", "true_fps"), "regular_repeats")
+_MODELS |= dict.fromkeys(("repeated_frames", "stutter", "true_fps"), "regular_repeats")
 
 
 class Quality(BuiltIn):
@@ -24,6 +24,7 @@ class Quality(BuiltIn):
         Column("slideshow", "number", "fraction of the time", "a still image, also if panned or zoomed", "low"),
         Column("shake", "number", "% of the frame", "median distance of the camera from its smoothed path", "low"),
         Column("repeated_frames", "number", "fraction of the frames", "regular repeats, as of 25 fps in 30", "low"),
+        Column("stutter", "number", "fraction of the frames", "single repeats in motion that cannot be removed", "low"),
         Column("true_fps", "number", "1/s", "frame rate without regular repeats; animation keeps its rate", "high"),
     )
 
@@ -57,10 +58,11 @@ class Quality(BuiltIn):
         run = Box(*(edge * seen.run.shape[1] // seen.frames.shape[1] for edge in box)).of(seen.run)
         rate_fps = clip.row["rate_fps"]
         changes = repeats.frame_changes(run)
-        repeated = repeats.find_repeats(changes)
+        repeated = repeats.find_repeats(changes, rate_fps)
         fraction = float(repeated.mean())
         is_whole_clip = len(run) < MAX_RUN_FRAMES
         fps = repeats.true_fps(changes, rate_fps) if fraction and is_whole_clip else rate_fps
         shake = quality.shake(run[~repeated], rate_fps * (1 - fraction))
         values |= {"slideshow": quality.slideshow(frames), "shake": round(shake, 3)}
-        return values | {"repeated_frames": fraction, "true_fps": fps}
+        stutter = repeats.stutter(changes) if fps == rate_fps else 0.0
+        return values | {"repeated_frames": fraction, "stutter": round(stutter, 4), "true_fps": fps}

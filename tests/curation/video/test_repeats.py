@@ -8,10 +8,11 @@ import numpy as np
 import pytest
 
 from curation.dataset.segment import Segment
+from curation.decisions import presets
 from curation.source import SourceSettings, SourceStage
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
-from curation.video.repeats import find_repeats, frame_changes, frames_to_keep, true_fps
+from curation.video.repeats import find_repeats, frame_changes, frames_to_keep, stutter, true_fps
 from tests.media import film
 
 
@@ -36,7 +37,7 @@ def held(*holds: int) -> np.ndarray:
 def test_the_true_frame_rate_is_found_and_no_real_frame_is_a_repeat(true: float, stored: float) -> None:
     shown = np.arange(0.01, 100, true / stored).astype(int)
     changes = changes_of(shown)
-    repeated = find_repeats(changes)
+    repeated = find_repeats(changes, stored)
     assert repeated.mean() == pytest.approx(1 - true / stored, abs=0.02)
     assert set(np.diff(shown[~repeated])) == {1}
     assert true_fps(changes, stored) == pytest.approx(true)
@@ -56,20 +57,20 @@ def test_the_true_frame_rate_is_found_and_no_real_frame_is_a_repeat(true: float,
 )
 def test_irregular_repeats_stay(shown: np.ndarray) -> None:
     changes = changes_of(shown)
-    assert not find_repeats(changes).any()
+    assert not find_repeats(changes, 30).any()
     assert true_fps(changes, 30) == 30
 
 
 @pytest.mark.parametrize(("period", "lit", "levels"), [(6, 1, 38), (6, 2, 100), (4, 2, 60), (6, 3, 120), (3, 1, 60)])
 def test_a_strobe_makes_no_repeats(period: int, lit: int, levels: int) -> None:
     shown = np.arange(96)
-    assert not find_repeats(changes_of(shown, levels * (shown % period < lit))).any()
+    assert not find_repeats(changes_of(shown, levels * (shown % period < lit)), 24).any()
 
 
 @pytest.mark.parametrize(("drawings", "stored"), [(12, 24), (8, 24), (8 / 1.001, 24 / 1.001), (25 / 3, 25), (12, 30)])
 def test_animation_keeps_its_rate(drawings: float, stored: float) -> None:
     changes = changes_of(np.arange(0.01, 40, drawings / stored).astype(int))
-    assert find_repeats(changes).mean() == pytest.approx(1 - drawings / stored, abs=0.03)
+    assert find_repeats(changes, stored).mean() == pytest.approx(1 - drawings / stored, abs=0.03)
     assert true_fps(changes, stored) == stored
 
 
@@ -79,9 +80,29 @@ def test_a_repeat_that_is_coded_afresh_is_still_a_repeat() -> None:
     assert true_fps(changes, 30) == 24
 
 
+def test_noisy_repeats_in_fast_motion_are_removed() -> None:
+    changes = np.where(np.arange(150) % 2, 0.6, 12.0)
+    changes[1::4], changes[75] = 2.5, 5.5
+    assert true_fps(changes, 30) == 15
+
+
+def test_a_surplus_frame_goes_at_an_end_and_not_in_the_cadence() -> None:
+    changes = np.where(np.arange(241) % 5 == 4, 0.3, 22.0)
+    changes[[0, 4]] = 0, 22
+    assert 4 in frames_to_keep(changes, 192)
+    assert true_fps(changes, 30) == 24
+
+
+def test_single_repeats_stutter_and_held_drawings_do_not() -> None:
+    limit, rng = presets.read("clean")["rules"]["stutter"]["max"], np.random.default_rng(0)
+    assert stutter(changes_of(held(*np.concatenate([[2, *[1] * n] for n in rng.integers(2, 9, 30)])))) > limit
+    for holds in ([1] * 100, [2] * 50, [3] * 40, [1] * 40 + [2] * 30 + [3] * 10, rng.choice([2, 3, 4], 50)):
+        assert stutter(changes_of(held(*holds))) < limit / 4
+
+
 @pytest.mark.parametrize("frames", [1, 2, 13, 50])
 def test_a_still_or_very_short_clip_has_no_repeats(frames: int) -> None:
-    assert find_repeats(changes_of(np.zeros(frames, int))).tolist() == [False] * frames
+    assert find_repeats(changes_of(np.zeros(frames, int)), 24).tolist() == [False] * frames
 
 
 @pytest.mark.parametrize(("true", "stored"), [(25, 30), (24, 30), (15, 30), (24, 60), (24, 25), (10, 30)])
@@ -118,3 +139,4 @@ def test_a_job_scores_the_whole_clip(tmp_path: Path, effect: str, fps: float, re
     (clip,) = segment.clips
     assert clip.row["true_fps"] == fps
     assert clip.row["repeated_frames"] == pytest.approx(repeated, abs=0.02)
+    assert clip.row["stutter"] < 0.02
