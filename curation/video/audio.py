@@ -43,7 +43,7 @@ def clip_audio(data: bytes | memoryview, rate: int | None = None, mono: bool = F
     """
     try:
         # Without the whitelist, opening decodes a video frame, which costs more than all of the audio.
-        with av.open(io.BytesIO(data), container_options={"codec_whitelist": "none"}) as container:
+        with av.open(io.BytesIO(data), "r", container_options={"codec_whitelist": "none"}) as container:
             if not container.streams.audio:
                 raise CannotDecode(NO_AUDIO, "the clip has no audio track")
             for video in container.streams.video:

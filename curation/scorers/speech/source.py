@@ -30,7 +30,8 @@ class SourceSpeech:
 
     @cached_property
     def _steps(self) -> tuple[NDArray[np.float64], NDArray[np.float32]]:
-        times, found = [np.zeros(0)], [np.zeros(0, np.float32)]
+        times: list[NDArray[np.floating]] = [np.zeros(0)]
+        found: list[NDArray[np.float32]] = [np.zeros(0, np.float32)]
         for block in source_audio(self._info, RATE):
             found.append(self._model.probabilities(np.nan_to_num(block.values[0])))
             times.append(block.start_s + STEP_S * np.arange(len(found[-1])))
