@@ -104,6 +104,9 @@ def reason_words(reason: str) -> str:
 def reasons_words(reasons: Iterable[str]) -> str:
     """All reasons of one clip, each wording once. The crop comes last: a title card also fails that, and says more."""
     ordered = sorted(reasons, key=lambda reason: reason.startswith("crop_loss "))
+    missing = [reason for reason in ordered if reason.endswith(" unscored")]
+    if len(missing) > 1:
+        ordered = [*(reason for reason in ordered if reason not in missing), f"{len(missing)} scores missing"]
     return ", ".join(dict.fromkeys(map(reason_words, ordered)))
 
 

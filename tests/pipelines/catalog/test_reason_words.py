@@ -24,6 +24,7 @@ def test_every_kind_of_reason_has_words(reason: str, words: str) -> None:
 def test_reasons_that_read_the_same_are_said_once_and_told_apart_in_a_menu() -> None:
     reasons = ["title_card above", "graphics above", "sharpness below"]
     assert reasons_words(reasons) == "title card, blurry"
+    assert reasons_words(["inset unscored", "shake above", "black unscored"]) == "shaky camera, 2 scores missing"
     assert list(menu_words(reasons).values()) == ["title card, by title_card", "title card, by graphics", "blurry"]
 
 
