@@ -63,7 +63,7 @@ class ScoringRun:
     """One `clipmill` process. It outlives the tab that started it, and ends with the dashboard."""
 
     def __init__(self, dataset: Dataset, command: list[str]) -> None:
-        self._dataset, self._stopped = dataset, False
+        self._dataset, self._began, self._stopped = dataset, False, False
         self._log = tempfile.TemporaryFile("w+", errors="replace")  # noqa: SIM115
         program = [sys.executable, "-m", "pipelines.commands.main", *command[1:]]
         self._process = subprocess.Popen(program, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=self._log)
@@ -92,7 +92,10 @@ class ScoringRun:
     def _progress(self) -> dict[str, Any]:
         live = read_live(self._dataset.storage)
         if self._stopped or live is None or not live.running or not live.sources:
-            return {"words": "Stopping …" if self._stopped else "Loading the models …"}
+            return {
+                "words": "Stopping …" if self._stopped else "Finishing …" if self._began else "Loading the models …"
+            }
+        self._began = True
         words = (
             f"{live.stage.capitalize()}: {formatting.count(live.sources_done)} of {formatting.clip_count(live.sources)}"
         )

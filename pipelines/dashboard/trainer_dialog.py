@@ -41,7 +41,7 @@ class TrainerDialog:
             self._found = html()
             self._bar = ui.linear_progress(0, show_value=False).props('aria-label="Clips written"')
             self._bar.set_visibility(False)
-            with ui.row().style("justify-content: flex-end; width: 100%"):
+            with ui.row().classes("dialog-buttons"):
                 ui.button("Close", on_click=self._close).props("flat no-caps")
                 self._go = ui.button("Write", on_click=self._write).props("unelevated no-caps")
 
