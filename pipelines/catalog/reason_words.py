@@ -68,6 +68,7 @@ _REASONS = {
     "aesthetic below": "low aesthetic score",
     "similarity below": "caption does not match",
     "near_duplicate above": "near-duplicate",
+    "scan label": "interlaced",
     "caption_flaw label": "flawed caption",
     "copies worse": "copy of a better clip",
     "validation_split duplicate": "duplicate of a training clip",
