@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.schema import SCORES
+from curation.scorers.audio.scorer import MODEL as AUDIO_LEVELS
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import Column, all_fields
 from curation.scoring.dependencies import columns_of, inputs_of
@@ -85,6 +86,8 @@ def lacking(
         found[column] = ~np.asarray(same) | np.asarray(failed) | (stale or {}).get(column, False)
         for name in found.keys() & measure.inputs:
             found[column] |= found[name]
+        if measure.model.startswith(AUDIO_LEVELS):  # a user's scorer may have such a name; its values stay
+            found[column] &= np.asarray(pc.fill_null(pc.starts_with(clips[f"{column}_model"], AUDIO_LEVELS), True))
     return found
 
 

@@ -7,6 +7,8 @@ from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column
 from curation.scoring.scorer import SOURCE, Audio, ClipInput
 
+MODEL = "audio_levels"
+
 
 class Levels(BuiltIn):
     stage = SOURCE
@@ -20,7 +22,7 @@ class Levels(BuiltIn):
     )
 
     def model(self, column: Column) -> str:
-        return "audio_levels@1"
+        return f"{MODEL}@1"
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         from curation.scorers.audio._measures import clipped_fraction, loudness_lufs, silent_fraction

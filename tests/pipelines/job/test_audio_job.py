@@ -60,6 +60,13 @@ def test_a_users_scorer_may_still_be_called_loudness(videos, tmp_path):
     assert [(clip.loudness, clip.loudness_error, clip.silence_error) for clip in clips] == [(7, None, "no_audio")]
     assert len(clips.filter({"silence": {"max": 0.5, "on_error": "keep"}})) == 1
 
+    (part,) = tmp_path.glob("clips/*.parquet")
+    table = pq.read_table(part)
+    pq.write_table(table.drop_columns([name for name in table.column_names if name.startswith(NEW[1:])]), part)
+    with in_process():
+        clipmill.score(tmp_path)
+    assert [(clip.loudness, clip.silence_error) for clip in clipmill.open(tmp_path)] == [(7, "no_audio")]
+
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)  # the first run downloads 290 MB from the hub
