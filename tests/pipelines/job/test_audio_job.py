@@ -14,7 +14,7 @@ from tests.media.sounds import MUSIC, SENTENCES, SILENCE, speech, video_with
 from tests.pipelines.job.in_process import in_process
 
 SPEC = {"scores": {"text": "off"}, "shards": {"write": False}, "progress": False}
-NEW = ("loudness", "silence", "clipping", "speech", "transcript")
+NEW = ("loudness", "silence", "clipping", "speech", "transcript", "manual_", "correction")
 
 
 @pytest.fixture(scope="module")
