@@ -38,6 +38,12 @@ _VLMS: dict[str, tuple[tuple[Weights, ...], str, dict[str, int]]] = {
     ),
     "transformers": ((), "any image-text-to-text model, by hub name or folder: see models.captioner", {}),
 }
+_CAUTIOUS = {
+    # The preset prompt asks "who or what", and this model then invents a person.
+    "caption_spatial": {"min_probability": 0.15, "prompt": "Describe this image in one sentence."},
+    "caption_temporal": {"min_probability": 0.15},
+}
+"""Chosen on other clips than those of tests/benchmarks/false_captions.py."""
 
 CAPTION_MODELS = (
     Implementation(
@@ -112,6 +118,19 @@ CAPTION_MODELS = (
         Implementation(role, name, LOCAL_CAPTIONER, weights, doc, {"role": role, **options}, MODEL_FILES)
         for role in _WRITERS
         for name, (weights, doc, options) in _VLMS.items()
+    ),
+    *(
+        Implementation(
+            role,
+            "smolvlm2_500m_cautious",
+            LOCAL_CAPTIONER,
+            weights,
+            f"{doc}; ends a caption where it begins to guess",
+            {"role": role, **options, **cautious},
+            MODEL_FILES,
+        )
+        for role, cautious in _CAUTIOUS.items()
+        for weights, doc, options in [_VLMS["smolvlm2_500m"]]
     ),
     *(
         Implementation(

@@ -344,8 +344,8 @@ PROFILES: dict[str, dict[str, str]] = {
         "similarity": "clip_vit_b32_openai",
         "aesthetic": "laion_linear_vit_b32",
         "quality": "niqe",
-        "caption_spatial": "smolvlm2_500m",
-        "caption_temporal": "smolvlm2_500m",
+        "caption_spatial": "smolvlm2_500m_cautious",
+        "caption_temporal": "smolvlm2_500m_cautious",
         "caption_merge": "clip_select",
     },
     "large": {
@@ -366,9 +366,16 @@ FORMERLY = {
     "aesthetic": {"niqe": "niqe"},
     "similarity": {"conse": "conse"},
     "caption_merge": {"SmolLM2-135M-Instruct.Q4_1": "smollm2_135m"},
+    "caption_spatial": {"smolvlm2_500m@": "smolvlm2_500m"},
+    "caption_temporal": {"smolvlm2_500m@": "smolvlm2_500m"},
 }
-"""What the profile `offline` had before, by role and by how the names begin that datasets have of these models: a
-dataset goes on with the model that its scores are from."""
+"""What a profile had before, by role and by how the names begin that datasets have of these models: a dataset goes on
+with the model that its scores are from."""
+CHANGED_ROLES = {
+    "offline": ("aesthetic", "similarity", "caption_merge"),
+    "small": ("caption_spatial", "caption_temporal"),
+}
+"""By profile, its roles in `FORMERLY`."""
 
 NO_MODEL: dict[str, dict[str, str]] = {
     profile: {

@@ -122,7 +122,7 @@ def is_present(weights: Weights) -> bool:
 
 
 def formerly(role: str, model: str) -> str | None:
-    """The implementation that the profile `offline` had for a role when a dataset got its scores, by the name of their
+    """The implementation that a profile had for a role when a dataset got its scores, by the name of their
     model; None where it is the one that it has now."""
     return next((each for start, each in FORMERLY.get(role, {}).items() if model.startswith(start)), None)
 

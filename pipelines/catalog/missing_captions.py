@@ -7,7 +7,7 @@ from curation.dataset.schema import CAPTIONS
 from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset
 
-_SMALL_CAPTIONER = "models.roles.caption_short=smolvlm2_500m"
+_SMALL_CAPTIONER = "models.roles.caption_spatial=smolvlm2_500m_cautious"
 
 
 def caption_command(dataset: Dataset, decision: str) -> list[str]:

@@ -37,7 +37,7 @@ def list_models(role: str | None) -> None:
         click.echo(f"{name}: {ROLES[name]}")
         for implementation in IMPLEMENTATIONS[name].values():
             profiles = ", ".join(p for p, chosen in PROFILES.items() if chosen.get(name) == implementation.name)
-            click.echo(f"  {implementation.name:22}{profiles:30}{implementation.doc}")
+            click.echo(f"  {implementation.name:24}{profiles:28}{implementation.doc}")
             for each in implementation.weights:
                 click.echo(f"    {_where(each):8}{_size(each.about_bytes):>9}  {each.licence:14}{_source(each)}")
     click.echo("\n`clipmill models check` compares checksums too, `clipmill models pull` gets what is missing.")

@@ -126,7 +126,8 @@ class Benchmark:
 
 @functools.cache
 def our_stage() -> CaptionStage:
-    return CaptionStage(**{kind: load(choose("small")[f"caption_{kind}"]) for kind in KINDS})
+    choices = choose("off", {f"caption_{kind}": {"implementation": "smolvlm2_500m"} for kind in KINDS})
+    return CaptionStage(**{kind: load(choices[f"caption_{kind}"]) for kind in KINDS})
 
 
 @functools.cache

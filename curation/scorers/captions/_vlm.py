@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
 import cv2
@@ -23,6 +23,14 @@ Frames = Sequence[NDArray[np.uint8]]
 _SMOLVLM = ("smolvlm", "idefics3")
 _OVERFLOW_IN_FLOAT16 = ("gemma", "glm4")
 _loaded: WeakValueDictionary[tuple[Path, str, bool], "VisionLanguageModel"] = WeakValueDictionary()
+
+
+class Answer(NamedTuple):
+    """What the model wrote about a clip, with any reasoning; whether it ran out of tokens; each token's probability."""
+
+    text: str
+    cut_off: bool
+    tokens: list[tuple[str, float]]
 
 
 def shared(folder: Path, device: str, int8: bool) -> "VisionLanguageModel":
@@ -58,6 +66,8 @@ class VisionLanguageModel:
         tokenizer.pad_token = tokenizer.pad_token or tokenizer.eos_token
         ends = [model.generation_config.eos_token_id, tokenizer.eos_token_id, tokenizer.sep_token_id]
         self._ends = {*np.hstack(ends).tolist(), tokenizer.pad_token_id}
+        added = tokenizer.added_tokens_decoder.items()
+        self._hidden = {number for number, token in added if token.special and token.content not in (OPEN, CLOSE)}
         self.follows_prompts = bool(self._processor.chat_template)
         self._encoded: dict[bytes, torch.Tensor] = {}
         self._is_smolvlm = model.config.model_type in _SMOLVLM
@@ -71,30 +81,46 @@ class VisionLanguageModel:
         self._encoded.clear()
 
     @torch.inference_mode()
-    def describe(self, clips: Sequence[Frames], prompt: str, size_px: int, tokens: int) -> list[tuple[str, bool]]:
-        """Greedy decoding of one batch. For each clip its text with any reasoning, and whether `tokens` cut it off.
+    def describe(self, clips: Sequence[Frames], prompt: str, size_px: int, tokens: int) -> list[Answer]:
+        """Greedy decoding of one batch.
 
         Raises:
             FloatingPointError: the model overflows in float16.
         """
         inputs = self._inputs(clips, prompt, size_px).to(self._model.device, dtype=self._model.dtype)
         checks = [_refuse_overflow] if self._model.dtype == torch.float16 else []
+        steps: list[list[float]] = []
+
+        def note_probability(_: torch.Tensor, logits: torch.Tensor) -> torch.Tensor:
+            steps.append(logits.float().softmax(-1).amax(-1).tolist())
+            return logits
+
         written = self._model.generate(
-            **inputs, max_new_tokens=tokens, do_sample=False, use_cache=True, logits_processor=checks
+            **inputs,
+            max_new_tokens=tokens,
+            do_sample=False,
+            use_cache=True,
+            logits_processor=[*checks, note_probability],
         )
         opening = ""
         if self.follows_prompts and not self._model.config.is_encoder_decoder:
             written = written[:, inputs["input_ids"].shape[1] :]
             if self._chat(clips[0], prompt).rstrip().endswith(OPEN):  # the template has begun the reasoning
                 opening = OPEN
-        return [(opening + self._text(ids), ids[-1] not in self._ends) for ids in written.tolist()]
+        return [
+            Answer(
+                opening + self._text(ids), ids[-1] not in self._ends, self._tokens(ids[-len(steps) :], probabilities)
+            )
+            for ids, probabilities in zip(written.tolist(), zip(*steps, strict=True), strict=False)
+        ]
+
+    def _tokens(self, ids: list[int], probabilities: Sequence[float]) -> list[tuple[str, float]]:
+        tokens = zip((self._text([each]) for each in ids), probabilities, strict=True)
+        return [(text, probability) for text, probability in tokens if text]
 
     def _text(self, ids: list[int]) -> str:
         """Without special tokens, except for the marks around reasoning."""
-        tokenizer = self._processor.tokenizer
-        added = tokenizer.added_tokens_decoder
-        hidden = {number for number, token in added.items() if token.special and token.content not in (OPEN, CLOSE)}
-        return str(tokenizer.decode([number for number in ids if number not in hidden]))
+        return str(self._processor.tokenizer.decode([number for number in ids if number not in self._hidden]))
 
     def _chat(self, frames: Frames, prompt: str) -> str:
         content = [*({"type": "image"} for _ in frames), {"type": "text", "text": prompt}]

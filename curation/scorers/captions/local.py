@@ -9,6 +9,7 @@ from typing import Any
 from curation.errors import CannotScore
 from curation.scorers.captions import prompts
 from curation.scorers.captions._reasoning import without_reasoning
+from curation.scorers.captions._unsure import without_guesses
 from curation.scorers.captions.caption_flaws import Written
 from curation.scorers.captions.chat import _MIN_SIDE_PX, Question
 from curation.scoring.batching import Batches
@@ -41,10 +42,10 @@ def question(
 def working_memory_gb(choice: Choice) -> float:
     """The keys and values that a batch of this role leaves on a GPU while it is captioned; counted, not measured."""
     options = {**choice.implementation.options, **choice.options}
-    asked = question(**{key: value for key, value in options.items() if key != "int8"})
+    asked = question(**{key: value for key, value in options.items() if key not in ("int8", "min_probability")})
     frame_tokens = asked.size_px**2 * _WIDESCREEN / _TOKEN_PX**2
     tokens = asked.frames * frame_tokens + _PROMPT_TOKENS + asked.tokens
-    is_small = choice.implementation.name == "smolvlm2_500m"
+    is_small = choice.implementation.name.startswith("smolvlm2_500m")
     return (choice.batch or _BATCH) * tokens * (_SMALL_TOKEN_BYTES if is_small else _TOKEN_BYTES) / 1e9
 
 
@@ -55,6 +56,7 @@ class LocalCaptioner:
         weights: the model's folder.
         batch: clips per call.
         int8: quantize SmolVLM models on x86 CPUs.
+        min_probability: a caption ends before the phrase with its first content word that is less likely.
         asked: the arguments of `question`.
     """
 
@@ -66,25 +68,27 @@ class LocalCaptioner:
         device: str = "cpu",
         batch: int = _BATCH,
         int8: bool = True,
+        min_probability: float = 0.0,
         **asked: Any,
     ) -> None:
         from curation.scorers.captions._vlm import shared  # imports torch, which naming the model does not need
 
-        self.name = name + self.name_ending(**asked)
+        self.name = name + self.name_ending(min_probability=min_probability, **asked)
         self._question = question(**asked)
         self.frame_count, self.frame_short_side_px = self._question.frames, self._question.size_px
         # First, middle and last frame come with the clip, and the middle one is encoded for the spatial caption anyway.
         self.takes = "key_frames" if self.frame_count == 3 else "frames"
-        self.batch = batch
+        self.batch, self._min_probability = batch, min_probability
         self._model = shared(weights[0], device, int8)
         if self.frame_count > 1 and not self._model.follows_prompts:
             raise WeightsUnavailable(f"{weights[0]} has no chat template, so it can only write caption_spatial")
         self._batches = Batches(batch, self.name)
 
     @staticmethod
-    def name_ending(int8: bool = True, **asked: Any) -> str:
+    def name_ending(int8: bool = True, min_probability: float = 0.0, **asked: Any) -> str:
         """A hash of prompt and settings. Precision is not in it, so a dataset can move between CPU and GPU."""
-        return f"_{question(**asked).version}"
+        version = question(**asked).version
+        return f"_{version}_p{min_probability}" if min_probability else f"_{version}"
 
     def caption(self, shown: Sequence[Any]) -> list[Written | CannotScore]:
         """One caption for each item: an RGB frame, or the frames of a clip in order."""
@@ -100,7 +104,11 @@ class LocalCaptioner:
 
     def _write(self, clips: Sequence[Any]) -> list[Written | CannotScore]:
         asked = self._question
-        return [finished(*each) for each in self._model.describe(clips, asked.prompt, asked.size_px, asked.tokens)]
+        written = []
+        for answer in self._model.describe(clips, asked.prompt, asked.size_px, asked.tokens):
+            text = without_guesses(answer.text, answer.tokens, self._min_probability)
+            written.append(finished(text, answer.cut_off and text == answer.text))
+        return written
 
 
 def finished(text: str, cut_off: bool) -> Written | CannotScore:

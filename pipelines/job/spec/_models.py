@@ -114,7 +114,8 @@ class _Captioner(_Section):
     def chosen(self, choice: Choice) -> Choice:
         """A role's choice with these settings."""
         options = self.model_dump(include={"frames", "size", "tokens", "int8"}, exclude_none=True)
-        options["prompt"] = self.prompts.get(choice.role)  # type: ignore[call-overload]
+        if prompt := self.prompts.get(choice.role):  # type: ignore[call-overload]
+            options |= {"prompt": prompt, "min_probability": 0.0}  # the limit was chosen for the model's own prompt
         if self.model is None:
             return replace(choice, options=options)
         generic = IMPLEMENTATIONS[choice.role]["transformers"]

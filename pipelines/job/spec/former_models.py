@@ -12,12 +12,13 @@ from curation.data_files import read_yaml
 from curation.dataset.storage import Storage
 from curation.scorers.built_in import SCORERS
 from curation.scoring.dependencies import columns_of
-from curation.weights.implementations import FORMERLY, SUCCESSORS
+from curation.weights.implementations import CHANGED_ROLES, SUCCESSORS
 from curation.weights.registry import formerly
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Role, Spec, SpecError, parse_spec
 
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}
+_COLUMNS |= {role: f"{role}_model" for role in CHANGED_ROLES["small"]}
 _COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(SCORERS).items() if each.role in SUCCESSORS}
 
 
@@ -30,8 +31,7 @@ def with_former_models(spec: Spec) -> Spec:
         role
         for role, choice in spec.models.choices().items()
         if asked.get(role, Role()).implementation is None
-        if choice.implementation.name in SUCCESSORS.get(role, ())
-        or (role in FORMERLY and spec.models.profile == "offline")
+        if choice.implementation.name in SUCCESSORS.get(role, ()) or role in CHANGED_ROLES.get(spec.models.profile, ())
     ]
     if not left:
         return spec

@@ -26,6 +26,7 @@ from tests.synthetic import exchange_scores, make_dataset
 
 def captioned(i: int, row: dict[str, Any]) -> None:
     row["caption_short"] = f"A {'cat' if i % 10 else 'horse'} number {i}." + f" {ATTACK}" * (i == 3)
+    row["similarity"] = [0.1 if i == 7 else 0.3] * 3
     row["transcript"] = f"Thank you, Jon {i}." if i < 2 else None
 
 
@@ -139,6 +140,13 @@ def test_the_controls_sort_and_filter_and_the_url_holds_the_view(tab: Callable[.
     page.keyboard.press("Enter")
     expect(page.locator(".tile")).to_have_count(11)
     expect(tab("where=hieght>1").locator("#empty")).to_contain_text("did you mean height")
+
+
+def test_doubtful_captions_come_first(tab: Callable[..., Page]) -> None:
+    page = tab("sort=-duration_s")
+    page.get_by_label("Sort by").select_option(label="Sort: doubtful captions first")
+    expect(page.locator(".caption").first).to_contain_text("number 7.")
+    expect(page.get_by_label("Sort by")).to_have_value("doubtful captions")
 
 
 def test_a_source_shows_its_timeline(tab: Callable[..., Page], copy: Path) -> None:

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from curation.clips.correction import Correction
 from pipelines.catalog.decide import DatasetError
 from pipelines.export.trainers._template import Piece, Template
 from pipelines.export.trainers.target import LTX_2, MINIMAX_H3, WAN
@@ -16,6 +17,7 @@ SPEECH = {
     "transcript_language": "de",
     "transcript_words": [{"word": "Hello", "start_s": 1, "end_s": 2}, {"word": "{there}.", "start_s": 7, "end_s": 8}],
 }
+TRIMMED = {"correction": Correction(None, [], 10.0, "key", ["camera", "face_area"]).as_json()}
 EXAMPLE = "{trigger}, {caption} {camera} {dialogue}"
 
 
@@ -71,6 +73,7 @@ def test_a_clip_without_a_description_or_words_has_no_caption() -> None:
         (piece(PAN | {"camera_confidence": None}), ""),
         (piece(PAN | {"flow_dx": 0.01}), ""),
         (piece(PAN | {"camera": "complex"}), ""),
+        (piece(PAN | TRIMMED | {"face_area": [0.016] * 3}), ""),
         (piece(PAN, end_s=5.0), ""),
         (piece(STATIC, end_s=5.0), "The camera holds a static shot."),
         (piece({"face_area": [0.016] * 3}), "The framing is a medium shot."),
