@@ -83,9 +83,14 @@ def with_inputs(spec: Spec, named: Named, dataset: Dataset) -> Spec:
 
 
 def _for_partition(spec: Spec, is_empty: bool) -> Spec:
-    """Without the rules on columns that only other partitions may have. `merge` applies them."""
+    """Without the rules that only `merge` can apply: on columns that only other partitions may have, and a split by a
+    number of videos."""
     lacking = set(map(plain_name, spec.input.columns or ())) - set(spec.extra_schema().names)
-    rules = {name: rule for name, rule in spec.decision.rules.items() if not is_empty and name not in lacking}
+    rules = {
+        name: rule
+        for name, rule in spec.decision.rules.items()
+        if not (is_empty or name in lacking or "videos" in rule)
+    }
     decision = spec.decision.model_copy(update={"rules": rules})
     return spec.model_copy(update={"decision": decision, "gates": {} if is_empty else spec.gates})
 

@@ -75,7 +75,7 @@ class Carrier:
         video_of = _videos(merged, [ours, *self._of_parts])
         ours = _by_video(ours, video_of)
         self._theirs = self._agreed(video_of, removed) | {_Key(_SET, name): _ids_of(sets[name]) for name in sets}
-        changes = self._changes(ours)
+        changes = self._changes(ours, spec.decision.name)
         for name in (key.name for key, value in changes.items() if key.kind == _SET and value is not None):
             merged.storage.write(f"sets/{name}.parquet", parquet_bytes(sets[name]))
         for member in self._members:
@@ -106,7 +106,7 @@ class Carrier:
             self._warnings.append(f"{said}: {some_of(sorted(unplaced))}")
         return agreed
 
-    def _changes(self, ours: _Values) -> dict[_Key, str | None]:
+    def _changes(self, ours: _Values, decision: str) -> dict[_Key, str | None]:
         try:
             table = self._merged.read_table(_CARRIED)
             before = dict(zip(table["key"].to_pylist(), table["value"].to_pylist(), strict=True))
@@ -121,7 +121,7 @@ class Carrier:
                 continue
             if _hash(own) == was:
                 changes[key] = theirs
-            else:
+            elif key != _Key(_RULES, decision) or was != _hash(None):  # else an interrupted first merge saved them
                 conflicts.append(key)
         if conflicts:
             self._warnings.append(f"changed in a part and in {self._merged}, which keeps its own: {some_of(conflicts)}")
@@ -160,7 +160,7 @@ def _values(dataset: Dataset) -> _Values:
 
 
 def _values_of_part(member: Member) -> _Values:
-    """A partition has left out the rules of its spec that it had no clips or no column for."""
+    """A partition has left out the rules of its spec that it had no clips or no column for, or that count videos."""
     values, asked = _values(member.dataset), member.spec.decision
     key = _Key(_RULES, asked.name)
     if member.spec.input.partition is None or key not in values:
@@ -168,7 +168,7 @@ def _values_of_part(member: Member) -> _Values:
     saved = json.loads(values.pop(key))
     if read_decision(member.dataset, asked.name)["clips"]["candidates"]:
         known = {each.name for each in filterable(member.dataset.clip_schema())} | WITHOUT_COLUMN.keys()
-        if lacking := asked.rules.keys() - known:
+        if lacking := {name for name, rule in asked.rules.items() if name not in known or "videos" in rule}:
             saved = {name: rule for name, rule in asked.rules.items() if name in {*saved, *lacking}} | saved
         values[key] = json.dumps(saved)
     return values

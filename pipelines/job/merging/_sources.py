@@ -32,7 +32,7 @@ _CHOSEN = f"""
         LEFT JOIN earlier USING (source_id)
         QUALIFY row_number() OVER (PARTITION BY source_id ORDER BY was_chosen DESC, found.source_uri, member) = 1
     )
-    SELECT source_id, member, is_unchanged, source_uri AS found_uri,
+    SELECT source_id, member, clips, is_unchanged, source_uri AS found_uri,
         if(row_number() OVER (PARTITION BY source_uri ORDER BY had_name DESC, member) = 1, source_uri, suffixed) AS uri,
         (sum(coalesce(clips, 0)) OVER (ORDER BY source_id) - coalesce(clips, 0))::BIGINT // $rows AS bucket
     FROM candidates ORDER BY source_id
@@ -98,11 +98,11 @@ class MergedSources:
         if is_empty:
             yield SOURCES.empty_table()
 
-    def totals(self) -> tuple[int, int]:
-        """How many different videos there are, and how many more copies of these in other parts."""
-        sql = "SELECT count(DISTINCT source_id) AS videos, count(*) - videos FROM found WHERE status = 'ok'"
-        ((videos, copies),) = self._con.execute(sql).fetchall()
-        return videos, copies
+    def totals(self) -> tuple[int, int, int]:
+        """The numbers of different videos, of their clips, and of further copies of these videos in other parts."""
+        ((videos, clips),) = self._con.execute("SELECT count(*), coalesce(sum(clips), 0) FROM chosen").fetchall()
+        ((found,),) = self._con.execute("SELECT count(*) FROM found WHERE status = 'ok'").fetchall()
+        return videos, clips, found - videos
 
     def renamed(self) -> list[str]:
         """The uris that have an id appended."""

@@ -36,7 +36,7 @@ from pipelines.job.merging._sources import MergedSources
 from pipelines.job.removal.remove import finish_removal, remove_only_here
 from pipelines.job.sources.removed import NAME as REMOVED
 from pipelines.job.sources.removed import Removed, add_removed, read_removed
-from pipelines.job.spec import Spec
+from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.changes import resolve
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import compact, finish_compaction, replace_tables
@@ -96,10 +96,9 @@ def merge(
                 finish_removal(dataset, step)
                 carrier = Carrier(members, dataset, progress.warnings)
                 sources = _chosen_sources(members, dataset, before, progress.warnings, step)
-                progress.sources, copies = sources.totals()
+                progress.sources, progress.clips, copies = sources.totals()
                 parts = _write_tables(members, dataset, sources, spec, parts, options, progress.warnings, step)
                 progress.sources_done = progress.sources
-                progress.clips = sum(len(dataset.clip_part(name, ["clip_id"])) for name in dataset.part_files("clips"))
                 with told(dataset.storage, lambda ended: describe(progress, ended)):
                     _compact(spec, dataset, parts.copied, step)
                     step("carrying over edits and decisions")
@@ -150,16 +149,17 @@ def _spec(members: Sequence[Member], dataset: Dataset, options: Options, warning
     for section in ("cuts", "clips", "gates"):
         if others := [each for each in members if getattr(each.spec, section) != getattr(first, section)]:
             warnings.append(f"{some_of(others)}: curated with other settings in `{section}` than {members[0]}")
-    data = first.model_dump()
+    data = first.model_dump(mode="json")
     data["shards"]["write"], data["resources"]["cpus"] = False, None
     if dataset.storage.exists("job.yaml"):
         with reading(dataset):
-            data = resolve(str(dataset), ()).model_dump()
+            data = resolve(str(dataset), ()).model_dump(mode="json")
     data["input"] |= {"uris": list({uri: None for each in members for uri in each.spec.input.uris}), "partition": None}
     data["output"] = local_uri(str(dataset))
     data["shards"]["write"] |= options.shards
     data["models"]["near_duplicates"] |= any(each.spec.models.near_duplicates for each in members)
-    spec = Spec.model_validate(data)
+    with reading(dataset):
+        spec = parse_spec(data, f"{dataset}/job.yaml")
     if deferred(spec) and any({"drop_lowest", "drop_highest"} & rule.keys() for rule in spec.decision.rules.values()):
         warnings.append(
             "each part chose the clips for its expensive scores by its own percentiles, so kept clips may lack them; "

@@ -56,8 +56,8 @@ def put(folder: Path, contents: list[bytes], places: list[tuple[int, int]], tota
         (folder / next(filter(Owner(f"{partition}/{total}").owns_row, names))).write_bytes(contents[content])
 
 
-def curated(videos: Path, out: Path | str, partition: str | None = None) -> Dataset:
-    keys = {"clips": {"min": "0.5 s", "max": "1 s"}, "shards": {"clips": 3}, "decision": {"rules": RULES}}
+def curated(videos: Path, out: Path | str, partition: str | None = None, **rules: Any) -> Dataset:
+    keys = {"clips": {"min": "0.5 s", "max": "1 s"}, "shards": {"clips": 3}, "decision": {"rules": RULES | rules}}
     return curate(job(videos, out, input={"uris": [str(videos)], "partition": partition}, **keys))
 
 
@@ -65,13 +65,14 @@ def outcome(root: Path | str) -> dict[str, Any]:
     """All that a user gets, but for where the media lie."""
     dataset = Dataset(root)
     clips = dataset.clips()
-    shards = {name: dataset.storage.read(f"shards/default/{name}") for name in dataset.storage.list("shards/default")}
+    sides = ("shards/default", "shards/default/train", "shards/default/validation")
+    shards = [f"{side}/{name}" for side in sides for name in dataset.storage.list(side) if name.endswith(".tar")]
     return {
         "clips": clips.drop_columns([name for name in LOCATION_COLUMNS if name.endswith(("file", "offset"))]),
         "media": [dataset.clip_bytes(row) for row in clips.to_pylist()],
         "sources": without_timings(dataset.sources()).drop_columns("checksum").to_pylist(),
         "decision": (read_decision(dataset, "default"), read_rows(dataset, "default").to_pylist()),
-        "shards": {name: data for name, data in shards.items() if name.endswith(".tar")},
+        "shards": {name: dataset.storage.read(name) for name in shards},
     }
 
 
@@ -122,9 +123,10 @@ def test_merged_partitions_are_the_dataset_of_one_job(
     put(root / "videos", contents, places, total)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(commit, "ROWS_PER_FILE", rows)
-        curated(root / "videos", root / "one")
+        run_job = partial(curated, root / "videos", validation_split={"videos": 1})
+        run_job(root / "one")
         for number in range(total):
-            work = partial(curated, root / "videos", root / f"part-{number}", f"{number}/{total}")
+            work = partial(run_job, root / f"part-{number}", f"{number}/{total}")
             killed(work, root / f"part-{number}", kills[number])
             work()
         merging = partial(merge, [f"{root}/part-*"], f"{root}/all", Options(copy=copy, shards=True))
@@ -132,6 +134,7 @@ def test_merged_partitions_are_the_dataset_of_one_job(
             killed(merging, root / "all", after)
         assert not merging().warnings
     assert outcome(root / "all") == outcome(root / "one")
+    assert outcome(root / "all")["shards"]
     assert bool(list(root.glob("all/media/*"))) == copy
 
 
@@ -170,7 +173,7 @@ def test_the_command_counts_a_video_once_finds_copies_across_parts_and_leaves_th
     assert "data:image/jpeg" in (root / "new/report.html").read_text()
 
 
-def test_a_merged_dataset_is_scored_exported_and_trained_on_like_any_other(root: Path) -> None:
+def test_a_merged_dataset_is_scored_and_exported_like_any_other(root: Path) -> None:
     @clipmill.scorer(frames=clipmill.Frames(fps=2, short_side=64))
     def brightness(frames: Any) -> float:
         return float(frames.mean())
