@@ -59,7 +59,11 @@ class StagedClips:
 
 
 def stage_clips(
-    members: Sequence[Member], merged: Dataset, sources: MergedSources, copied: bool, show: Callable[[str], None]
+    members: Sequence[Member],
+    merged: Dataset,
+    sources: MergedSources,
+    copied: bool,
+    show: Callable[[str, int, int], None],
 ) -> StagedClips:
     """`copied`: the merged dataset has its own media. Raises Refused."""
     root, schema = merged.storage.uri, common_schema(members, merged)
@@ -78,7 +82,7 @@ def stage_clips(
         for done, ((number, _), (found, rows, models)) in enumerate(
             zip(files, each(_scatter, scatters()), strict=True)
         ):
-            show(f"reading tables ({done + 1}/{len(files)})")
+            show("reading tables", done + 1, len(files))
             for bucket, piece in found.items():
                 pieces[bucket].append(piece)
             if number != _EARLIER:
@@ -92,7 +96,7 @@ def stage_clips(
             for bucket, videos in enumerate(sources.buckets())
         )
         for done, (giving, scored) in enumerate(each(_gather, gathers), start=1):
-            show(f"writing tables ({done}/{len(staged.names)})")
+            show("writing tables", done, len(staged.names))
             staged.giving.update(giving)
             for column, model, number in scored:
                 staged.scored.setdefault(column, {}).setdefault(model, set()).add(number)

@@ -21,15 +21,15 @@ from workers.tasks import each
 Row = dict[str, Any]
 
 
-def with_own_media(merged: Dataset, clips: pa.Table, show: Callable[[str], None]) -> pa.Table:
-    """These rows of `clips/`, after their clips are copied. Raises Refused for one that cannot be read."""
+def with_own_media(merged: Dataset, clips: pa.Table, show: Callable[[float], None]) -> pa.Table:
+    """These rows of `clips/`, after their clips are copied. `show` is told the fraction that is done. Raises Refused."""
     by_file: dict[str, list[Row]] = defaultdict(list)
     for row in clips.select(LOCATION_COLUMNS).to_pylist():
         if is_in_part(row["media_file"]):
             by_file[row["media_file"]].append(row)
     moved: list[Row] = []
     for done, rows in enumerate(each(_copy, ((merged.storage.uri, rows) for rows in by_file.values())), start=1):
-        show(f"copying media ({done}/{len(by_file)} files)")
+        show(done / len(by_file))
         moved += rows
     return with_new_locations(clips, moved) if moved else clips
 

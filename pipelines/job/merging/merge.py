@@ -8,7 +8,7 @@ killed at any time and is finished by the same command.
 
 import os
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
@@ -35,7 +35,7 @@ from pipelines.job.merging._members import Member, open_members, reading, some_o
 from pipelines.job.merging._sources import MergedSources
 from pipelines.job.removal.remove import finish_removal, remove_only_here
 from pipelines.job.sources.removed import NAME as REMOVED
-from pipelines.job.sources.removed import Removed, add_removed, read_removed
+from pipelines.job.sources.removed import add_removed, read_removed
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.changes import resolve
 from pipelines.job.status.live import Progress, describe, told
@@ -43,7 +43,7 @@ from pipelines.job.store.commit import compact, finish_compaction, replace_table
 from pipelines.job.store.duplicates import near_duplicates_of
 from pipelines.job.store.output import locked
 
-Step = Callable[[str], None]
+_QUIET_S = 3.0
 
 
 @dataclass(frozen=True)
@@ -68,6 +68,32 @@ class Merged:
     warnings: list[str]
 
 
+@dataclass(frozen=True)
+class _Run:
+    """What the steps of one merge share. `before`: the parts of the last one."""
+
+    members: Sequence[Member]
+    dataset: Dataset
+    before: Parts
+    options: Options
+    progress: Progress
+    show: Show
+
+    def step(self, stage: str) -> None:
+        self.progress.stage = stage
+        self.show(self.progress)
+
+    def count(self, stage: str, done: int = 0, tasks: int = 1) -> None:
+        """In steps of a tenth, since a log gets a line for each."""
+        if not done:
+            self.step(stage)
+        elif self.progress.elapsed_s > _QUIET_S:
+            self.step(f"{stage} ({10 * done // tasks * 10} %)")
+
+    def warn(self, line: str) -> None:
+        self.progress.warnings.append(line)
+
+
 def merge(
     names: Sequence[str], output: str, options: Options, address: str | None = None, show: Show = lambda progress: None
 ) -> Merged:
@@ -78,34 +104,34 @@ def merge(
         JobFailed: the merged dataset cannot be written.
         pipelines.job.execution.cluster.ClusterError: Ray cannot be reached.
     """
-    progress = Progress(stage="checking the parts")
-
-    def step(stage: str) -> None:
-        progress.stage = stage
-        show(progress)
-
+    progress = Progress()
     with reading(output):
         dataset = Dataset(output)
     with written(dataset), _claimed(dataset.storage) as before:
         members = open_members(names, dataset.storage, before, options.partial, progress.warnings)
-        spec = _spec(members, dataset, options, progress.warnings)
-        parts = replace(before, copied=before.copied or options.copy)
+        run = _Run(members, dataset, before, options, progress, show)
+        spec = _spec(run)
         try:
             with Workplace(spec, address, dataset, progress):
-                finish_compaction(dataset)
-                finish_removal(dataset, step)
-                carrier = Carrier(members, dataset, progress.warnings)
-                sources = _chosen_sources(members, dataset, before, progress.warnings, step)
-                progress.sources, progress.clips, copies = sources.totals()
-                parts = _write_tables(members, dataset, sources, spec, parts, options, progress.warnings, step)
-                progress.sources_done = progress.sources
-                with told(dataset.storage, lambda ended: describe(progress, ended)):
-                    _compact(spec, dataset, parts.copied, step)
-                    step("carrying over edits and decisions")
-                    finish(spec, dataset, progress, show, carrier.carry_over(spec))
-                    carrier.remember()
+                return _merge(run, spec)
         except (DatasetError, RulesError, SchemaError) as error:
             raise Refused(str(error)) from None
+
+
+def _merge(run: _Run, spec: Spec) -> Merged:
+    dataset, progress = run.dataset, run.progress
+    finish_compaction(dataset)
+    finish_removal(dataset, run.step)
+    carrier = Carrier(run.members, dataset, progress.warnings)
+    sources = _chosen_sources(run)
+    progress.sources, progress.clips, copies = sources.totals()
+    parts = _write_tables(run, sources, spec)
+    progress.sources_done = progress.sources
+    with told(dataset.storage, lambda ended: describe(progress, ended)):
+        _compact(run, spec, parts.copied)
+        run.step("carrying over edits and decisions")
+        finish(spec, dataset, progress, run.show, carrier.carry_over(spec))
+        carrier.remember()
     return Merged(dataset, spec, parts, progress.sources, copies, progress.warnings)
 
 
@@ -143,12 +169,12 @@ def _has_files(storage: Storage) -> bool:
     return any(not os.path.basename(path).startswith((TEMPORARY_PREFIX, ".lease")) for path in paths)
 
 
-def _spec(members: Sequence[Member], dataset: Dataset, options: Options, warnings: list[str]) -> Spec:
+def _spec(run: _Run) -> Spec:
     """The merged dataset's own, which `clipmill score` may have changed; for a new one, the first part's."""
-    first = members[0].spec
+    members, dataset, first = run.members, run.dataset, run.members[0].spec
     for section in ("cuts", "clips", "gates"):
         if others := [each for each in members if getattr(each.spec, section) != getattr(first, section)]:
-            warnings.append(f"{some_of(others)}: curated with other settings in `{section}` than {members[0]}")
+            run.warn(f"{some_of(others)}: curated with other settings in `{section}` than {members[0]}")
     data = first.model_dump(mode="json")
     data["shards"]["write"], data["resources"]["cpus"] = False, None
     if dataset.storage.exists("job.yaml"):
@@ -156,29 +182,28 @@ def _spec(members: Sequence[Member], dataset: Dataset, options: Options, warning
             data = resolve(str(dataset), ()).model_dump(mode="json")
     data["input"] |= {"uris": list({uri: None for each in members for uri in each.spec.input.uris}), "partition": None}
     data["output"] = local_uri(str(dataset))
-    data["shards"]["write"] |= options.shards
+    data["shards"]["write"] |= run.options.shards
     data["models"]["near_duplicates"] |= any(each.spec.models.near_duplicates for each in members)
     with reading(dataset):
         spec = parse_spec(data, f"{dataset}/job.yaml")
     if deferred(spec) and any({"drop_lowest", "drop_highest"} & rule.keys() for rule in spec.decision.rules.values()):
-        warnings.append(
+        run.warn(
             "each part chose the clips for its expensive scores by its own percentiles, so kept clips may lack them; "
             "`clipmill score` with --decision adds them"
         )
     return spec
 
 
-def _chosen_sources(
-    members: Sequence[Member], dataset: Dataset, before: Parts, warnings: list[str], step: Step
-) -> MergedSources:
+def _chosen_sources(run: _Run) -> MergedSources:
     """Without the videos that any part has removed; these leave the merged dataset's shards and edits too."""
-    removed: list[Removed] = read_removed(dataset.storage)
+    members, dataset, before = run.members, run.dataset, run.before
+    removed = read_removed(dataset.storage)
     for member in members:
         with reading(member):
             removed += read_removed(member.dataset.storage)
-    remove_only_here(dataset, removed, step)
+    remove_only_here(dataset, removed, run.step)
     add_removed(dataset.storage, removed)
-    step("comparing sources")
+    run.step("comparing sources")
     sources = MergedSources(members, dataset, removed)
     keys = {member.part.key for member in members}
     if (gone := [part.uri for part in before.parts if part.key not in keys]) and (lost := sources.lost()):
@@ -188,34 +213,26 @@ def _chosen_sources(
             f"if it has moved, name its new place; else {way_out}"
         )
     if holding := [f"{member} ({number})" for member, number in zip(members, sources.removed, strict=True) if number]:
-        warnings.append(
+        run.warn(
             f"videos in {dataset.storage.url(REMOVED)} are left out, but still in {some_of(holding)}; "
             "`clipmill remove` on the merged dataset deletes them there"
         )
     if renamed := sources.renamed():
-        warnings.append(f"different videos have the same path, so their source_id is appended: {some_of(renamed)}")
+        run.warn(f"different videos have the same path, so their source_id is appended: {some_of(renamed)}")
     return sources
 
 
-def _write_tables(
-    members: Sequence[Member],
-    dataset: Dataset,
-    sources: MergedSources,
-    spec: Spec,
-    before: Parts,
-    options: Options,
-    warnings: list[str],
-    step: Step,
-) -> Parts:
-    storage = dataset.storage
+def _write_tables(run: _Run, sources: MergedSources, spec: Spec) -> Parts:
+    members, dataset, storage = run.members, run.dataset, run.dataset.storage
+    copied = run.before.copied or run.options.copy
     try:
-        staged = stage_clips(members, dataset, sources, before.copied, step)
+        staged = stage_clips(members, dataset, sources, copied, run.count)
         for member, rows, expected in zip(members, staged.rows, sources.clips, strict=True):
             if table_files(member.dataset) != member.files:
                 raise Refused(f"{member} changed while it was being read; merge again when it has finished")
             if rows < expected:
                 raise Refused(f"{member} is damaged: clips/ has {rows} rows, and sources/ counts {expected} clips")
-        warnings += _check_models(members, staged, options.mixed_models)
+        run.progress.warnings += _check_models(members, staged, run.options.mixed_models)
     except Refused:
         finish_compaction(dataset)  # deletes what is staged
         raise
@@ -224,13 +241,13 @@ def _write_tables(
     for number, table in enumerate(sources.tables()):
         source_files.append(f"part-{number:05d}.parquet")
         storage.write(f"sources/{NEXT}{source_files[-1]}", parquet_bytes(table))
-    both = {part.key: part for part in (*before.parts, *(member.part for member in members))}
-    write_parts(storage, replace(before, parts=tuple(both.values())))  # the old rows and the new ones find their media
+    both = {part.key: part for part in (*run.before.parts, *(member.part for member in members))}
+    write_parts(storage, Parts(tuple(both.values()), copied))  # the old rows and the new ones find their media
     storage.write("job.yaml", spec.as_yaml().encode())
     replace_tables(dataset, staged.names, source_files)
     parts = tuple(replace(member.part, models=models) for member, models in zip(members, staged.models, strict=True))
-    write_parts(storage, Parts(parts, before.copied))
-    return Parts(parts, before.copied)
+    write_parts(storage, Parts(parts, copied))
+    return Parts(parts, copied)
 
 
 def _check_models(members: Sequence[Member], staged: StagedClips, may_mix: bool) -> list[str]:
@@ -260,12 +277,20 @@ def _check_models(members: Sequence[Member], staged: StagedClips, may_mix: bool)
     return [said, *warnings] if mixed else warnings
 
 
-def _compact(spec: Spec, dataset: Dataset, copy: bool, step: Step) -> None:
-    step("deduplicating")
-    duplicates = near_duplicates_of(spec, dataset, show=lambda stage, done, tasks: step(f"{stage} ({done}/{tasks})"))
+def _compact(run: _Run, spec: Spec, copy: bool) -> None:
+    run.step("deduplicating")
+    duplicates = near_duplicates_of(spec, run.dataset, show=run.count)
+    done = 0
 
     def complete(clips: pa.Table) -> pa.Table:
-        return with_own_media(dataset, duplicates(clips), step) if copy else duplicates(clips)
+        nonlocal done
 
-    step("compacting")
-    compact(dataset, complete)
+        def show(fraction: float) -> None:
+            run.count("copying media", done + int(fraction * len(clips)), max(run.progress.clips, done + len(clips)))
+
+        clips = with_own_media(run.dataset, duplicates(clips), show) if copy else duplicates(clips)
+        done += len(clips)
+        return clips
+
+    run.step("compacting")
+    compact(run.dataset, complete)
