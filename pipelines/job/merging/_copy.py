@@ -22,7 +22,7 @@ Row = dict[str, Any]
 
 
 def with_own_media(merged: Dataset, clips: pa.Table, show: Callable[[float], None]) -> pa.Table:
-    """These rows of `clips/`, after their clips are copied. `show` is told the fraction that is done. Raises Refused."""
+    """These rows of `clips/`, after their clips are copied. `show` is told the fraction done. Raises Refused."""
     by_file: dict[str, list[Row]] = defaultdict(list)
     for row in clips.select(LOCATION_COLUMNS).to_pylist():
         if is_in_part(row["media_file"]):

@@ -92,7 +92,7 @@ class Carrier:
     def _agreed(self, video_of: Mapping[str, str], removed: set[str]) -> _Values:
         """What the parts say about the merged dataset's clips. Where they differ, the first one counts."""
         agreed: _Values = {}
-        differing, unplaced = set(), set()
+        differing, unplaced = set[_Key](), set[str]()
         for values in self._of_parts:
             placed = {key: value for key, value in values.items() if not key.of or key.of in video_of}
             unplaced.update(key.of for key in values.keys() - placed.keys() if key.of not in removed)

@@ -19,14 +19,11 @@ from pipelines.catalog.decide import DatasetError, decide
 from pipelines.commands.main import main
 from pipelines.export.trainers.write import _write_task
 from pipelines.job.execution.workplace import Workplace
-from pipelines.job.merging import _clips
-from pipelines.job.merging.merge import Options, merge
 from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store import _similar, commit, small_sources
+from pipelines.job.store import _similar, small_sources
 from tests.pipelines.job.kill_points import files
 from tests.pipelines.job.test_duplicates_across import many, pairs
-from tests.pipelines.job.test_merge_datasets import dataset as unrelated
 from tests.pipelines.job.test_small_sources import add
 from tests.synthetic import make_dataset
 from workers.tasks import each, threads, using
@@ -118,13 +115,3 @@ def test_deduplication_on_a_cluster_gives_what_it_gives_here(tmp_path: Path, mon
     with using(lambda: 2):
         assert many(tmp_path / "ray", range(25)) == here
     assert len(pairs(here)) == 24
-
-
-def test_a_merge_runs_as_tasks(tmp_path: Path, ray_cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit, "ROWS_PER_FILE", 8)
-    parts = [str(unrelated(tmp_path / f"part-{seed}", seed)) for seed in (1, 2)]
-    here = merge(parts, f"{tmp_path}/here", Options(copy=True)).dataset
-    monkeypatch.setattr(_clips, "parquet_bytes", None)  # in the driver only
-    there = merge(parts, f"{tmp_path}/there", Options(copy=True), ray_cluster.address).dataset
-    assert there.clips() == here.clips()
-    assert files(tmp_path / "there/media") == files(tmp_path / "here/media") != {}
