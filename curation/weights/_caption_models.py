@@ -38,7 +38,7 @@ _VLMS: dict[str, tuple[tuple[Weights, ...], str, dict[str, int]]] = {
     ),
     "transformers": ((), "any image-text-to-text model, by hub name or folder: see models.captioner", {}),
 }
-_CAUTIOUS = {
+_CAUTIOUS: dict[str, dict[str, float | str]] = {
     # The preset prompt asks "who or what", and this model then invents a person.
     "caption_spatial": {"min_probability": 0.15, "prompt": "Describe this image in one sentence."},
     "caption_temporal": {"min_probability": 0.15},
