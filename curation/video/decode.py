@@ -25,6 +25,7 @@ from curation.video.vp9 import without_loop_filter
 
 Skip = Literal["nothing", "nonref", "bidir", "nonkey"]
 SKIPS: tuple[Skip, ...] = ("nothing", "nonref", "bidir", "nonkey")  # each leaves out more than the one before
+LoopFilter = bool | Literal["references"]
 _SKIP_FRAME: tuple[Literal["DEFAULT", "NONREF", "BIDIR", "NONKEY"], ...] = ("DEFAULT", "NONREF", "BIDIR", "NONKEY")
 _SKIPS_ALIKE = ("libdav1d",)  # decoders that ask once, when they are opened, what to leave out
 # Demuxing past this many packets costs more than a seek to the next key frame (mp4 and Matroska; other containers
@@ -70,7 +71,7 @@ def decode(
     wanted: np.ndarray | None = None,
     *,
     skip: Skip | np.ndarray = "nothing",
-    loop_filter: bool = True,
+    loop_filter: LoopFilter = True,
     threads: int = 1,
     resume_at: Callable[[], int] | None = None,
 ) -> Iterator[tuple[int, VideoFrame]]:
@@ -85,7 +86,8 @@ def decode(
         skip: frames that the decoder leaves out ("nonref": those that no other frame refers to; "bidir": all B-frames,
             which the film's other frames must not refer to). Or an array with what applies to each frame of the film,
             as positions in SKIPS. Of AV1 the least of what is asked for is left out, all over the film.
-        loop_filter: False leaves out deblocking: faster, and good enough for small pictures.
+        loop_filter: False leaves out deblocking: faster, and good enough for small pictures. "references" leaves it out
+            only in H.264 frames that no other refers to, so that block edges do not add up.
         threads: decoder threads; 0 lets the decoder choose.
         resume_at: asked before every packet for a key frame's number; what is decoded before that one is not wanted
             any more; 0 until then. Lets a caller who has seen enough of a GOP leave the rest.
@@ -109,7 +111,9 @@ def decode(
             levels = np.full(info.frames, min(levels[by_rank[start:stop]].min() for start, stop in ranges))
         if not loop_filter:
             context.options = {**context.options, "skip_loop_filter": "all"}
-        yield from _feed(info, container, stream, context, ranges, levels, resume_at, loop_filter)
+        elif loop_filter == "references" and info.codec == "h264":
+            context.options = {**context.options, "skip_loop_filter": "noref"}
+        yield from _feed(info, container, stream, context, ranges, levels, resume_at, bool(loop_filter))
 
 
 def open_decoder(info: VideoInfo, stream: VideoStream, threads: int) -> VideoCodecContext:

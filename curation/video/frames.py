@@ -9,7 +9,7 @@ import numpy as np
 from av.video.frame import VideoFrame
 
 from curation.video.color import Color, to_rgb
-from curation.video.decode import SKIPS, Skip, decode
+from curation.video.decode import SKIPS, LoopFilter, Skip, decode
 from curation.video.fields import cadence, fields
 from curation.video.planes import eight_bits, shrunk, stored_planes
 from curation.video.probe import VideoInfo
@@ -136,7 +136,7 @@ class FilmFrames:
         resume_at: Callable[[], int] | None = None,
         *,
         keep_small: bool = True,
-        loop_filter: bool = False,
+        loop_filter: LoopFilter = False,
     ) -> Iterator[tuple[int, VideoFrame]]:
         """Decode quickly, for small pictures: one pass that reaches the frames `numbers`, by default not deblocked.
 
@@ -241,7 +241,7 @@ class FilmFrames:
         numbers: np.ndarray,
         skip: Skip | np.ndarray,
         *,
-        loop_filter: bool,
+        loop_filter: LoopFilter,
         resume_at: Callable[[], int] | None = None,
     ) -> Iterator[tuple[int, VideoFrame]]:
         """Frames; of telecined film, their pictures."""

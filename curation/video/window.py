@@ -6,7 +6,7 @@ from dataclasses import replace
 import numpy as np
 from av.video.frame import VideoFrame
 
-from curation.video.decode import Skip
+from curation.video.decode import LoopFilter, Skip
 from curation.video.frames import FilmFrames, complete, least
 
 
@@ -40,7 +40,7 @@ class Window(FilmFrames):
         resume_at: Callable[[], int] | None = None,
         *,
         keep_small: bool = True,
-        loop_filter: bool = False,
+        loop_filter: LoopFilter = False,
     ) -> Iterator[tuple[int, VideoFrame]]:
         """Nothing is kept: the scores ask `whole` for their frames."""
         return super().draft(numbers, skip, resume_at, keep_small=False, loop_filter=loop_filter)
@@ -50,7 +50,7 @@ class Window(FilmFrames):
         numbers: np.ndarray,
         skip: Skip | np.ndarray,
         *,
-        loop_filter: bool,
+        loop_filter: LoopFilter,
         resume_at: Callable[[], int] | None = None,
     ) -> Iterator[tuple[int, VideoFrame]]:
         whole, first = self._whole, self._first

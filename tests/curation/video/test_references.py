@@ -174,3 +174,11 @@ def _damaged(rng: np.random.Generator, data: bytes) -> bytes:
     for _k in range(int(rng.integers(1, 4))):
         changed[int(rng.integers(min(40, len(changed))))] = int(rng.integers(256))
     return bytes(changed[: int(rng.integers(1, len(changed) + 1))] if rng.random() < 0.3 else changed)
+
+
+def test_only_frames_that_nothing_refers_to_may_stay_without_deblocking(encoded: Encoded) -> None:
+    info = encoded(ONE)
+    whole, fast = (dict(decode(info, loop_filter=each)) for each in (True, "references"))
+    changed = [number for number in whole if not np.array_equal(whole[number].to_ndarray(), fast[number].to_ndarray())]
+    assert changed
+    assert not np.isin(changed, info.anchors).any()
