@@ -23,7 +23,7 @@ _REPEAT = 0.4  # the most that a repeat changes, as a fraction of the motion aro
 _KEYFRAME_NOISE = 6.0  # grey levels by which a repeat may change that is coded afresh
 _DIP = 0.35  # the most that a noisy repeat changes, as a fraction of the frames beside it
 _MIN_UNCHANGED = 0.3  # fraction of the repeats; between the flashes of a strobe, all frames are dips
-_MAX_KEYFRAMES = 0.25  # fraction of the repeats that may change nearly as much as the frames beside them
+_MAX_KEYFRAMES = 0.25  # fraction of the repeats that may change nearly as much as the frames around them
 _MIN_MOVING, _MIN_MOVING_FRAMES = 0.25, 12  # of a clip, for its pattern to be known
 _MIN_REPEATS, _MIN_REPEAT_FRAMES = 0.035, 3  # of the moving frames; 24 in 25 fps has 0.04
 _MAX_LEFT = 0.2  # fraction of the repeats that may lie outside the pattern
@@ -188,7 +188,7 @@ def _shift(changes: Changes, fraction: float) -> float:
 
 
 def _are_repeats(changes: Changes, dropped: NDArray[np.int64], unchanged: NDArray[np.bool_], period: float) -> bool:
-    """Whether many of these frames are unchanged, and the others are dips, but for a few that were coded afresh.
+    """Whether many of these frames are unchanged, and the others are dips, but for some with more coding noise.
 
     Those must lie exactly in the cadence: `period` frames apart, as are the two dropped frames on either side.
     """
@@ -196,7 +196,8 @@ def _are_repeats(changes: Changes, dropped: NDArray[np.int64], unchanged: NDArra
         return False
     faint = (changes < _NOISE) & _dips(changes, 1)
     doubtful = np.flatnonzero(~(unchanged | faint | _dips(changes))[dropped])
-    if len(doubtful) > _MAX_KEYFRAMES * len(dropped) or (changes[dropped] > _KEYFRAME_NOISE).any():
+    like_motion = (changes >= _REPEAT * _motion_around(changes))[dropped[doubtful]]
+    if like_motion.sum() > _MAX_KEYFRAMES * len(dropped) or (changes[dropped] > _KEYFRAME_NOISE).any():
         return False
     gaps = np.pad(np.diff(dropped), 2, constant_values=round(period))
     beside = gaps[doubtful[:, None] + np.arange(4)]
