@@ -41,11 +41,13 @@ class Child:
         self._stderr = tempfile.TemporaryFile()  # noqa: SIM115  # `end` closes it
         self.last_words = ""
         """After `end`: the last lines that it wrote to standard error while its object was created."""
+        # OpenMP's threads otherwise spin while they wait, which on a busy machine costs more than their work.
+        environment = {"OMP_WAIT_POLICY": "PASSIVE", **os.environ}
         with theirs:
             self._process = subprocess.Popen(
                 [sys.executable, "-c", start, str(theirs.fileno())],
                 pass_fds=[theirs.fileno()],
-                env=os.environ | {"OMP_NUM_THREADS": str(threads or os.environ.get("OMP_NUM_THREADS", 1))},
+                env=environment | {"OMP_NUM_THREADS": str(threads or os.environ.get("OMP_NUM_THREADS", 1))},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=None if LOG in os.environ else self._stderr,

@@ -39,7 +39,26 @@ def worse_copies(scores: ScoreTable, competing: np.ndarray, crop: bool) -> np.nd
         order = np.lexsort((places, -size, -width * height, is_plain, groups))
         is_best = np.append(True, np.diff(groups[order]) != 0)
         worse[places[order[~is_best & is_plain[order]]]] = True
+    copy, joined = scores.once("copies of joined parts", lambda: _copies_of_joined_parts(scores))
+    worse[copy[competing[copy] & competing[joined]]] = True
     return worse
+
+
+def _copies_of_joined_parts(scores: ScoreTable) -> np.ndarray:
+    """Places (2, N) of uncorrected clips and of the joined clips that have their footage in a later part."""
+    pairs: list[tuple[int, int]] = []
+    for clip_id, part in scores.joined_parts:
+        found = scores.con.execute(
+            """SELECT a.place, b.place, a.fingerprint FROM clips a, clips b
+            WHERE b.clip_id = ? AND (a.nearest_clip = ? OR a.clip_id = ?) AND a.fingerprint_model = ?
+            AND a.source_id != b.source_id AND a.correction IS NULL AND a.fingerprint IS NOT NULL""",
+            [clip_id, part["clip_id"], part["nearest_clip"], part["fingerprint_model"]],
+        ).fetchall()
+        for copy, joined, fingerprint in found if part["fingerprint"] else ():
+            both = np.array([fingerprint, part["fingerprint"]], np.float32)
+            if _are_certain(both, np.array([0]), np.array([1])).all():
+                pairs.append((copy, joined))
+    return np.array(pairs, np.int64).reshape(-1, 2).T
 
 
 def _corrected(scores: ScoreTable) -> np.ndarray:
@@ -51,9 +70,7 @@ def _groups(scores: ScoreTable) -> tuple[np.ndarray, np.ndarray]:
     pairs = _candidates(scores)
     places = np.unique(pairs)
     first, second = np.searchsorted(places, pairs)
-    fingerprints = _fingerprints(scores, places)
-    certain = _cosines(fingerprints, first, second) >= _SAME_IMAGE
-    certain &= _cosines(fingerprints[:, STILL:], first, second) >= _SAME_CHANGE
+    certain = _are_certain(_fingerprints(scores, places), first, second)
     groups = np.arange(len(places))
     groups[first[certain]] = second[certain]
     for _ in range(len(places).bit_length()):  # the nearest clip may have a nearest one itself
@@ -83,6 +100,11 @@ def _fingerprints(scores: ScoreTable, places: np.ndarray) -> np.ndarray:
         values = column.combine_chunks().flatten().cast(pa.float32())
         found[rows[np.asarray(column.is_valid())]] = np.asarray(values).reshape(-1, SIZE)
     return found
+
+
+def _are_certain(fingerprints: np.ndarray, first: np.ndarray, second: np.ndarray) -> np.ndarray:
+    same_image = _cosines(fingerprints, first, second) >= _SAME_IMAGE
+    return np.asarray(same_image & (_cosines(fingerprints[:, STILL:], first, second) >= _SAME_CHANGE))
 
 
 def _cosines(vectors: np.ndarray, first: np.ndarray, second: np.ndarray) -> np.ndarray:

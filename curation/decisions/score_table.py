@@ -228,6 +228,8 @@ class ScoreTable:
         self._answers: dict[Hashable, Any] = {}
         self.sets: Callable[[str], pa.Array] = _no_set
         """The clip ids of a set, by its name; raises RulesError."""
+        self.joined_parts: Sequence[tuple[str, dict[str, Any]]] = ()
+        """The stored rows that a join has taken out of `clips`, each after the id of the clip that has its frames."""
         self._open(clips)
         self._view()
 

@@ -57,12 +57,14 @@ class CorrectedRows:
 
     Attributes:
         stored_ids: by the id of each corrected clip, those of the stored clips that it is made of.
+        joined_parts: as `ScoreTable.joined_parts`.
     """
 
     def __init__(self, dataset: Dataset, edits: Edits | None = None) -> None:
         footages, crops = (edits or Edits(dataset)).refresh().values(FOOTAGE, CROP)
         self._replaced = pa.array([*footages.keys() | crops.keys()], pa.string())
         self.stored_ids: dict[str, list[str]] = {}
+        self.joined_parts: list[tuple[str, Row]] = []
         if not self:
             return
         clips = {key: read_footage(footages.get(key)) for key in (*footages, *crops) if footages.get(key) != JOINED}
@@ -70,6 +72,13 @@ class CorrectedRows:
         schema, measured = dataset.clip_schema(), read_scores(dataset)
         stored = _stored_rows(dataset, schema, {each for ids in made_of.values() for each in ids})
         self.stored_ids = {key: ids for key, ids in made_of.items() if stored.keys() >= set(ids)}
+        self.joined_parts = [
+            (key, stored[part])
+            for key in self.stored_ids
+            if (footage := clips[key])
+            for part, _, _ in footage.ranges()
+            if footages.get(part) == JOINED
+        ]
         rows = [
             _corrected(key, [stored[each] for each in ids], clips[key], crops.get(key), measured.get(key, {}))
             for key, ids in self.stored_ids.items()

@@ -26,7 +26,7 @@ from curation.dataset.extra_columns import with_free_names
 from curation.dataset.schema import SCORES
 from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
 from curation.decisions.statistics import open_sources
-from pipelines.catalog.corrected_rows import CorrectedRows
+from pipelines.catalog.corrected_rows import CorrectedRows, Row
 from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
 from pipelines.catalog.decide import DatasetError, check_is_dataset
 from pipelines.catalog.edits import Edits
@@ -88,10 +88,13 @@ class Snapshot:
         self.lock = lock or threading.RLock()
         self.files = current_files(dataset, self.edits)
         self._clips, self._sources = _tables(dataset)
+        self._joined_parts: list[tuple[str, Row]] = []
         if _CORRECTIONS in self.files:
             self._folder = _temporary_folder(dataset)
             with _readable(dataset):
-                self._clips = _corrected(dataset, self._clips, self.edits, self._folder.name)
+                corrections = CorrectedRows(dataset, self.edits)
+                self._clips = _corrected(dataset, self._clips, corrections, self._folder.name)
+                self._joined_parts = corrections.joined_parts
         self._identities = [] if isinstance(self._clips, pa.Table) else list(map(_identity, self._clips))
         self._kept: dict[str, Any] = {}
         weakref.finalize(self, self._kept.clear)  # also at exit, where DuckDB reports a live connection as leaked
@@ -126,6 +129,7 @@ class Snapshot:
         with _readable(self.dataset):
             table = ScoreTable(self._clips, scores=None if only is None else [s for s in SCORES if s.name in only])
             table.sets = partial(read_set, self.dataset, edits=self.edits)
+            table.joined_parts = self._joined_parts
             open_sources(table.con, self._sources)
         return table
 
@@ -218,9 +222,10 @@ def _temporary_folder(dataset: Dataset) -> tempfile.TemporaryDirectory[str]:
     return folder
 
 
-def _corrected(dataset: Dataset, clips: list[str] | pa.Table, edits: Edits, folder: str) -> list[str] | pa.Table:
+def _corrected(
+    dataset: Dataset, clips: list[str] | pa.Table, corrections: CorrectedRows, folder: str
+) -> list[str] | pa.Table:
     """Only the files that hold a corrected clip are written again, into `folder`."""
-    corrections = CorrectedRows(dataset, edits)
     if isinstance(clips, pa.Table):
         return corrections.applied(clips)
     schema, found = dataset.clip_schema(), []

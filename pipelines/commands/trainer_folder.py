@@ -155,7 +155,7 @@ def as_table(plan: "Plan") -> str:
 
 def _outcome(written: "Written", folder: str) -> str:
     there, removed = written.there, written.removed
-    said = [f"{folder}: {count(written.written)} clips written"]
+    said = [f"{folder}: {count(written.written)} clip{'s' * (written.written != 1)} written"]
     said += [f"{count(there)} were there"] * bool(there) + [f"{count(removed)} removed"] * bool(removed)
     if written.captions_kept:
         said.append(f"{count(written.captions_kept)} captions left as you changed them")

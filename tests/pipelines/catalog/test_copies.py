@@ -1,8 +1,14 @@
 """The rule `copies` keeps the best of certain copies, and nothing else is a copy."""
 
+import json
+
 import pytest
 
 import clipmill
+from curation.clips.correction import Footage
+from pipelines.catalog.corrected_rows import JOINED
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.edits import FOOTAGE, Edits
 from tests.pipelines.catalog.copied import CLIPS, copied_dataset
 from tests.synthetic import make_dataset
 
@@ -46,3 +52,16 @@ def test_a_manual_choice_changes_only_its_own_clip(clips):
 def test_a_dataset_that_was_not_compared_is_refused(tmp_path):
     with pytest.raises(clipmill.RulesError, match="no clip of this dataset was compared"):
         clipmill.open(make_dataset(tmp_path, clips=2, media=False)).filter(BEST)
+
+
+def test_copies_of_the_later_part_of_a_joined_clip_stay_dropped(tmp_path):
+    dataset = Dataset(copied_dataset(tmp_path))
+    rows = {row["caption_short"]: row for row in dataset.clips().to_pylist()}
+    first, later = rows["another take"], rows["best"]
+    frames = {row["clip_id"]: row["frames"] for row in (first, later)}
+    footage = Footage(frames, 0, sum(frames.values()), 0.0, 8.0)
+    values = {(FOOTAGE, first["clip_id"]): json.dumps(footage._asdict()), (FOOTAGE, later["clip_id"]): JOINED}
+    Edits(dataset).commit("join", lambda: values)
+    clips = clipmill.open(tmp_path)
+    assert dropped(clips.filter(BEST)) == {"best", "small", "compressed"}
+    assert "small" not in dropped(clips.where("caption!=another take", "caption!=compressed").filter(BEST))
