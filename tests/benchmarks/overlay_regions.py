@@ -1,11 +1,13 @@
-"""Fits the weights of curation/scorers/overlays/_regions.py. Run it after training the overlay network.
+"""Measures how well overlays are found, and fits the weights of curation/scorers/overlays/_regions.py.
 
-    python -m tests.benchmarks.overlay_regions FOLDER
+    python -m tests.benchmarks.overlay_regions TUNING TRAINING
 
-FOLDER holds the tuning videos of clean_videos.json. Those that the network was trained on are left out.
+TUNING holds the tuning videos of clean_videos.json, and TRAINING the videos of the network's videos.json. Only those
+that the network was not trained on count. Run it after training the network.
 """
 
 import argparse
+import hashlib
 import json
 import math
 from collections import Counter
@@ -18,11 +20,25 @@ from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import WEIGHTS, Region
 from curation.scorers.overlays.bars import Box, evenly, inside_bars
 from curation.scorers.overlays.learning.footage import FPS, VIDEOS, decoded
-from curation.scorers.overlays.overlays import OverlaySearch, source_layout
+from curation.scorers.overlays.overlays import _CERTAIN, _FRAMES, OverlaySearch, source_layout
 from tests.benchmarks import clean_labels
 
-_PULL = {"bias": 0.01, "peak": 0.01, "faint_line": 0.1, "shared_mark": 0.1, "lone_shared_mark": 0.1}
-"""Of a weight towards 0; 1 for the others."""
+_PULL, _USUAL_PULL = {"bias": 0.01, "shared_mark": 0.15}, 0.6  # of a weight towards 0
+_FIXED = ("faint_line", "lone_shared_mark")  # too rare to fit; each must find a mark that the network misses
+_UNBOXED = {"graphics", "still"}  # defects of clips whose text has no boxes
+_CLIPS = 5  # of a video
+
+
+def unseen_clips(tuning: Path, training: Path) -> Iterator[tuple[Path, list[clean_labels.Labels]]]:
+    """By video, with the boxes of the tuning part's labels."""
+    listed = {video["sha256"]: video for video in json.loads(VIDEOS.read_text())}
+    for name, video in clean_labels.find_videos(tuning, "tuning").items():
+        if video["sha256"] not in listed:
+            yield Path(name), [clip for clip in video["clips"][:_CLIPS] if _UNBOXED.isdisjoint(clip.get("defects", ()))]
+    for path in sorted(path for path in training.rglob("*") if path.is_file()):
+        video = listed.get(hashlib.sha256(path.read_bytes()).hexdigest(), {})
+        shots = [shot for shot in video["shots"] if "kind" not in shot] if video.get("held_out") else []
+        yield path, [shot | {"logo": shot.get("marks", []) + shot.get("text", [])} for shot in shots]
 
 
 def labelled_regions(
@@ -35,44 +51,50 @@ def labelled_regions(
     scale = np.tile(frames.shape[:0:-1], 2) / 100
     for clip in clips:
         first, stop = (math.ceil(time_s * FPS) for time_s in clip["span_s"])
-        shown = evenly(frames[first:stop], 10)
+        shown = evenly(frames[first:stop], _FRAMES)
         if len(shown) < 2:
             continue
         true = [Box(*(scale * box[:4]).round()) for name in ("logo", "subtitles") for box in clip.get(name, ())]
+        unknown = [Box(*(scale * box).round()) for box in clip.get("unknown", ())]
         for region in search.look(shown, layout.shared, inside_bars(shown, layout.picture), range(len(shown)))[1]:
-            yield region, any(region.box.within(box).area > 0.3 * min(region.box.area, box.area) for box in true)
+            if (is_true := _meets(region.box, true)) or not _meets(region.box, unknown):
+                yield region, is_true
+
+
+def _meets(box: Box, others: list[Box]) -> bool:
+    return any(box.within(other).area > 0.3 * min(box.area, other.area) for other in others)
 
 
 def fitted(cues: np.ndarray, true: np.ndarray, counts: np.ndarray) -> np.ndarray:
     """Weighted logistic regression, by Newton's method."""
-    pull, found = np.array([_PULL.get(name, 1) for name in WEIGHTS]), np.zeros(len(WEIGHTS))
+    pull, found = np.array([_PULL.get(name, _USUAL_PULL) for name in WEIGHTS]), np.zeros(len(WEIGHTS))
+    fixed = np.array([name in _FIXED for name in WEIGHTS])
+    found[fixed] = [WEIGHTS[name] for name in WEIGHTS if name in _FIXED]
     for _ in range(25):
         predicted = 1 / (1 + np.exp(-cues @ found))
         curvature = (cues.T * counts * predicted * (1 - predicted)) @ cues + np.diag(pull)
-        found -= np.linalg.solve(curvature, cues.T @ (counts * (predicted - true)) + pull * found)
+        slope = cues.T @ (counts * (predicted - true)) + pull * found
+        found[~fixed] -= np.linalg.solve(curvature[np.ix_(~fixed, ~fixed)], slope[~fixed])
     return found
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("folder", type=Path)
-    videos = clean_labels.find_videos(parser.parse_args().folder, "tuning")
-    trained_on = {video["sha256"] for video in json.loads(VIDEOS.read_text())}
-    search, cues, groups = OverlaySearch(Network()), [], []
-    for path, video in videos.items():
-        clips = [clip for clip in video["clips"] if not clip.get("defects")]
-        if clips and video["sha256"] not in trained_on:
-            for region, is_true in labelled_regions(search, Path(path), clips):
-                cues.append([region.cues[name] for name in WEIGHTS])
-                groups.append((path, is_true))
+    parser.add_argument("tuning", type=Path)
+    parser.add_argument("training", type=Path)
+    options, search = parser.parse_args(), OverlaySearch(Network())
+    regions, groups = [], []
+    for path, clips in unseen_clips(options.tuning, options.training):
+        for region, is_true in labelled_regions(search, path, clips) if clips else ():
+            regions.append(region)
+            groups.append((path, is_true))
     sizes = Counter(groups)  # a video with many clips must not decide alone
     true, counts = np.array([(group[1], sizes[group] ** -0.5) for group in groups]).T
-    print(f"{len(true)} regions, {true.sum():.0f} of them overlays")
-    print(
-        json.dumps(
-            dict(zip(WEIGHTS, fitted(np.array(cues, float), true, counts).round(2).tolist(), strict=True)), indent=4
-        )
-    )
+    certain = np.array([region.probability >= _CERTAIN for region in regions])
+    print(f"{true.sum():.0f} regions are overlays, {true[certain].sum():.0f} of them certain ones")
+    print(f"{(1 - true).sum():.0f} regions are none, {(1 - true[certain]).sum():.0f} of them taken for certain")
+    cues = np.array([[region.cues[name] for name in WEIGHTS] for region in regions], float)
+    print(json.dumps(dict(zip(WEIGHTS, fitted(cues, true, counts).round(2).tolist(), strict=True)), indent=4))
 
 
 if __name__ == "__main__":

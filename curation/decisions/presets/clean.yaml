@@ -10,7 +10,7 @@ rules:
   overlay_left: {max: 0.6}
   text_area: {max: 0.1}
   title_card: {max: 0.7}
-  screen_recording: {max: 0.7}
+  screen_recording: {max: 0.8}
   graphics: {max: 0.5}
   inset: {max: 0.8}
   split_screen: {max: 0.85}

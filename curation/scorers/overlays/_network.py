@@ -1,10 +1,10 @@
-"""The overlay network: a small U-Net from a frame's planes to masks of overlays and faces, and to kinds of clip.
+"""The overlay network: a small U-Net from a frame's planes to a mask of overlays, and to kinds of clip.
 
 `forward` is the architecture for both training (PyTorch, in learning/) and scoring (OpenVINO, here).
 """
 
 import functools
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
@@ -17,7 +17,6 @@ from curation.scorers.overlays.bars import Luma
 from curation.scoring.openvino_cpu import compiled, openvino
 
 WEIGHTS = Path(__file__).with_name("network.npz")
-MASKS = ("overlay", "face")
 KINDS = ("title_card", "screen_recording", "inset", "animated_still")
 CELL_PX = 8
 """A mask has one value for so many pixels each way."""
@@ -55,7 +54,7 @@ LAYERS = {
     "up16": Layer(64, 48),
     "from16": Layer(48, 32, kernel=1),
     "up8": Layer(32, 16),
-    "masks": Layer(16, len(MASKS), kernel=1, hidden=False),
+    "masks": Layer(16, 1, kernel=1, hidden=False),
     "kinds": Layer(96, len(KINDS), kernel=1, hidden=False),
 }
 
@@ -64,7 +63,7 @@ class Operations(Protocol):
     """On (N, C, H, W) tensors of a framework, which can also be added with `+`."""
 
     def layer(self, name: str, x: Any) -> Any:
-        """One of `LAYERS`."""
+        """One of the network's `LAYERS`."""
 
     def doubled(self, x: Any) -> Any:
         """At twice the width and height."""
@@ -74,7 +73,7 @@ class Operations(Protocol):
 
 
 def forward(ops: Operations, planes: Any, place: Any) -> tuple[Any, Any]:
-    """Log odds of `MASKS` and `KINDS`. `place`: see `places`."""
+    """Log odds of the mask and of `KINDS`. `place`: see `places`."""
     at8 = ops.layer("down8", ops.layer("patches", planes))
     at8 = at8 + ops.layer("at8", at8)
     at16 = ops.layer("down16", at8) + ops.layer("place", place)
@@ -99,7 +98,6 @@ class Prediction:
     """Probabilities for N frames: masks of (N, H / CELL_PX, W / CELL_PX), and (N, len(KINDS))."""
 
     overlay: NDArray[np.float32]
-    face: NDArray[np.float32]
     kinds: NDArray[np.float32]
 
 
@@ -107,32 +105,41 @@ class Network:
     """Runs on one CPU thread."""
 
     def __init__(self, weights: Path = WEIGHTS) -> None:
-        with np.load(weights) as stored:
-            arrays = {name: stored[name].astype(np.float32) for name in stored}
-        self._compiled = functools.cache(lambda size: compiled(_Graph(arrays).model(*size), threads=1))
+        graph = Graph(weights, LAYERS)
+
+        def for_size(height: int, width: int) -> Any:
+            op = openvino().opset13
+            place = op.constant(places(height, width))
+            model = graph.model((height, width, PLANES), lambda x: [op.sigmoid(y) for y in forward(graph, x, place)])
+            return compiled(model, threads=1)
+
+        self._compiled = functools.cache(for_size)
 
     def predict(self, planes: list[Luma]) -> Prediction:
         """From `Planes.of_frame` of some frames."""
-        results = [self._compiled(each.shape[:2])([each[None]]) for each in planes]
+        results = [self._compiled(*each.shape[:2])([each[None]]) for each in planes]
         masks = np.concatenate([result[0] for result in results])
-        return Prediction(masks[:, 0], masks[:, 1], np.stack([result[1].ravel() for result in results]))
+        return Prediction(masks[:, 0], np.stack([result[1].ravel() for result in results]))
 
 
-class _Graph:
+class Graph:
     """`Operations` that build an OpenVINO model."""
 
-    def __init__(self, weights: Mapping[str, NDArray[np.float32]]) -> None:
-        self._weights, self._op = weights, openvino().opset13
+    def __init__(self, weights: Path, layers: Mapping[str, Layer]) -> None:
+        with np.load(weights) as stored:
+            self._weights = {name: stored[name].astype(np.float32) for name in stored}
+        self._layers, self._op = layers, openvino().opset13
 
-    def model(self, height: int, width: int) -> Any:
+    def model(self, shape: tuple[int, int, int], outputs: Callable[[Any], list[Any]]) -> Any:
+        """For one 8-bit image of this height, width and number of planes."""
         op = self._op
-        planes = op.parameter([1, height, width, PLANES], np.uint8)
+        planes = op.parameter([1, *shape], np.uint8)
         centred = op.convert(op.transpose(planes, [0, 3, 1, 2]), np.float32) - op.constant(np.float32(INPUT_ZERO))
-        odds = forward(self, centred, op.constant(places(height, width)))
-        return openvino().Model([op.sigmoid(each) for each in odds], [planes])
+        return openvino().Model(outputs(centred), [planes])
 
     def layer(self, name: str, x: Any) -> Any:
-        layer, op = LAYERS[name], self._op
+        """See `Operations`."""
+        layer, op = self._layers[name], self._op
         padding = [layer.padding] * 2
         weight, bias = self._weights[f"{name}.weight"], self._weights[f"{name}.bias"]
         x = op.convolution(x, op.constant(weight), [layer.stride] * 2, padding, padding, [layer.dilation] * 2)
@@ -140,10 +147,12 @@ class _Graph:
         return op.relu(x) if layer.hidden else x
 
     def doubled(self, x: Any) -> Any:
+        """See `Operations`."""
         return self._op.interpolate(
             x, np.array([2, 2], np.float32), "nearest", "scales", axes=np.array([2, 3], np.int64)
         )
 
     def pooled(self, x: Any) -> Any:
+        """See `Operations`."""
         op, axes = self._op, np.array([2, 3], np.int64)
         return op.concat([op.reduce_mean(x, axes, True), op.reduce_max(x, axes, True)], 1)

@@ -18,6 +18,7 @@ SIZES = ((512, 288), (384, 384), (288, 512))
 """Width and height at which the network sees an image."""
 
 _CLIP_FRAMES = 10
+_MOMENTS = 3  # at which the change within a second is measured; at a single one, a real scene may rest
 _SOURCE_FRAMES, _FEWEST_SOURCE_FRAMES = 16, 4
 _BLANK, _SIMILAR = 8, 6  # levels: the deviation of a blank thumbnail, and the distance between similar ones
 _LEVELS = np.arange(256) - 128
@@ -43,8 +44,11 @@ class Planes:
             _signed(mean),
             _signed(np.zeros_like(some[0]) if shared is None else shared),
             cv2.LUT(np.ptp(evenly(frames, _CLIP_FRAMES), axis=0), _ROOT),
-            _unexplained(frames),
         ]
+        gap = min(2, len(frames) - 1)
+        count = min(_MOMENTS, 1 + len(frames) // 6)
+        firsts = ((np.arange(count) + 0.5) * (len(frames) - gap) / count).astype(int)
+        self._changes = [_unexplained(frames[first], frames[first + gap]) for first in firsts]
 
     def of_frame(self, number: int) -> Luma:
         """(H, W, PLANES)"""
@@ -53,7 +57,8 @@ class Planes:
         low = np.minimum(own, self._edges[others].max(axis=0))
         high = np.maximum(own, self._edges[others].min(axis=0))
         held = _beyond_zero(low, high)  # the detail that the frame before or after has, too
-        planes: Luma = cv2.merge([self._frames[number], _signed(own), _signed(held), *self._of_clip])
+        change = self._changes[number * len(self._changes) // len(self._frames)]
+        planes: Luma = cv2.merge([self._frames[number], _signed(own), _signed(held), *self._of_clip, change])
         return planes
 
 
@@ -104,11 +109,9 @@ def _signed(edges: np.ndarray) -> Luma:
     return plane
 
 
-def _unexplained(frames: Luma) -> Luma:
-    """The change within a second that no move, turn, zoom or flash of the whole image explains."""
-    gap = min(2, len(frames) - 1)
-    first = (len(frames) - 1 - gap) // 2
-    before, after = cv2.pyrDown(frames[first]), cv2.pyrDown(frames[first + gap])
+def _unexplained(first: Luma, second: Luma) -> Luma:
+    """The change that no move, turn, zoom or flash of the whole image explains."""
+    before, after = cv2.pyrDown(first), cv2.pyrDown(second)
     (mean, deviation), (mean_after, deviation_after) = cv2.meanStdDev(before), cv2.meanStdDev(after)
     gain = (deviation_after.item() + 1) / (deviation.item() + 1)
     before = cv2.addWeighted(before, gain, before, 0, mean_after.item() - gain * mean.item())
@@ -118,5 +121,5 @@ def _unexplained(frames: Luma) -> Luma:
         warp, agree = cv2.estimateAffinePartial2D(corners, tracked, ransacReprojThreshold=0.5, maxIters=50)
         if warp is not None and agree.mean() > 0.3 and abs(warp[0, 0] - 1) < 0.3:  # a wild fit would compare nothing
             before = cv2.warpAffine(before, warp, before.shape[::-1], after.copy(), borderMode=cv2.BORDER_TRANSPARENT)
-    plane: Luma = cv2.resize(cv2.LUT(cv2.absdiff(before, after), _ROOT), frames.shape[:0:-1])
+    plane: Luma = cv2.resize(cv2.LUT(cv2.absdiff(before, after), _ROOT), first.shape[::-1])
     return plane

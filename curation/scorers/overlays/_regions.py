@@ -20,18 +20,18 @@ FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
 Masks = NDArray[np.float32]
 
 WEIGHTS = {
-    "bias": -2.93,
-    "peak": 0.63,
-    "text": 0.25,
-    "lasting_text": 1.25,
-    "faint_line": 2.49,
-    "shared_mark": 3.27,
-    "lone_shared_mark": 1.36,
-    "centred_line": 1.27,
-    "corner": 0.6,
-    "inner_shape": -0.31,
+    "bias": -4.29,
+    "peak": 0.88,
+    "text": 0.47,
+    "lasting_text": 1.1,
+    "faint_line": 4.4,
+    "shared_mark": 3.03,
+    "lone_shared_mark": 3.6,
+    "centred_line": 1.51,
+    "corner": 0.39,
+    "inner_shape": -0.95,
 }
-_OUTLINE, _FAINT_OUTLINE = 0.45, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
+_OUTLINE, _FAINT_OUTLINE = 0.7, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
 _MOST_REGIONS = 12
 _AROUND_PX = 48, 16
 _BORDER = 0.25  # of the side
@@ -39,7 +39,8 @@ _CHANGE_LEVELS = 25  # of the scene behind a faint line, over the clip
 _SAME = 0.25  # correlation of a shared mark with a clip that shows it
 _WIDE = 0.3  # of the width
 _SHARED_LEVELS, _SHARED_FACTOR = 0.8, 8  # a mark's detail exceeds this sum of levels and of the usual detail
-_SEAM_LEVELS, _PLATE_REACH = 6, 0.2  # the reach is of the height
+_SEAM_LEVELS, _PLATE_REACH = 4, 0.2  # the reach is of the height
+_SEAM_PX = 4  # rows over which the edge of a banner is blurred
 _FINE = 4  # masks are enlarged so many times, to find edges inside their cells
 
 
@@ -153,7 +154,7 @@ def _with_plate(box: Box, frame: Luma, picture: Box) -> Box:
     """Text with the banner behind it: plain rows above or below, up to a straight edge along all of it."""
     rows = Box(box.left, picture.top, box.right, picture.bottom).of(frame).astype(np.int16)
     is_plain = (np.abs(np.diff(rows)) <= 2).mean(axis=1) > 0.95
-    is_seam = np.pad((np.abs(rows[2:] - rows[:-2]) > _SEAM_LEVELS).mean(axis=1) > 0.8, 1)
+    is_seam = np.pad((np.abs(rows[_SEAM_PX:] - rows[:-_SEAM_PX]) > _SEAM_LEVELS).mean(axis=1) > 0.6, _SEAM_PX // 2)
 
     def end(start: int, step: int) -> int:
         for row in range(start, start + step * round(_PLATE_REACH * len(rows)), step):
@@ -164,7 +165,14 @@ def _with_plate(box: Box, frame: Luma, picture: Box) -> Box:
         return start
 
     top, bottom = end(box.top - picture.top, -1), end(box.bottom - picture.top, 1)
-    return Box(box.left, picture.top + top, box.right, picture.top + bottom)
+    plate = Box(box.left, picture.top + top, box.right, picture.top + bottom)
+    if box.top - plate.top < _SEAM_PX:
+        return plate
+    # A banner is often longer than its text, and a crop beside the text would leave the rest.
+    row = picture.of(frame)[top + _SEAM_PX].astype(np.int16)
+    steps = picture.left + np.flatnonzero(np.abs(row[2:] - row[:-2]) > _SEAM_LEVELS)
+    left, right = steps[steps < box.left].max(initial=picture.left), steps[steps > box.right].min(initial=picture.right)
+    return plate._replace(left=int(left), right=int(right))
 
 
 def _sharpened_mean(frames: Luma) -> Luma:

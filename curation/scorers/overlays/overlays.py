@@ -10,18 +10,18 @@ from dataclasses import dataclass
 import cv2
 import numpy as np
 
-from curation.scorers.overlays._crop import best_rectangle
+from curation.scorers.overlays._crop import CERTAIN_FACE, best_rectangle
+from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
-from curation.scorers.overlays._regions import Region, find_regions, patches
+from curation.scorers.overlays._regions import Region, find_regions
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
 
-_CERTAIN = 0.7  # the probability from which an overlay is cropped away
-_FRAMES, _CHECKED_FRAMES = 20, 3
+_CERTAIN = 0.8  # the probability from which an overlay is cropped away
+_FRAMES, _CHECKED_FRAMES, _FACE_FRAMES = 16, 3, 4
 _MARGIN_PX = 6
 _SURE_TEXT = 0.6
-_FACE, _SMALLEST_FACE = 0.35, 0.002  # probability, and fraction of the image
 _MAIN_FACE = 1 / 3  # of the largest one's area
 _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
 
@@ -66,6 +66,7 @@ class OverlaySearch:
 
     def __init__(self, network: Network) -> None:
         self._network, self._find_text = network, PPOCRTextArea(surely=_SURE_TEXT).boxes
+        self._face_network = FaceNetwork()
 
     def search(self, frames: Luma, picture: Box, source: SourceLayout | None) -> Findings:
         """`picture`: the image inside the bars."""
@@ -73,7 +74,8 @@ class OverlaySearch:
         seen, regions = self.look(frames, shared, picture, range(len(frames)))
         certain = (each.box for each in regions if each.probability >= _CERTAIN)
         overlays = [box.grown(_MARGIN_PX, _MARGIN_PX).within(picture) for box in certain]
-        faces = _faces(seen, picture)
+        with_faces = evenly(frames, _FACE_FRAMES) if overlays else frames[None, len(frames) // 2]
+        faces = self._faces(with_faces, picture, overlays)
         rectangle = best_rectangle(picture, overlays, faces)
         left = [each for each in regions if 2 * each.box.within(rectangle).area > each.box.area]
         if overlays and rectangle.area > _SMALLEST_CHECKED * picture.area:
@@ -82,7 +84,7 @@ class OverlaySearch:
             left += self.look(frames, shared, rectangle, numbers)[1]
         kinds = dict(zip(KINDS, seen.kinds.mean(axis=0).tolist(), strict=True))
         likeliest = max((each.probability for each in left), default=0.0)
-        return Findings(overlays, rectangle, likeliest, kinds, _around_main(faces, picture))
+        return Findings(overlays, rectangle, likeliest, kinds, _around_main(faces))
 
     def look(
         self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]
@@ -94,16 +96,16 @@ class OverlaySearch:
         seen = self._network.predict([planes.of_frame(number) for number in numbers])
         return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text)
 
+    def _faces(self, frames: Luma, picture: Box, overlays: Sequence[Box]) -> list[Face]:
+        """Those of the scene, not of a logo or a sticker."""
+        found = ((box.within(picture), p) for frame in frames for box, p in self._face_network.find(frame))
+        return [Face(box, p) for box, p in found if all(box.within(each).area < 0.8 * box.area for each in overlays)]
 
-def _faces(seen: Prediction, picture: Box) -> list[Box]:
-    found = patches(seen.face, seen.face.mean(axis=0) / _FACE, picture)
-    faces = (box for box, _ in found if box.area > _SMALLEST_FACE * picture.area)
-    return [box.grown(box.width // 8, box.height // 8) for box in faces]  # the mask is smaller than the head
 
-
-def _around_main(faces: Sequence[Box], picture: Box) -> Box | None:
-    if not faces:
+def _around_main(faces: Sequence[Face]) -> Box | None:
+    boxes = [box for box, probability in faces if probability >= CERTAIN_FACE and box.area]
+    if not boxes:
         return None
-    least = _MAIN_FACE * max(face.area for face in faces)
-    lefts, tops, rights, bottoms = zip(*(face for face in faces if face.area >= least), strict=True)
-    return Box(min(lefts), min(tops), max(rights), max(bottoms)).within(picture)
+    least = _MAIN_FACE * max(box.area for box in boxes)
+    lefts, tops, rights, bottoms = zip(*(box for box in boxes if box.area >= least), strict=True)
+    return Box(min(lefts), min(tops), max(rights), max(bottoms))

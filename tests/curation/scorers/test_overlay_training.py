@@ -11,11 +11,12 @@ import pytest
 import torch
 from PIL import ImageFont
 
-from curation.scorers.overlays._network import Network
-from curation.scorers.overlays.learning import footage, sprites, train
+from curation.scorers.overlays import _face_network, _network
+from curation.scorers.overlays.learning import faces, footage, sprites, train
 from curation.scorers.overlays.learning.compose import Composer
 from curation.scorers.overlays.learning.footage import FrameLabels, Shot
 from curation.scorers.overlays.learning.scenes import Scenes
+from curation.scorers.overlays.learning.torch_network import TorchNetwork, centred
 from tests.curation.scorers.test_faces import with_two_faces
 from tests.media.packaged import film
 
@@ -30,9 +31,10 @@ def fonts(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_whatever_is_composed_over_a_scene_is_labelled(fonts: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Scenes, "_add_signs", lambda *_: None)
+    for scenery in ("_add_signs", "_add_panel", "_isolate"):
+        monkeypatch.setattr(Scenes, scenery, lambda *_: None)
     grey = np.full((4, 288, 512), 90, np.uint8)
-    composer, labelled = Composer([Shot(grey, grey, {1: FrameLabels([], [], [], [])}, None, True)], fonts, 0), 0
+    composer, labelled = Composer([Shot(grey, grey, {1: FrameLabels([], [])}, None, True)], fonts, 0), 0
     for _ in range(60):
         scene = composer.scene()
         for number, labels in scene.labels.items():
@@ -49,6 +51,20 @@ def test_missing_fonts_are_named(tmp_path: Path) -> None:
         Composer([], tmp_path, 0)
 
 
+def test_a_tile_is_labelled_where_its_face_is() -> None:
+    frame = np.zeros((288, 512), np.uint8)
+    frame[100:180, 200:260] = 255
+    mosaics = faces.Mosaics([faces.Labelled(frame, np.array([[200.0, 100, 260, 180]]), np.array([True]))], 0)
+    image, targets = mosaics.example()
+    cells = np.argwhere(targets[0] == 1)
+    assert len(cells) > 4
+    for row, column in cells:
+        x, y = (_network.CELL_PX * (targets[1:3, row, column] + (column, row))).round().astype(int)
+        tile = image[y // 64 * 64 :, x // 64 * 64 :][:64, :64]
+        assert image[y, x] > tile.mean()
+        assert 21 <= _face_network.USUAL_PX * np.exp(targets[4, row, column]) <= 53
+
+
 def test_training_resumes_and_scoring_computes_what_was_trained(
     tmp_path: Path, fonts: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -58,20 +74,21 @@ def test_training_resumes_and_scoring_computes_what_was_trained(
     listed = tmp_path / "videos.json"
     listed.write_text(json.dumps([{"sha256": hashlib.sha256(video.read_bytes()).hexdigest(), "shots": shots}]))
     monkeypatch.setattr(footage, "VIDEOS", listed)
-    monkeypatch.setattr(footage, "YuNet", lambda **_: with_two_faces())
-    monkeypatch.setattr(train, "_FIRST_SCENES", 2)
+    monkeypatch.setattr(faces, "YuNet", lambda **_: with_two_faces())
+    monkeypatch.setattr(train, "_WAITING", 2)
     monkeypatch.setattr(train, "_BATCH", 2)
     weights, work = tmp_path / "weights.npz", tmp_path / "work"
-    for steps in (1, 2):
-        options = [videos, work, "--yunet", "unused", "--fonts", fonts, "-o", weights, "--steps", steps]
+    for name, steps in (("faces", 1), ("overlays", 1), ("overlays", 2)):
+        options = [name, videos, work, "--yunet", "unused", "--fonts", fonts, "-o", weights, "--steps", steps]
         monkeypatch.setattr(sys, "argv", ["train", *map(str, options)])
         train.main()
         assert capsys.readouterr().out.startswith(f"step {steps} of {steps}")
-    trained = train.TorchNetwork().eval()
-    trained.load_state_dict(torch.load(work / "checkpoint.pt")[1])
+    trained = TorchNetwork(_network.LAYERS, head="masks").eval()
+    trained.load_state_dict(torch.load(work / "overlays.pt")[1])
     planes = np.random.default_rng(0).integers(0, 256, (288, 512, 8), np.uint8)
-    masks, kinds = trained(torch.from_numpy(planes[None]))
-    found = Network(weights).predict([planes])
+    place = torch.from_numpy(_network.places(288, 512))
+    mask, kinds = _network.forward(trained, centred(torch.from_numpy(planes[None])), place)
+    found = _network.Network(weights).predict([planes])
     assert found.overlay.std() > 0.005
-    assert np.stack([found.overlay, found.face], 1) == pytest.approx(masks.sigmoid().detach().numpy(), abs=0.01)
-    assert found.kinds == pytest.approx(kinds.sigmoid().detach().numpy(), abs=0.01)
+    assert found.overlay == pytest.approx(mask[:, 0].sigmoid().detach().numpy(), abs=0.01)
+    assert found.kinds == pytest.approx(kinds.flatten(1).sigmoid().detach().numpy(), abs=0.01)

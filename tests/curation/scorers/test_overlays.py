@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip, Segment
 from curation.scorers.overlays._crop import best_rectangle, free_rectangles
+from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
 from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
@@ -88,8 +89,7 @@ def test_a_mark_that_changes_corner_is_found_in_both() -> None:
     write(frames[:2], "@channel", 10, 25)
     write(frames[2:], "@channel", 400, 275)
     box = clean(frames)
-    assert box.top >= 25
-    assert box.bottom <= 262
+    assert not any(box.within(mark).area for mark in (Box(10, 12, 87, 25), Box(400, 262, 477, 275)))
     assert box.area > 0.65 * FRAME.area
 
 
@@ -137,10 +137,25 @@ def test_every_free_rectangle_lies_in_one_that_is_found(overlays: list[Box]) -> 
 
 
 def test_the_crop_goes_around_a_face_and_is_empty_if_it_cannot() -> None:
-    logo, face = Box(420, 0, 512, 30), Box(200, 10, 280, 110)
+    logo, face = Box(420, 0, 512, 30), Face(Box(200, 10, 280, 110), 0.95)
     assert best_rectangle(FRAME, [logo], []) == Box(0, 30, 512, 288)
     assert best_rectangle(FRAME, [logo], [face]) == Box(0, 0, 420, 288)
     assert not best_rectangle(FRAME, [Box(100, 60, 400, 80)], [face]).area
+
+
+def test_a_possible_face_steers_the_crop_but_does_not_forbid_it() -> None:
+    face = Face(Box(200, 10, 280, 110), 0.5)
+    assert best_rectangle(FRAME, [Box(420, 0, 512, 30)], [face]) == Box(0, 0, 420, 288)
+    assert best_rectangle(FRAME, [Box(100, 0, 400, 40)], [face]) == Box(0, 40, 512, 288)
+
+
+@pytest.mark.parametrize("height", [72, 144, 288])
+def test_small_and_large_faces_are_found(height: int) -> None:
+    frame, width = luma(*SHOTS[1])[0].copy(), height * 11 // 9
+    frame[:height, :width] = luma("carphone_pristine.mp4", 0, size=(width, height))[0]
+    box, probability = FaceNetwork().find(frame)[0]
+    assert probability > 0.85
+    assert np.divide(box, (width, height) * 2) == pytest.approx([0.37, 0.22, 0.67, 0.66], abs=0.1)
 
 
 def test_a_real_face_is_not_cut_to_remove_a_logo() -> None:

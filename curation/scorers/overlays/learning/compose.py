@@ -17,7 +17,6 @@ from curation.scorers.overlays.learning.scenes import Scene, Scenes, paste
 from curation.scorers.overlays.learning.sprites import Sprite, Sprites, scaled, turned
 
 _VISIBLE_LEVELS = 9  # an overlay that changes its pixels by less teaches nothing
-_SMALLEST_FACE_PX = 28
 _MARGIN_PX = 4  # around a box: neither inside nor outside
 Placed = tuple[Sprite, float, float] | None
 """A sprite with its left and top."""
@@ -28,8 +27,9 @@ class Example:
     """One frame. Targets are NaN where they are not known."""
 
     planes: Luma
-    masks: NDArray[np.float32]
+    mask: NDArray[np.float32]
     kinds: NDArray[np.float32]
+    uses: int = 0
 
 
 class Composer:
@@ -40,13 +40,6 @@ class Composer:
         self._sprites = Sprites(fonts, self._random)
         self._scenes = Scenes(self._sprites, self._random)
         self._clean = [shot for shot in shots if shot.is_clean]
-        self._faces = [
-            (shot.frames[number], face)
-            for shot in shots
-            for number, labels in shot.labels.items()
-            for face in labels.faces[:2]
-            if face.height >= _SMALLEST_FACE_PX
-        ]
         self._labelled = [shot for shot in shots if not shot.is_clean] or self._clean
 
     def examples(self) -> list[Example]:
@@ -60,12 +53,12 @@ class Composer:
         source = np.concatenate([scene.frames[[0, -1]], scene.others])
         planes = Planes(scene.frames, shared_edges(most_different(source)) if has_source else None)
         kinds = np.array([scene.kinds.get(kind, np.nan) for kind in KINDS], np.float32)
-        return [Example(planes.of_frame(k), _masks(labels, scene.box), kinds) for k, labels in scene.labels.items()]
+        return [Example(planes.of_frame(k), _mask(labels, scene.box), kinds) for k, labels in scene.labels.items()]
 
     def scene(self) -> Scene:
         """With or without overlays."""
         random, shot = self._random, self._random.choice(self._clean)
-        kind = random.choices(["labelled", "varied", "still", "card", "screen", "inset"], [22, 64, 5, 2, 2, 5])[0]
+        kind = random.choices(["labelled", "varied", "still", "card", "screen", "inset"], [22, 60, 6, 2, 2, 8])[0]
         if kind == "labelled":
             scene = self._scenes.as_labelled(random.choice(self._labelled))
         elif kind == "screen":
@@ -75,56 +68,38 @@ class Composer:
             self._title(scene)
         else:
             scene = self._scenes.still(shot) if kind == "still" else self._scenes.varied(shot)
-            for _ in range(random.choice([0, 0, 1, 2]) if kind == "varied" and self._faces else 0):
-                self._head(scene)
             if random.random() < 0.35:  # as in an edited video
                 shots = random.choices(self._clean, k=random.randint(3, 6))
                 scene.others = np.stack([cv2.resize(each.frames[0], scene.box[2:]) for each in shots])
         if kind == "inset":
             self._inset(scene)
-        adders = [self._logo, self._subtitles, self._title, self._sticker, self._banner, self._watermark, self._stamp]
+        adders = {self._logo: 32, self._subtitles: 18, self._title: 16, self._sticker: 10, self._banner: 13}
+        adders |= {self._watermark: 6, self._stamp: 5, self._handle: 8}
         count = random.choice([0, 0, 0, 1] if kind == "labelled" else [0, 0, 1, 1, 2, 2, 3])
-        for add in random.choices(adders, [32, 20, 14, 9, 10, 7, 8], k=count):
+        for add in random.choices(list(adders), list(adders.values()), k=count):
             add(scene)
         return scene
-
-    def _head(self, scene: Scene) -> None:
-        """Few shots show a face, so faces are blended into others. So are other things, or the seam would tell."""
-        random = self._random
-        frame, face = random.choice(self._faces)
-        if not (is_face := random.random() < 0.7):
-            frame = random.choice(self._clean).frames[0]
-        scale, centre = self._size(26, 130) / face.height, np.reshape(face, (2, 2)).mean(axis=0)
-        size = np.ceil(np.multiply((face.width, face.height), 2 * scale))
-        warp = cv2.getRotationMatrix2D(tuple(centre), random.gauss(0, 10), scale)
-        warp[:, 2] += size / 2 - centre
-        head = cv2.warpAffine(frame, warp, size.astype(int).tolist(), borderMode=cv2.BORDER_REFLECT)
-        head = cv2.convertScaleAbs(head, alpha=random.uniform(0.6, 1.3), beta=random.uniform(0, 25))
-        disc = cv2.circle(np.zeros((21, 21), np.float32), (10, 10), 8, 1, -1)
-        alpha = cv2.resize(cv2.blur(disc, (3, 3)), head.shape[::-1])
-        sprite = cv2.merge([head * alpha, alpha])
-        place, step = np.array(self._anywhere(scene, sprite)), random.choice([1, 3, 8])
-        for number, image in enumerate(scene.frames):
-            place += random.gauss(0, step), random.gauss(0, step / 2)
-            left, top = place.round().astype(int).tolist()
-            paste(image, sprite, left, top)
-            if labels := scene.labels.get(number):
-                box = Box(0, 0, *head.shape[::-1]).moved(left, top)
-                labels.possible_faces.extend(labels.faces)
-                labels.faces[:] = [each for each in labels.faces if not each.within(box).area]
-                if is_face:
-                    labels.faces.append(box.grown(-box.width // 4, -box.height // 4))
 
     def _logo(self, scene: Scene) -> None:
         random = self._random
         if random.random() < 0.6:
-            sprite = self._sprites.emblem(self._size(12, 55))
+            sprite = self._sprites.emblem(self._size(9, 60))
         else:
-            sprite = self._sprites.text(self._size(7, 22), random.randint(1, 3), random.choice([1, 1, 2]))
+            sprite = self._sprites.text(self._size(6, 22), random.randint(1, 3), random.choice([1, 1, 2]))
         places = [self._near_border(scene, sprite) for _ in range(2)]
         jumps_at = random.randrange(len(scene.frames)) if random.random() < 0.08 else len(scene.frames)
         opacity = random.choice([1, 1, random.uniform(0.3, 0.9)])
         self._lay(scene, lambda k: (sprite, *places[k >= jumps_at]), opacity, whole_video=random.random() < 0.8)
+
+    def _handle(self, scene: Scene) -> None:
+        """It jumps between the left and the right edge."""
+        random, (width, height) = self._random, scene.box[2:]
+        sprite, gap = self._sprites.handle(self._size(22, 60)), random.uniform(2, 14)
+        lefts = random.sample([gap, width - sprite.shape[1] - gap], 2)
+        tops = [(height - len(sprite)) * random.choice([0.02, 0.98, random.random()]) for _ in lefts]
+        jumps_at = random.randrange(3 * len(scene.frames))
+        places = [(sprite, left, top) for left, top in zip(lefts, tops, strict=True)]
+        self._lay(scene, lambda k: places[k >= jumps_at], random.uniform(0.6, 1), whole_video=random.random() < 0.3)
 
     def _stamp(self, scene: Scene) -> None:
         sprite = self._sprites.digits(self._size(8, 22))
@@ -155,7 +130,7 @@ class Composer:
 
     def _title(self, scene: Scene) -> None:
         random = self._random
-        size = self._size(8, 85)
+        size = self._size(8, 120)
         words = max(1, round(scene.box.width / size / random.uniform(4, 10)))
         sprite = self._sprites.text(size, words, random.randint(1, 4 if size < 35 else 2))
         sprite = scaled(sprite, min(1, scene.box.width / sprite.shape[1]))
@@ -163,7 +138,8 @@ class Composer:
         self._animate(scene, sprite, place if random.random() < 0.6 else self._anywhere(scene, sprite))
 
     def _sticker(self, scene: Scene) -> None:
-        sprite = self._sprites.sticker(self._size(20, 100))
+        draw = self._random.choice([self._sprites.sticker, self._sprites.emblem])
+        sprite = draw(self._size(20, 110))
         sprite = turned(sprite, self._random.choice([0, self._random.gauss(0, 15)]))
         self._animate(scene, sprite, self._anywhere(scene, sprite))
 
@@ -191,8 +167,6 @@ class Composer:
         windows = [np.pad(cv2.resize(frame, size), rim, constant_values=tone) for frame in other[: len(scene.frames)]]
         sprites = [np.dstack([window, np.ones_like(window)]).astype(np.float32) for window in windows]
         place = (-rim, -rim) if is_split else random.choice([self._near_border, self._anywhere])(scene, sprites[0])
-        for labels in scene.labels.values():
-            labels.possible_faces.append(Box(0, 0, *size).moved(*map(round, place)))
         self._lay(scene, lambda k: (sprites[k % len(sprites)], *place), known=not is_split)
         scene.kinds["inset"] = 1
 
@@ -260,18 +234,15 @@ def _degraded(frame: Luma, softness: float, quality: int) -> Luma:
     return np.asarray(cv2.imdecode(jpeg, cv2.IMREAD_GRAYSCALE), np.uint8)
 
 
-def _masks(labels: FrameLabels, frame: Box) -> NDArray[np.float32]:
-    """(2, H / CELL_PX, W / CELL_PX)"""
-    masks = []
-    for sure, unknown in ((labels.overlays, labels.unknown), (labels.faces, labels.possible_faces)):
-        inside, near = np.zeros((2, frame.height, frame.width), np.uint8)
-        for box in (*sure, *unknown):
-            if (grown := box.grown(_MARGIN_PX, _MARGIN_PX).within(frame)).area:
-                grown.of(near)[:] = 255
-        for box in sure:
-            if box.within(frame).area:
-                box.within(frame).of(inside)[:] = 255
-        cells = frame.width // CELL_PX, frame.height // CELL_PX
-        inside, near = (cv2.resize(each, cells, interpolation=cv2.INTER_AREA) for each in (inside, near))
-        masks.append(np.select([inside > 96, near > 96], [1, np.nan], 0))
-    return np.array(masks, np.float32)
+def _mask(labels: FrameLabels, frame: Box) -> NDArray[np.float32]:
+    """(H / CELL_PX, W / CELL_PX)"""
+    inside, near = np.zeros((2, frame.height, frame.width), np.uint8)
+    for box in (*labels.overlays, *labels.unknown):
+        if (grown := box.grown(_MARGIN_PX, _MARGIN_PX).within(frame)).area:
+            grown.of(near)[:] = 255
+    for box in labels.overlays:
+        if box.within(frame).area:
+            box.within(frame).of(inside)[:] = 255
+    cells = frame.width // CELL_PX, frame.height // CELL_PX
+    inside, near = (cv2.resize(each, cells, interpolation=cv2.INTER_AREA) for each in (inside, near))
+    return np.select([inside > 96, near > 96], [1, np.nan], 0).astype(np.float32)

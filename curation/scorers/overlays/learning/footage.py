@@ -1,4 +1,4 @@
-"""The real footage that the network learns from, and its labels.
+"""The real footage that the networks learn from, and its labels.
 
 videos.json lists videos by `source` and `sha256`. Each of their `shots` has a `span_s` and, where they apply:
 
@@ -7,7 +7,9 @@ videos.json lists videos by `source` and `sha256`. Each of their `shots` has a `
 - `unknown`: boxes that teach nothing.
 - `kind`: one of the network's `KINDS`.
 
-Boxes are left, top, right and bottom in percent. All are model-labelled from contact sheets. Faces are YuNet's.
+Videos that are `held_out` are not trained on; tests/benchmarks/overlay_regions.py measures on them.
+
+Boxes are left, top, right and bottom in percent. All are model-labelled from contact sheets.
 """
 
 import hashlib
@@ -21,7 +23,6 @@ from typing import Any
 import cv2
 import numpy as np
 
-from curation.scorers.faces import SURE_FACE, YuNet
 from curation.scorers.overlays._planes import most_different
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.fast_text import FastTextArea
@@ -33,7 +34,6 @@ VIDEOS = Path(__file__).with_name("videos.json")
 FPS = 2
 _LABELLED_FRAMES = 3
 _OTHER_FRAMES = 7
-_POSSIBLE_FACE = 0.55
 
 
 @dataclass(frozen=True)
@@ -42,8 +42,6 @@ class FrameLabels:
 
     overlays: list[Box]
     unknown: list[Box]
-    faces: list[Box]
-    possible_faces: list[Box]
 
 
 @dataclass(frozen=True)
@@ -60,8 +58,7 @@ class Shot:
 class Labeller:
     """Turns a video's entry in videos.json into shots."""
 
-    def __init__(self, yunet: Path) -> None:
-        self._faces = YuNet(weights=[yunet], threshold=_POSSIBLE_FACE)
+    def __init__(self) -> None:
         self._text = FastTextArea(canvas_px=512 * 288, large=1)
 
     def shots(self, frames: Luma, video: dict[str, Any]) -> Iterator[Shot]:
@@ -84,16 +81,14 @@ class Labeller:
         image = cv2.cvtColor(frame, cv2.COLOR_GRAY2RGB)
         lines = [_box([*each.min(axis=0), *each.max(axis=0)]) for each in self._text.boxes(image)] if regions else []
         marks += [line for line in lines if any(2 * line.within(region).area > line.area for region in regions)]
-        scores = {_box(100 * scale * box): score for box, score in zip(*self._faces.detect(image), strict=True)}
-        faces = [box for box, score in scores.items() if score > SURE_FACE]
-        groups = marks, regions + unknown, faces, list(scores)
+        groups = marks, regions + unknown
         return FrameLabels(*([box.moved(-picture.left, -picture.top) for box in boxes] for boxes in groups))
 
 
-def read_shots(folder: Path, yunet: Path, cache: Path) -> Iterator[list[Shot]]:
+def read_shots(folder: Path, cache: Path) -> Iterator[list[Shot]]:
     """The shots of each listed video in a folder, whatever it is called there. They are kept in `cache`."""
-    listed = {video["sha256"]: video for video in json.loads(VIDEOS.read_text())}
-    labeller = Labeller(yunet)
+    listed = {video["sha256"]: video for video in json.loads(VIDEOS.read_text()) if not video.get("held_out")}
+    labeller = Labeller()
     cache.mkdir(parents=True, exist_ok=True)
     for path in sorted(path for path in folder.rglob("*") if path.is_file()):
         if video := listed.pop(hashlib.sha256(path.read_bytes()).hexdigest(), None):

@@ -1,6 +1,7 @@
 """A few frames of a scene without composed overlays: a real shot, reframed and made harder."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
 from random import Random
 
 import cv2
@@ -14,6 +15,7 @@ from curation.scorers.overlays.learning.sprites import Sprite, Sprites, turned
 
 _MOST_FRAMES = 8
 _STILL_LEVELS = 12  # a real shot whose largest local change is below this may be a still
+_LEAST_CONTRAST = 120  # levels that a changed exposure must leave
 
 
 @dataclass
@@ -64,16 +66,21 @@ class Scenes:
         own = size_for(*shot.frames.shape[:0:-1])
         size = size or random.choice([own] * 6 + list(SIZES))
         frames = shot.frames.copy()
-        if random.random() < 0.2:
+        if random.random() < 0.3:
             self._freeze(frames, next(iter(shot.labels)))
-            first = next(iter(shot.labels.values()))
-            shot = Shot(frames, frames, dict.fromkeys(shot.labels, FrameLabels([], [], [], first.faces)), None, True)
-        if random.random() < 0.2:
+            shot = replace(shot, others=frames)
+        if random.random() < 0.25:
             self._add_signs(frames)
+        if random.random() < 0.08:
+            self._add_panel(frames)
         speed = random.uniform(0, 1) ** 2 if random.random() < 0.3 else 0
         scene = self._reframed(shot, frames, size, least=random.choice([1, 0.8, 0.55]), speed=speed)
         if random.random() < 0.07:
+            self._isolate(scene)
+        if random.random() < 0.08:
             self._draw(scene)
+        if random.random() < 0.15:  # upside down, so that the network cannot learn the few scenes by heart
+            scene.frames, scene.others = scene.frames[:, ::-1].copy(), scene.others[:, ::-1].copy()
         _doubt_stillness(scene, frames)
         return scene
 
@@ -100,7 +107,7 @@ class Scenes:
         coarse = cv2.resize(shot.frames[0], (random.randint(1, 4), random.randint(2, 4)), interpolation=cv2.INTER_AREA)
         image = cv2.resize(cv2.convertScaleAbs(coarse, alpha=contrast, beta=tone * (1 - contrast)), size)
         frames = np.repeat(image[None], 4, axis=0)
-        return Scene(frames, frames[:1].copy(), {k: FrameLabels([], [], [], []) for k in (1, 2)}, {"title_card": 1})
+        return Scene(frames, frames[:1].copy(), {k: FrameLabels([], []) for k in (1, 2)}, {"title_card": 1})
 
     def screen(self, shot: Shot) -> Scene:
         """Panels with lines of small text, icons and images, which may scroll."""
@@ -123,7 +130,7 @@ class Scenes:
                 paste(panel, random.choice(lines), random.choice([4, 4, 16, 40]), row)
         scroll = random.choice([0, 0, random.randint(5, 40)])
         frames = np.stack([np.roll(page, scroll * number, axis=0) for number in range(len(scene.frames))])
-        labels = {number: FrameLabels([], [scene.box], [], [scene.box]) for number in scene.labels}
+        labels = {number: FrameLabels([], [scene.box]) for number in scene.labels}
         return Scene(frames, frames[:1].copy(), labels, {"screen_recording": 1})
 
     def _reframed(self, shot: Shot, frames: Luma, size: tuple[int, int], least: float, speed: float) -> Scene:
@@ -144,6 +151,9 @@ class Scenes:
             warp[:, 2] += window / 2 - centre + (x, y)
             warps.append(warp * (size / window)[:, None])
         tones = 255 * np.linspace(0, 1, 256) ** np.exp(random.gauss(0, 0.2)) * random.uniform(0.75, 1.1)
+        if random.random() < 0.25:  # lights in the dark, or a subject before a white wall
+            tones = (tones - random.uniform(0, 255)) * random.uniform(1, 1.9) + random.uniform(100, 155)
+            tones = tones if np.ptp(tones.clip(0, 255)[frames[0, ::16, ::16]]) > _LEAST_CONTRAST else np.arange(256.0)
         table = tones.clip(0, 255).astype(np.uint8)
 
         def shown(frame: Luma, warp: np.ndarray) -> Luma:
@@ -172,8 +182,7 @@ class Scenes:
     def _add_signs(self, frames: Luma) -> None:
         """Text and emblems in the scene: in perspective, in its light, and moving with it."""
         random, (height, width) = self._random, frames.shape[1:]
-        small = [cv2.resize(frame, (width // 4, height // 4)).astype(np.float32) for frame in frames]
-        shifts = 4 * np.cumsum([cv2.phaseCorrelate(a, b)[0] for a, b in zip([small[0], *small], small)], axis=0)  # noqa: B905
+        shifts = _shifts(frames)
         is_fixed = np.abs(shifts).max() < 3  # then only a slant tells a sign from an overlay
         for _ in range(random.randint(1, 3)):
             size = random.uniform(8, 36)
@@ -188,8 +197,32 @@ class Scenes:
             light = frames[0, top : top + len(sign), left : left + sign.shape[1]].mean()
             contrast = random.uniform(0.3, 0.75)
             sign[..., 0] = contrast * sign[..., 0] + (1 - contrast) * 0.8 * light * sign[..., 1]
-            for frame, (x, y) in zip(frames, shifts.round().astype(int).tolist(), strict=True):
+            sway = random.choice([0, 0, 3])  # on a shirt or in a hand
+            own = np.cumsum([[random.gauss(0, sway) for _ in "xy"] for _ in frames], axis=0)
+            for frame, (x, y) in zip(frames, (shifts + own).round().astype(int).tolist(), strict=True):
                 paste(frame, sign, left + x, top + y)
+
+    def _add_panel(self, frames: Luma) -> None:
+        """A door, a window or a painting: unlike an inset, it is a little askew, and nothing moves in it."""
+        random, (height, width) = self._random, frames.shape[1:]
+        size = round(width * random.uniform(0.08, 0.4)), round(height * random.uniform(0.15, 0.9))
+        inside = cv2.resize(frames[0, ::-1], size) * np.float32(random.choice([0.1, 0.3, 0.8])) + random.uniform(0, 50)
+        framed = np.pad(inside, random.randint(1, 7), constant_values=random.uniform(0, 220))
+        panel = turned(cv2.merge([framed, np.ones_like(framed)]), random.choice([-1, 1]) * random.uniform(0.4, 3))
+        panel = cv2.GaussianBlur(panel, (0, 0), random.uniform(0.5, 1))
+        left, top = random.choice([0, width - size[0], random.randrange(width)]), random.randrange(height // 3)
+        for frame, (x, y) in zip(frames, _shifts(frames).round().astype(int).tolist(), strict=True):
+            paste(frame, panel, left + x, top + y)
+
+    def _isolate(self, scene: Scene) -> None:
+        """As a product before a plain background, which is neither a title card nor an inset."""
+        random = self._random
+        lumps = np.array([[random.random() for _ in range(4)] for _ in range(4)], np.float32)
+        height = cv2.resize(np.pad(lumps + 0.3, random.randint(1, 2)), scene.box[2:], interpolation=cv2.INTER_CUBIC)
+        alpha = ((height - 0.5) * random.choice([4, 40])).clip(0, 1)
+        plain = np.full_like(scene.frames[0], random.choice([0, 255, random.randrange(256)]))
+        for frame in (*scene.frames, *scene.others):
+            frame[:] = cv2.blendLinear(frame, plain, alpha, 1 - alpha)
 
     def _draw(self, scene: Scene) -> None:
         """As a cartoon: flat tones inside dark lines."""
@@ -198,6 +231,12 @@ class Scenes:
             smooth = cv2.medianBlur(frame, 5)
             lines = cv2.Canny(smooth, threshold, 2 * threshold)
             frame[:] = cv2.GaussianBlur(cv2.subtract(smooth // step * step + (255 % step), lines), (3, 3), 0.6)
+
+
+def _shifts(frames: Luma) -> np.ndarray:
+    """(N, 2) how far the scene has moved since the first frame."""
+    small = [cv2.resize(frame, None, fx=0.25, fy=0.25).astype(np.float32) for frame in frames]
+    return 4 * np.cumsum([cv2.phaseCorrelate(a, b)[0] for a, b in pairwise([small[0], *small])], axis=0)
 
 
 def _doubt_stillness(scene: Scene, frames: Luma) -> None:
@@ -209,4 +248,4 @@ def _warped(labels: FrameLabels, warp: np.ndarray) -> FrameLabels:
     def moved(box: Box) -> Box:
         return Box(*(np.reshape(box, (2, 2)) @ warp[:, :2].T + warp[:, 2]).round().astype(int).ravel().tolist())
 
-    return FrameLabels(*([moved(box) for box in boxes] for boxes in vars(labels).values()))
+    return FrameLabels(*([moved(box) for box in boxes] for boxes in (labels.overlays, labels.unknown)))

@@ -18,7 +18,7 @@ _DRAWN_PX = 40
 _EMOJI_PX = 109  # the only size of Noto's bitmaps
 _LATIN_FONTS = (
     *("DejaVu*", "Liberation*", "Roboto-*", "RobotoCondensed-*", "NotoSans-*", "NotoSerif-*"),
-    *("ComicNeue-*", "LeagueSpartan*", "lobster*", "DancingScript*"),
+    *("ComicNeue-*", "LeagueSpartan*", "lobster*", "DancingScript*", "OpenSans-*", "BebasNeue-*", "KaushanScript*"),
 )
 _SCRIPTS = (  # fonts, and the range of letters
     *[("Noto*CJK-*", 0x4E00, 0x7FFF)] * 3,
@@ -54,15 +54,19 @@ class Sprites:
         gaps = [(width - row.shape[1]) // 2 * centred for row in rows]
         rows = [np.pad(row, ((3, 3), (gap, width - gap - row.shape[1]))) for row, gap in zip(rows, gaps, strict=True)]
         ink = np.pad(np.concatenate(rows), ((3, 3), (6, 6)))
-        tone = random.choice([255, 255, 255, 235, random.uniform(140, 255), random.uniform(0, 255), 10])
+        light = random.choice([255, 255, 235, random.uniform(140, 255)])
+        tone = random.choices([light, random.uniform(0, 255), random.uniform(0, 70)], [6, 1, 2])[0]
         opposite = random.uniform(0, 50) if tone > 110 else random.uniform(190, 255)
-        behind = random.choice(["nothing", "nothing", "outline", "outline", "shadow", "plate"])
+        behind = random.choice(["nothing", "nothing", "nothing", "outline", "outline", "shadow", "plate"])
         if behind == "outline":
             under = cv2.dilate(ink, cv2.getStructuringElement(cv2.MORPH_ELLIPSE, [random.choice([3, 5, 7])] * 2))
         elif behind == "shadow":
             under = cv2.GaussianBlur(np.roll(ink, (2, 2), (0, 1)), (0, 0), random.uniform(0.5, 3))
+        elif behind == "plate":
+            ink = np.pad(ink, random.choice([0, 6, 14]))
+            under = _rounded(ink.shape[0], ink.shape[1], random.choice([0, 8, 18])) * random.choice([1, 1, 0.7, 0.5])
         else:
-            under = np.full_like(ink, random.choice([1, 1, 0.7, 0.5]) if behind == "plate" else 0)
+            under = np.zeros_like(ink)
         sprite = over(_filled(under, opposite), _filled(ink, tone))
         return scaled(sprite, line_px / _DRAWN_PX, stretch=random.uniform(0.75, 1.15))
 
@@ -97,6 +101,17 @@ class Sprites:
             name = self.text(len(sprite) * random.uniform(0.3, 0.7), 1, random.choice([1, 1, 2]))
             sprite = _joined(sprite, name, axis=random.choice([0, 1, 1]))
         return scaled(sprite, height_px / len(sprite))
+
+    def handle(self, height_px: float) -> Sprite:
+        """A short-video platform's mark: a white icon, its name, and the user's name in small letters."""
+        random = self._random
+        icon = _ink(chr(random.choice(_ICONS)), self._font("FontAwesome*", random))
+        name = _ink(self._word(random.randint(4, 8)).title(), self._font("Roboto-*", random))
+        user = _ink("@" + self._word(random.randint(5, 14)), self._font("OpenSans-*", random))
+        upper = _joined(scaled(_filled(icon, 255), 1.3), _filled(np.pad(name, 4), 255), axis=random.randrange(2))
+        sprite = _joined(upper, scaled(_filled(user, 255), 0.6), axis=0)
+        shadow = cv2.GaussianBlur(sprite[..., 1], (0, 0), 3) * random.choice([0, 0.4, 0.8])
+        return scaled(over(_filled(shadow, 0), sprite), height_px / len(sprite))
 
     def sticker(self, height_px: float) -> Sprite:
         """An emoji, sometimes with a white rim."""
@@ -178,6 +193,12 @@ def turned(sprite: Sprite, degrees: float) -> Sprite:
 
 def _filled(alpha: NDArray[np.float32], tone: float) -> Sprite:
     return cv2.merge([alpha * np.float32(tone), alpha])
+
+
+def _rounded(height: int, width: int, radius: int) -> NDArray[np.float32]:
+    radius = min(radius, height // 2 - 1, width // 2 - 1)
+    core = np.pad(np.ones((height - 2 * radius, width - 2 * radius), np.uint8), radius)
+    return (cv2.distanceTransform(1 - core, cv2.DIST_L2, 3) <= radius).astype(np.float32)
 
 
 def _joined(first: Sprite, second: Sprite, axis: int) -> Sprite:

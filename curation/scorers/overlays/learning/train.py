@@ -1,18 +1,19 @@
-"""Trains the overlay network and writes its weights.
+"""Trains the overlay network or the face detector, and writes its weights.
 
-    python -m curation.scorers.overlays.learning.train VIDEOS WORK --yunet face_detection_yunet_2023mar.onnx
+    python -m curation.scorers.overlays.learning.train overlays VIDEOS WORK
+    python -m curation.scorers.overlays.learning.train faces VIDEOS WORK --yunet face_detection_yunet_2023mar.onnx
 
 VIDEOS holds the videos of videos.json, under any names. WORK gets their decoded frames and a checkpoint, from which the
 same command resumes. The fonts are those of Debian's fonts-noto-core, fonts-noto-cjk, fonts-noto-color-emoji,
 fonts-dejavu-core, fonts-liberation, fonts-roboto-unhinted, fonts-comic-neue, fonts-lobster, fonts-league-spartan,
-fonts-dancingscript and fonts-font-awesome.
+fonts-dancingscript, fonts-open-sans, fonts-bebas-neue, fonts-kaushanscript and fonts-font-awesome.
 """
 
 import argparse
 import sys
 import time
-from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
@@ -22,123 +23,81 @@ import torch
 from torch import nn
 from torch.nn import functional
 
-from curation.scorers.overlays import _network
+from curation.scorers.overlays import _face_network, _network
 from curation.scorers.overlays._planes import SIGNED_PLANES
 from curation.scorers.overlays.learning.compose import Composer, Example
-from curation.scorers.overlays.learning.footage import VIDEOS, read_shots
+from curation.scorers.overlays.learning.faces import Mosaics, labelled_frames
+from curation.scorers.overlays.learning.footage import VIDEOS, Shot, read_shots
+from curation.scorers.overlays.learning.torch_network import TorchNetwork, centred
 
-_BATCH = 8
-_FIRST_SCENES = 100
-_NEW_SCENES = 2  # a step; composing one costs about as much as learning from a frame
-_REMEMBERED = 1200  # examples of each size
+_BATCH, _MOSAICS = 8, 4
+_WAITING = 160  # examples of a size, so that a batch is from different scenes
+_MOST_USES = 3  # an example that stays hard may have a wrong label
+_WORST_CELLS = 24
+_KINDS_WEIGHT = 1.2
 _RATE, _WARM_UP_STEPS, _DECAY_FRACTION = 4e-3, 40, 0.6
-_MOMENTUM, _WEIGHT_DECAY = 0.9, 0.05
-_LOSS_WEIGHTS = {"overlay": 1.0, "face": 0.4, "kinds": 0.3}
 _CHECKPOINT_STEPS = 200
 
 
-class Convolution(nn.Module):
-    """A `Layer` with batch normalization. Its weight is a matrix, as Muon needs."""
+class Overlays:
+    """The overlay network's task. Each example is used once, and again while it is among the harder ones."""
 
-    def __init__(self, layer: _network.Layer, *, normalized: bool) -> None:
-        super().__init__()
-        self._layer = layer
-        inputs = layer.inputs * layer.kernel**2
-        self.weight = nn.Parameter(torch.randn(layer.outputs, inputs) / inputs**0.5 * (1 if layer.hidden else 0.2))
-        self.norm = nn.BatchNorm2d(layer.outputs, momentum=0.03) if normalized else None
-        self.bias = None if normalized else nn.Parameter(torch.zeros(layer.outputs))
+    steps, weights = 12500, _network.WEIGHTS
 
-    def forward(self, x: torch.Tensor) -> torch.Tensor:
-        """(N, C, H, W)"""
-        layer = self._layer
-        x = functional.conv2d(x, self._kernel(), self.bias, layer.stride, layer.padding, layer.dilation)
-        x = self.norm(x) if self.norm else x
-        return x.relu_() if layer.hidden else x
+    def __init__(self, videos: Sequence[Sequence[Shot]], options: argparse.Namespace, seed: int) -> None:
+        self.network = TorchNetwork(_network.LAYERS, head="masks")
+        self._composer = Composer([shot for shots in videos for shot in shots], options.fonts, seed)
+        self._random = Random(seed)
+        self._waiting: dict[tuple[int, ...], list[Example]] = defaultdict(list)
 
-    def folded(self) -> tuple[torch.Tensor, torch.Tensor]:
-        """Kernel and bias, with the normalization in them."""
-        if self.norm is None:
-            assert self.bias is not None
-            return self._kernel(), self.bias
-        state = self.norm.state_dict()
-        gain = state["weight"] / (state["running_var"] + self.norm.eps).sqrt()
-        return self._kernel() * gain[:, None, None, None], state["bias"] - gain * state["running_mean"]
+    def loss(self) -> torch.Tensor:
+        """Of the next batch."""
+        batch = self._batch()
+        planes, mask, kinds = (
+            torch.from_numpy(np.stack([getattr(each, name) for each in batch])) for name in ("planes", "mask", "kinds")
+        )
+        place = torch.from_numpy(_network.places(*planes.shape[1:3]))
+        mask_odds, kind_odds = _network.forward(self.network, centred(planes), place)
+        loss = _mask_loss(mask_odds[:, 0], mask) + _KINDS_WEIGHT * _cross_entropy(kind_odds.flatten(1), kinds).mean(1)
+        harder = (batch[number] for number in loss.topk(len(batch) // 2).indices.tolist())
+        self._waiting[batch[0].planes.shape] += [example for example in harder if example.uses < _MOST_USES]
+        return loss.mean()
 
-    def _kernel(self) -> torch.Tensor:
-        return self.weight.view(self._layer.outputs, self._layer.kernel, self._layer.kernel, -1).permute(0, 3, 1, 2)
-
-
-class TorchNetwork(nn.Module):
-    """The `Operations` of `_network.forward` in PyTorch."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.layers = nn.ModuleDict()
-        for name, layer in _network.LAYERS.items():
-            self.layers[name] = Convolution(layer, normalized=layer.hidden and name != "whole")
-        nn.init.constant_(self.get_parameter("layers.masks.bias"), -3)  # most cells show nothing
-
-    def forward(self, planes: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-        """Log odds of masks and kinds from (N, H, W, PLANES) uint8."""
-        x = planes.permute(0, 3, 1, 2).float().sub_(_network.INPUT_ZERO)
-        masks, kinds = _network.forward(self, x, torch.from_numpy(_network.places(*x.shape[2:])))
-        return masks, kinds.flatten(1)
-
-    def layer(self, name: str, x: torch.Tensor) -> torch.Tensor:
-        """See `Operations`."""
-        result: torch.Tensor = self.layers[name](x)
-        return result
-
-    def doubled(self, x: torch.Tensor) -> torch.Tensor:
-        """See `Operations`."""
-        return functional.interpolate(x, scale_factor=2.0)
-
-    def pooled(self, x: torch.Tensor) -> torch.Tensor:
-        """See `Operations`."""
-        return torch.cat([x.mean((2, 3), keepdim=True), x.amax((2, 3), keepdim=True)], 1)
-
-    def save_weights(self, path: Path) -> None:
-        """As `_network.Network` reads them."""
-        arrays = {}
-        for name, layer in self.layers.items():
-            assert isinstance(layer, Convolution)
-            for part, values in zip(("weight", "bias"), layer.folded(), strict=True):
-                arrays[f"{name}.{part}"] = values.detach().contiguous().half().numpy()
-        np.savez_compressed(path, **arrays)  # type: ignore[arg-type]
+    def _batch(self) -> list[Example]:
+        while len(fullest := max(self._waiting.values(), key=len, default=[])) < _WAITING:
+            for example in self._composer.examples():
+                self._waiting[example.planes.shape].append(example)
+        return [_augmented(fullest.pop(self._random.randrange(len(fullest))), self._random) for _ in range(_BATCH)]
 
 
-def batches(composer: Composer, random: Random) -> Iterator[list[Example]]:
-    """Each of one size. Examples are remembered and drawn again, mirrored or as negative images."""
-    remembered: dict[tuple[int, ...], deque[Example]] = defaultdict(lambda: deque(maxlen=_REMEMBERED))
-    scenes = _FIRST_SCENES
-    while True:
-        new = [example for _ in range(scenes) for example in composer.examples()]
-        for example in new:
-            remembered[example.planes.shape].append(example)
-        scenes = _NEW_SCENES
-        drawn = random.choices(remembered[random.choice(new).planes.shape], k=_BATCH)
-        yield [_augmented(example, random) for example in drawn]
+class Faces:
+    """The face detector's task."""
+
+    steps, weights = 4500, _face_network.WEIGHTS
+
+    def __init__(self, videos: Sequence[Sequence[Shot]], options: argparse.Namespace, seed: int) -> None:
+        self.network = TorchNetwork(_face_network.LAYERS, head="faces")
+        self._mosaics = Mosaics(labelled_frames(videos, options.yunet, options.work / "faces.pickle"), seed)
+
+    def loss(self) -> torch.Tensor:
+        """Of the next batch."""
+        examples = [self._mosaics.example() for _ in range(_MOSAICS)]
+        images, targets = (torch.from_numpy(np.stack(part)) for part in zip(*examples, strict=True))
+        found = _face_network.forward(self.network, centred(images))
+        known = ~targets[:, 1:].isnan()
+        box_error: torch.Tensor = ((found[:, 1:] - targets[:, 1:].nan_to_num()).abs() * known).sum() / (known.sum() + 1)
+        return _mask_loss(found[:, 0], targets[:, 0]).mean() + box_error
 
 
 def _augmented(example: Example, random: Random) -> Example:
-    planes, masks = example.planes, example.masks
-    if random.random() < 0.4:
-        planes, masks = cv2.flip(planes, 1), masks[..., ::-1]
-    if random.random() < 0.1:
-        planes, masks = planes.copy(), masks.copy()
+    """Perhaps mirrored, perhaps as a negative image."""
+    planes, mask = example.planes, example.mask
+    if random.random() < (0.8 if example.uses else 0.25):
+        planes, mask = cv2.flip(planes, 1), mask[:, ::-1]
+    if random.random() < 0.07:
+        planes = planes.copy()
         planes[..., :SIGNED_PLANES] ^= 255
-        masks[1] = np.nan  # faces are not known in negative
-    return Example(planes, masks, example.kinds)
-
-
-def losses(network: TorchNetwork, batch: list[Example]) -> dict[str, torch.Tensor]:
-    """Those of `_LOSS_WEIGHTS`."""
-    planes, masks, kinds = (
-        torch.from_numpy(np.stack([getattr(each, name) for each in batch])) for name in ("planes", "masks", "kinds")
-    )
-    mask_odds, kind_odds = network(planes)
-    found = {name: _mask_loss(mask_odds[:, k], masks[:, k]) for k, name in enumerate(_network.MASKS)}
-    return found | {"kinds": 4 * _cross_entropy(kind_odds, kinds).mean()}
+    return Example(planes, mask, example.kinds, example.uses + 1)
 
 
 def _cross_entropy(odds: torch.Tensor, target: torch.Tensor) -> torch.Tensor:
@@ -150,83 +109,67 @@ def _mask_loss(odds: torch.Tensor, target: torch.Tensor) -> torch.Tensor:
     loss = _cross_entropy(odds, target).flatten(1)
     inside = (target == 1).flatten(1)
     missed = (loss * inside).sum(1) / (inside.sum(1) + 4)
-    worst_false = (loss * ~inside).topk(24).values.mean(1)
-    return 4 * loss.mean() + 0.5 * missed.mean() + 0.5 * worst_false.mean()
+    worst_false = (loss * ~inside).topk(_WORST_CELLS).values.mean(1)
+    return 4 * loss.mean(1) + 0.5 * missed + 0.5 * worst_false
 
 
-class Muon(torch.optim.Optimizer):
-    """Momentum, orthogonalized (Jordan et al. 2024). PyTorch's own uses bfloat16, which many CPUs only emulate."""
-
-    @torch.no_grad()
-    def step(self) -> None:  # type: ignore[override]
-        """Updates have the size of AdamW's, so both take the same rate."""
-        for weight in self.param_groups[0]["params"]:
-            momentum = self.state[weight].setdefault("momentum", torch.zeros_like(weight))
-            update = weight.grad.lerp(momentum.lerp_(weight.grad, 1 - _MOMENTUM), _MOMENTUM)
-            update /= update.norm() + 1e-7
-            for _ in range(5):  # Newton-Schulz
-                gram = update @ update.T
-                update = 3.4445 * update + (2.0315 * gram @ gram - 4.775 * gram) @ update
-            weight -= self.param_groups[0]["lr"] * (0.2 * max(weight.shape) ** 0.5 * update + _WEIGHT_DECAY * weight)
-
-
-def _optimizers(network: TorchNetwork) -> list[torch.optim.Optimizer]:
-    hidden = [f"layers.{name}.weight" for name, layer in _network.LAYERS.items() if layer.hidden]
-    others = [value for name, value in network.named_parameters() if name not in hidden]
-    return [Muon(map(network.get_parameter, hidden), {}), torch.optim.AdamW(others, weight_decay=0, fused=True)]
+def _read_videos(folder: Path, cache: Path) -> list[list[Shot]]:
+    videos = []
+    for shots in read_shots(folder, cache):
+        videos.append(shots)
+        if len(videos) % 100 == 0:
+            print(f"read {len(videos)} videos", flush=True)
+    if not any(shot.is_clean for shots in videos for shot in shots):
+        sys.exit(f"{folder} has no clean video of those that {VIDEOS} lists")
+    return videos
 
 
 def train(options: argparse.Namespace) -> None:
     """Resumes from the checkpoint, if there is one."""
-    shots = []
-    for count, found in enumerate(read_shots(options.videos, options.yunet, options.work / "shots"), 1):
-        shots += found
-        if count % 100 == 0:
-            print(f"read {count} videos", flush=True)
-    if not any(shot.is_clean for shot in shots):
-        sys.exit(f"{options.videos} has no clean video of those that {VIDEOS} lists")
+    checkpoint = options.work / f"{options.network}.pt"
+    step, *states = torch.load(checkpoint) if checkpoint.exists() else [0]
     torch.manual_seed(0)
-    network, step, checkpoint = TorchNetwork(), 0, options.work / "checkpoint.pt"
-    optimizers = _optimizers(network)
-    parts: list[nn.Module | torch.optim.Optimizer] = [network, *optimizers]
-    if checkpoint.exists():
-        step, *states = torch.load(checkpoint)
-        for part, state in zip(parts, states, strict=True):
-            part.load_state_dict(state)
-    source = batches(Composer(shots, options.fonts, seed=step), Random(step))
-    deadline, recent = time.monotonic() + 60 * options.minutes, defaultdict[str, list[float]](list)
-    while step < options.steps and time.monotonic() < deadline:
+    videos = _read_videos(options.videos, options.work / "shots")
+    task = (Faces if options.network == "faces" else Overlays)(videos, options, seed=step)
+    steps, output, optimizers = options.steps or task.steps, options.output or task.weights, task.network.optimizers()
+    parts: list[nn.Module | torch.optim.Optimizer] = [task.network, *optimizers]
+    for part, state in zip(parts, states, strict=False):
+        part.load_state_dict(state)
+    deadline, recent = time.monotonic() + 60 * options.minutes, []
+    while step < steps and time.monotonic() < deadline:
         step += 1
-        rate = _RATE * min(1, step / _WARM_UP_STEPS, (options.steps + 1 - step) / (_DECAY_FRACTION * options.steps))
-        measured = losses(network, next(source))
-        torch.stack([_LOSS_WEIGHTS[name] * loss for name, loss in measured.items()]).sum().backward()
-        nn.utils.clip_grad_norm_(network.parameters(), 2)
+        rate = _RATE * min(1, step / _WARM_UP_STEPS, (steps + 1 - step) / (_DECAY_FRACTION * steps))
+        loss = task.loss()
+        torch.autograd.backward(loss)
+        nn.utils.clip_grad_norm_(task.network.parameters(), 2)
         for optimizer in optimizers:
             optimizer.param_groups[0]["lr"] = rate
             optimizer.step()
             optimizer.zero_grad()
-        for name, loss in measured.items():
-            recent[name].append(loss.item())
-        if step % _CHECKPOINT_STEPS == 0 or step == options.steps or time.monotonic() >= deadline:
+        recent.append(loss.item())
+        if step % _CHECKPOINT_STEPS == 0 or step == steps or time.monotonic() >= deadline:
             torch.save([step, *(part.state_dict() for part in parts)], checkpoint.with_suffix(".part"))
             checkpoint.with_suffix(".part").replace(checkpoint)
-            means = ", ".join(f"{name} {np.mean(recent.pop(name)):.3f}" for name in measured)
-            print(f"step {step} of {options.steps}, loss: {means}", flush=True)
-    network.save_weights(options.output)
-    print(f"the weights of step {step} are in {options.output}")
+            print(f"step {step} of {steps}, loss {np.mean(recent[-_CHECKPOINT_STEPS:]):.3f}", flush=True)
+    task.network.save_weights(output)
+    print(f"the weights of step {step} are in {output}")
 
 
 def main() -> None:
     """The command."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("network", choices=("overlays", "faces"))
     parser.add_argument("videos", type=Path)
     parser.add_argument("work", type=Path)
-    parser.add_argument("--yunet", type=Path, required=True, help="the face detector that labels faces")
+    parser.add_argument("--yunet", type=Path, help="the model that labels faces")
     parser.add_argument("--fonts", type=Path, default=Path("/usr/share/fonts"))
-    parser.add_argument("-o", "--output", type=Path, default=_network.WEIGHTS)
-    parser.add_argument("--steps", type=int, default=4150)
+    parser.add_argument("-o", "--output", type=Path, help="default: the weights in the package")
+    parser.add_argument("--steps", type=int, help=f"default: {Overlays.steps} and {Faces.steps}")
     parser.add_argument("--minutes", type=float, default=float("inf"), help="stop after so long, to resume later")
-    train(parser.parse_args())
+    options = parser.parse_args()
+    if options.network == "faces" and not options.yunet:
+        parser.error("faces needs --yunet")
+    train(options)
 
 
 if __name__ == "__main__":

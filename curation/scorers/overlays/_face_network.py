@@ -1,0 +1,78 @@
+"""A small face detector for the crop, which learned from YuNet and needs no download.
+
+It finds faces of `HEIGHTS_PX`, and larger ones in the image at half the size, a quarter, and so on.
+"""
+
+import functools
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import cv2
+import numpy as np
+
+from curation.scorers.overlays._network import CELL_PX, Graph, Layer, Operations
+from curation.scorers.overlays.bars import Box, Luma
+from curation.scoring.openvino_cpu import compiled
+
+WEIGHTS = Path(__file__).with_name("faces.npz")
+HEIGHTS_PX = 22, 52
+USUAL_PX = 32
+LAYERS = {
+    "down2": Layer(1, 16, stride=2),
+    "down4": Layer(16, 24, stride=2),
+    "down8": Layer(24, 40, stride=2),
+    "at8": Layer(40, 40),
+    "wide8": Layer(40, 40, dilation=2),
+    "faces": Layer(40, 5, kernel=1, hidden=False),
+}
+_RARITY = 4  # log odds: faces are so much rarer in footage than in the training examples
+_POSSIBLE = 0.2  # probability
+_SAME = 0.4  # of the smaller box, which two boxes of one face have in common
+
+
+class Face(NamedTuple):
+    """In one frame."""
+
+    box: Box
+    probability: float
+
+
+def forward(ops: Operations, image: Any) -> Any:
+    """For each cell: the log odds of a face's centre nearby, its offset in cells, and log(its sides / `USUAL_PX`)."""
+    at8 = ops.layer("down8", ops.layer("down4", ops.layer("down2", image)))
+    at8 = at8 + ops.layer("at8", at8)
+    return ops.layer("faces", at8 + ops.layer("wide8", at8))
+
+
+class FaceNetwork:
+    """Runs on one CPU thread."""
+
+    def __init__(self, weights: Path = WEIGHTS) -> None:
+        graph = Graph(weights, LAYERS)
+
+        def for_size(height: int, width: int) -> Any:
+            return compiled(graph.model((height, width, 1), lambda image: [forward(graph, image)]), threads=1)
+
+        self._compiled = functools.cache(for_size)
+
+    def find(self, frame: Luma) -> list[Face]:
+        """The likeliest first."""
+        faces: list[Face] = []
+        for face in sorted(self._candidates(frame), key=lambda face: -face.probability):
+            if all(face.box.within(box).area < _SAME * min(face.box.area, box.area) for box, _ in faces):
+                faces.append(face)
+        return faces
+
+    def _candidates(self, image: Luma) -> Iterator[Face]:
+        scale = 1
+        while min(image.shape) >= USUAL_PX:
+            cells = self._compiled(*image.shape)([image[None, ..., None]])[0][0]
+            probabilities = 1 / (1 + np.exp(_RARITY - cells[0].clip(-20)))
+            for row, column in np.argwhere(probabilities > _POSSIBLE):
+                centre = CELL_PX * (cells[1:3, row, column] + (column, row))
+                half = USUAL_PX / 2 * np.exp(cells[3:, row, column])
+                edges = scale * np.concatenate([centre - half, centre + half])
+                yield Face(Box(*edges.round().astype(int).tolist()), float(probabilities[row, column]))
+            image = cv2.resize(image, None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA)
+            scale *= 2

@@ -1,0 +1,106 @@
+"""The networks in PyTorch, and their optimizers."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import numpy as np
+import torch
+from torch import nn
+from torch.nn import functional
+
+from curation.scorers.overlays._network import INPUT_ZERO, Layer
+
+_MOMENTUM, _WEIGHT_DECAY = 0.9, 0.05
+_NOTHING_THERE = -3  # log odds at the start, since most cells show nothing
+
+
+class Convolution(nn.Module):
+    """A `Layer` with batch normalization. Its weight is a matrix, as Muon needs."""
+
+    def __init__(self, layer: Layer, *, normalized: bool) -> None:
+        super().__init__()
+        self._layer = layer
+        inputs = layer.inputs * layer.kernel**2
+        self.weight = nn.Parameter(torch.randn(layer.outputs, inputs) / inputs**0.5 * (1 if layer.hidden else 0.2))
+        self.norm = nn.BatchNorm2d(layer.outputs, momentum=0.03) if normalized else None
+        self.bias = None if normalized else nn.Parameter(torch.zeros(layer.outputs))
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        """(N, C, H, W)"""
+        layer = self._layer
+        x = functional.conv2d(x, self._kernel(), self.bias, layer.stride, layer.padding, layer.dilation)
+        x = self.norm(x) if self.norm else x
+        return x.relu_() if layer.hidden else x
+
+    def folded(self) -> tuple[torch.Tensor, torch.Tensor]:
+        """Kernel and bias, with the normalization in them."""
+        if self.norm is None:
+            assert self.bias is not None
+            return self._kernel(), self.bias
+        state = self.norm.state_dict()
+        gain = state["weight"] / (state["running_var"] + self.norm.eps).sqrt()
+        return self._kernel() * gain[:, None, None, None], state["bias"] - gain * state["running_mean"]
+
+    def _kernel(self) -> torch.Tensor:
+        return self.weight.view(self._layer.outputs, self._layer.kernel, self._layer.kernel, -1).permute(0, 3, 1, 2)
+
+
+class TorchNetwork(nn.Module):
+    """`_network.Operations` in PyTorch. The first output of the layer `head` is a mask."""
+
+    def __init__(self, layers: Mapping[str, Layer], head: str) -> None:
+        super().__init__()
+        self._hidden = [f"layers.{name}.weight" for name, layer in layers.items() if layer.hidden]
+        self.layers = nn.ModuleDict()
+        for name, layer in layers.items():
+            self.layers[name] = Convolution(layer, normalized=layer.hidden and name != "whole")
+        nn.init.constant_(self.get_parameter(f"layers.{head}.bias")[:1], _NOTHING_THERE)
+
+    def optimizers(self) -> list[torch.optim.Optimizer]:
+        """Both take the same rate."""
+        others = [value for name, value in self.named_parameters() if name not in self._hidden]
+        muon = Muon(map(self.get_parameter, self._hidden), {})
+        return [muon, torch.optim.AdamW(others, weight_decay=0, fused=True)]
+
+    def layer(self, name: str, x: torch.Tensor) -> torch.Tensor:
+        """See `Operations`."""
+        result: torch.Tensor = self.layers[name](x)
+        return result
+
+    def doubled(self, x: torch.Tensor) -> torch.Tensor:
+        """See `Operations`."""
+        return functional.interpolate(x, scale_factor=2.0)
+
+    def pooled(self, x: torch.Tensor) -> torch.Tensor:
+        """See `Operations`."""
+        return torch.cat([x.mean((2, 3), keepdim=True), x.amax((2, 3), keepdim=True)], 1)
+
+    def save_weights(self, path: Path) -> None:
+        """As `_network.Graph` reads them."""
+        arrays = {}
+        for name, layer in self.layers.items():
+            assert isinstance(layer, Convolution)
+            for part, values in zip(("weight", "bias"), layer.folded(), strict=True):
+                arrays[f"{name}.{part}"] = values.detach().contiguous().half().numpy()
+        np.savez_compressed(path, **arrays)  # type: ignore[arg-type]
+
+
+def centred(images: torch.Tensor) -> torch.Tensor:
+    """A network's input from (N, H, W, planes) uint8."""
+    return images.permute(0, 3, 1, 2).float().sub_(INPUT_ZERO)
+
+
+class Muon(torch.optim.Optimizer):
+    """Momentum, orthogonalized (Jordan et al. 2024). PyTorch's own uses bfloat16, which many CPUs only emulate."""
+
+    @torch.no_grad()
+    def step(self) -> None:  # type: ignore[override]
+        """Updates have the size of AdamW's, so both take the same rate."""
+        for weight in self.param_groups[0]["params"]:
+            momentum = self.state[weight].setdefault("momentum", torch.zeros_like(weight))
+            update = weight.grad.lerp(momentum.lerp_(weight.grad, 1 - _MOMENTUM), _MOMENTUM)
+            update /= update.norm() + 1e-7
+            for _ in range(5):  # Newton-Schulz
+                gram = update @ update.T
+                update = 3.4445 * update + (2.0315 * gram @ gram - 4.775 * gram) @ update
+            weight -= self.param_groups[0]["lr"] * (0.2 * max(weight.shape) ** 0.5 * update + _WEIGHT_DECAY * weight)
