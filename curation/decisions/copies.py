@@ -44,6 +44,18 @@ def worse_copies(scores: ScoreTable, competing: np.ndarray, crop: bool) -> np.nd
     return worse
 
 
+def copies_of(scores: ScoreTable, clip_ids: list[str]) -> list[str]:
+    """The clips for which `worse_copies` depends on these."""
+    found = scores.con.execute("SELECT place FROM clips WHERE clip_id IN (SELECT unnest(?))", [clip_ids])
+    own = found.fetchnumpy()["place"]
+    places, groups = scores.once("copies", lambda: _groups(scores))
+    copy, joined = scores.once("copies of joined parts", lambda: _copies_of_joined_parts(scores))
+    in_same_group = np.isin(groups, groups[np.isin(places, own)])
+    related = [*places[in_same_group].tolist(), *copy[np.isin(joined, own)].tolist()]
+    found = scores.con.execute("SELECT clip_id FROM clips WHERE place IN (SELECT unnest(?::BIGINT[]))", [related])
+    return [clip_id for (clip_id,) in found.fetchall()]
+
+
 def _copies_of_joined_parts(scores: ScoreTable) -> np.ndarray:
     """Places (2, N) of uncorrected clips and of the joined clips that have their footage in a later part."""
     pairs: list[tuple[int, int]] = []
@@ -79,13 +91,20 @@ def _groups(scores: ScoreTable) -> tuple[np.ndarray, np.ndarray]:
 
 
 def _candidates(scores: ScoreTable) -> np.ndarray:
-    """Places (2, N) of clips and of their nearest ones."""
+    """Places (2, N) of clips and of their nearest ones, which are as long as they are stored.
+
+    A joined clip has the fingerprint of its first part, so its length says nothing.
+    """
     found = scores.con.execute(
-        f"""SELECT a.place AS copy, b.place AS nearest FROM clips a JOIN clips b ON a.nearest_clip = b.clip_id
+        f"""WITH stored AS (
+            SELECT place, clip_id, source_id, nearest_clip, near_duplicate, fingerprint_model,
+            coalesce((correction ->> 'stored_s')::DOUBLE, duration_s) AS stored_s,
+            coalesce(json_array_length(correction, 'parts') > 1, false) AS is_joined FROM clips
+        )
+        SELECT a.place AS copy, b.place AS nearest FROM stored a JOIN stored b ON a.nearest_clip = b.clip_id
         WHERE a.near_duplicate >= {COPY}::FLOAT AND a.source_id != b.source_id
         AND a.fingerprint_model = b.fingerprint_model
-        AND (abs(a.duration_s - b.duration_s) <= {_SAME_LENGTH_S}
-            OR coalesce(a.correction, b.correction) IS NOT NULL)"""
+        AND (abs(a.stored_s - b.stored_s) <= {_SAME_LENGTH_S} OR a.is_joined OR b.is_joined)"""
     ).fetchnumpy()
     return np.array([found["copy"], found["nearest"]], np.int64)
 

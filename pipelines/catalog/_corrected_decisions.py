@@ -1,4 +1,4 @@
-"""Saved decisions after a correction: the corrected clips are judged again, and no other clip changes its verdict."""
+"""Saved decisions after a correction: the corrected clips and their copies are judged again, and no others."""
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -9,7 +9,9 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import BY_HAND
 from curation.decisions import decide as decisions
+from curation.decisions.copies import copies_of
 from curation.decisions.rules import RulesError
+from curation.decisions.sampling_rules import COPIES
 from pipelines.catalog.decide import DatasetError, bounds_of, decided_rows, names, read_decision, read_rows, store
 from pipelines.catalog.snapshot import Snapshot
 
@@ -37,8 +39,11 @@ def _judge(snapshot: Snapshot, record: dict[str, Any], clip_ids: pa.Array) -> No
     saved, bounds = read_rows(dataset, record["name"]), bounds_of(scores, record)
     schema, batches = decided_rows(scores, bounds)
     now = pa.Table.from_batches(batches, schema).cast(saved.schema)
-    is_corrected = pc.field("clip_id").isin(clip_ids)
-    rows = pa.concat_tables([saved.filter(~is_corrected), now.filter(is_corrected)]).sort_by("clip_id")
+    is_affected = pc.field("clip_id").isin(clip_ids)
+    if COPIES in record["rules"]:
+        copies = pa.array(copies_of(scores, clip_ids.to_pylist()), pa.string())
+        is_affected |= pc.field("clip_id").isin(copies.filter(pc.is_in(copies, saved["clip_id"].combine_chunks())))
+    rows = pa.concat_tables([saved.filter(~is_affected), now.filter(is_affected)]).sort_by("clip_id")
     if rows.equals(now):
         record = {"name": record["name"]} | decisions.summary(scores, bounds)
     else:  # it is outdated for other clips, and stays so

@@ -8,6 +8,7 @@ import clipmill
 from curation.clips.correction import Footage
 from pipelines.catalog.corrected_rows import JOINED
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import read_rows
 from pipelines.catalog.edits import FOOTAGE, Edits
 from tests.pipelines.catalog.copied import CLIPS, copied_dataset
 from tests.synthetic import make_dataset
@@ -65,3 +66,16 @@ def test_copies_of_the_later_part_of_a_joined_clip_stay_dropped(tmp_path):
     clips = clipmill.open(tmp_path)
     assert dropped(clips.filter(BEST)) == {"best", "small", "compressed"}
     assert "small" not in dropped(clips.where("caption!=another take", "caption!=compressed").filter(BEST))
+
+
+def test_a_correction_and_its_undo_change_which_copy_a_saved_decision_keeps(clips):
+    def saved():
+        rows = read_rows(clips.dataset, "default").to_pylist()
+        return {captions[row["clip_id"]] for row in rows if not row["keep"]}
+
+    captions = {clip.clip_id: clip.caption for clip in clips}
+    clips.decide(BEST, "default")
+    clips.crop_clip(clips.where("caption=small")[0].clip_id, (0, 0, 0.5, 1))
+    assert saved() == {"best", "compressed"}
+    clips.undo_edit()
+    assert saved() == {"small", "compressed"}
