@@ -124,6 +124,7 @@ def test_every_panel_of_the_dashboard_finds_a_jobs_numbers(
             release.touch()
 
     unseen = [each for expressions in panels.values() for each in expressions if NO_GPU not in each]
+    unseen.append('sum(ray_clipmill_sources_total{dataset="measured"}) == 7')  # an earlier report counts only some
     end = Metrics.__exit__
 
     def end_once_all_is_seen(metrics: Metrics, *why: Any) -> None:
