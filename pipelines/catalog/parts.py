@@ -1,0 +1,112 @@
+"""A dataset part by part: each file of `clips/` is one part, and one task.
+
+    for kept in over_parts(count_kept, clip_parts(dataset), threshold, step="counting"):
+        ...
+
+A part has whole rows, but not always whole videos: the last video of a file may continue in the next one.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from curation.dataset.extra_columns import conformed, with_free_names
+from curation.decisions.score_columns import THREADS
+from curation.decisions.score_table import SchemaError, check_version
+from pipelines.catalog.corrected_rows import CorrectedRows
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.edits import Edits
+from workers.tasks import each
+
+SMALL_FILES = 8
+"""A dataset with up to so many files of `clips/`, a million clips, is handled in one piece."""
+
+_T = TypeVar("_T")
+Show = Callable[[str, int, int], None]
+"""Is told a step, how many of its parts are done, and how many there are."""
+_show: ContextVar[Show] = ContextVar("show", default=lambda step, done, parts: None)
+
+
+@dataclass(frozen=True)
+class ClipPart:
+    """One file of `clips/`. It holds no rows, so it can be sent to a task.
+
+    Attributes:
+        root: of the dataset.
+        schema: of all clips of the dataset.
+        corrections: the dataset's, if they change this part.
+    """
+
+    root: str
+    name: str
+    schema: pa.Schema
+    corrections: CorrectedRows | None = None
+
+    def read(self, columns: Sequence[str]) -> pa.Table:
+        """These columns, with the corrections applied. Nothing else is read, also on a store. Raises SchemaError."""
+        names = dict.fromkeys([*columns, "clip_id"] if self.corrections else columns)
+        storage, wanted = Dataset(self.root).storage, pa.schema(map(self.schema.field, names), self.schema.metadata)
+        path = storage.path(f"clips/{self.name}")
+        with pa.OSFile(path) if storage.is_local else storage.fs.open(path, "rb", cache_type="none") as stream:
+            try:
+                table = _read(pq.ParquetFile(stream), wanted, path)
+            except pa.ArrowInvalid as error:
+                raise SchemaError(f"{storage.url(f'clips/{self.name}')} cannot be read ({error})") from None
+        return self.corrections.applied(table).select(list(dict.fromkeys(columns))) if self.corrections else table
+
+
+def _read(file: pq.ParquetFile, wanted: pa.Schema, path: str) -> pa.Table:
+    written = file.schema_arrow
+    check_version(written.metadata, path)
+    stored = dict(zip(with_free_names(written).names, written.names, strict=True))
+    there = [name for name in wanted.names if name in stored]
+    table = file.read([stored[name] for name in there], use_threads=False)
+    return conformed(table.rename_columns(there) if there else table, wanted)
+
+
+def is_large(dataset: Dataset) -> bool:
+    """Whether the dataset is handled part by part. One that a job is adding to has no parts yet."""
+    clips, sources = dataset.part_files("clips"), dataset.part_files("sources")
+    is_compacted = all(name.removeprefix("part-").removesuffix(".parquet").isdigit() for name in [*clips, *sources])
+    return is_compacted and len(clips) > SMALL_FILES
+
+
+def clip_parts(dataset: Dataset, edits: Edits | None = None) -> list[ClipPart]:
+    """The parts of a compacted dataset, in order."""
+    schema = dataset.clip_schema()
+    parts = [ClipPart(dataset.storage.uri, name, schema) for name in dataset.part_files("clips")]
+    if not (corrections := CorrectedRows(dataset, edits)):
+        return parts
+    changed = over_parts(_is_corrected, parts, corrections, step="finding corrected clips")
+    return [replace(part, corrections=corrections) if yes else part for part, yes in zip(parts, changed, strict=True)]
+
+
+def _is_corrected(part: ClipPart, corrections: CorrectedRows) -> bool:
+    return corrections.changes(part.read(["clip_id"])["clip_id"])
+
+
+def over_parts(function: Callable[..., _T], parts: Sequence[Any], *arguments: Any, step: str) -> Iterator[_T]:
+    """`function(part, *arguments)` for each part, in order: as Ray tasks where there is a cluster, else in threads.
+
+    `step` names the work for `showing`.
+    """
+    show = _show.get()
+    show(step, 0, len(parts))
+    for done, result in enumerate(each(function, ((part, *arguments) for part in parts), local_threads=THREADS), 1):
+        show(step, done, len(parts))
+        yield result
+
+
+@contextmanager
+def showing(show: Show) -> Iterator[None]:
+    """In this block, `over_parts` reports its progress."""
+    token = _show.set(show)
+    try:
+        yield
+    finally:
+        _show.reset(token)
