@@ -126,13 +126,24 @@ def validate_command(config: str, ranks: int, memory_gib: float | None) -> None:
 
 @train.command("index")
 @click.argument("shards", nargs=-1, required=True)
-def index_command(shards: tuple[str, ...]) -> None:
-    """Index SHARDS from another tool or an older export, so that training starts without reading them."""
+@click.option("--summary", is_flag=True, help="Keep the indexes, and only write the summary of each folder.")
+def index_command(shards: tuple[str, ...], summary: bool) -> None:
+    """Index SHARDS from another tool or an older export, so that training starts without reading them.
+
+    Many shards also get a summary, so that training starts without reading their indexes.
+    """
+    from curation.dataset.shard_summary import FROM_SHARDS
     from model.data.shards import find_shards, reindex
+    from model.data.table import write_summaries
 
     def act() -> None:
-        for url in find_shards(shards):
+        urls = find_shards(shards)
+        for url in () if summary else urls:
             click.echo(f"{url}: {reindex(url)} samples")
+        if summary or len(urls) >= FROM_SHARDS:
+            click.echo(f"summarizing {len(urls)} shards")
+            for url, count in write_summaries(urls):
+                click.echo(f"{url}: {count} shards")
 
     _explained(act)
 

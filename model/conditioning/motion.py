@@ -9,8 +9,8 @@ bucket is as common as every other. Without a data set, DEFAULT is used.
 """
 
 import math
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
 BUCKETS = 256
@@ -83,19 +83,25 @@ class MotionBuckets:
             ValueError: fewer than two different finite scores.
         """
         values = sorted(value for value in map(float, scores) if math.isfinite(value))
-        pairs: dict[float, list[float]] = {}
-        for i in range(knots):
-            q = i / (knots - 1)
-            at = q * (len(values) - 1) if values else 0.0
+        quantiles = []
+        for i in range(knots if values else 0):
+            at = i / (knots - 1) * (len(values) - 1)
             low = int(at)
-            if values:
-                high = min(low + 1, len(values) - 1)
-                pairs.setdefault(values[low] + (at - low) * (values[high] - values[low]), []).append(q * (BUCKETS - 1))
+            high = min(low + 1, len(values) - 1)
+            quantiles.append(values[low] + (at - low) * (values[high] - values[low]))
+        return replace(cls.of_quantiles(len(values), quantiles), score=score, unit=unit)
+
+    @classmethod
+    def of_quantiles(cls, count: int, quantiles: Sequence[float]) -> "MotionBuckets":
+        """`fit`, given the equally spaced quantiles of `count` scores."""
+        pairs: dict[float, list[float]] = {}
+        for i, value in enumerate(quantiles):
+            pairs.setdefault(value, []).append(i / (len(quantiles) - 1) * (BUCKETS - 1))
         if len(pairs) < 2:
-            raise ValueError(f"a motion map needs two different finite scores; got {len(values)} finite scores")
+            raise ValueError(f"a motion map needs two different finite scores; got {count} finite scores")
         keys = sorted(pairs)
         buckets = [sum(pairs[key]) / len(pairs[key]) for key in keys]
-        return cls(tuple(keys), tuple(buckets), score=score, unit=unit, fitted_on=len(values))
+        return cls(tuple(keys), tuple(buckets), fitted_on=count)
 
     def to_json(self) -> dict[str, Any]:
         """As it is stored in clipmill.json."""

@@ -9,20 +9,24 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-import pyarrow.compute as pc
+import numpy as np
 
-from model.data.selection import SampleTable
 from model.data.shards import CAPTION_COLUMNS
+from model.data.table import SampleTable
 
 
 def unnamed(table: SampleTable, weights: Mapping[str, float]) -> dict[str, int]:
     """How many clips have a caption of each kind that is not in `weights` and is therefore never drawn. A clip that has
     none of the kinds with a weight gives its others (`ClipDataset`), and does not count."""
-    found = Counter[str]()
-    for each in pc.value_counts(pc.binary_join(table.table["captions"], " ")).to_pylist():
-        there = (each["values"] or "").split()
+    clips, found = Counter[str](), Counter[str]()
+    for _, block in table.blocks(["labels"]):
+        values, codes = block.groups["labels"]
+        for captions, count in zip(values["captions"].to_pylist(), np.bincount(codes).tolist(), strict=False):
+            clips[captions or ""] += count
+    for captions, count in (+clips).items():
+        there = captions.split()
         if any(weights.get(kind) for kind in there):
-            found.update({kind: each["counts"] for kind in there if kind in CAPTION_COLUMNS and kind not in weights})
+            found.update({kind: count for kind in there if kind in CAPTION_COLUMNS and kind not in weights})
     return {kind: found[kind] for kind in CAPTION_COLUMNS if kind in found}
 
 

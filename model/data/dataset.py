@@ -17,8 +17,8 @@ from model.data.latents import read_latents
 from model.data.order import Batch, BatchPlan
 from model.data.randomness import Purpose, Streams
 from model.data.sample import TrainingSample
-from model.data.selection import SampleTable
 from model.data.shards import CAPTION_COLUMNS, MEDIA, SampleError, read_member
+from model.data.table import SampleTable
 
 _MAX_REPLACEMENTS = 8
 
@@ -95,7 +95,7 @@ class ClipDataset(Dataset[TrainingSample]):
             ShardError: its shard is not what was indexed.
         """
         row: dict[str, Any] = source.table.row(number)
-        url, key, bucket = source.table.urls[int(source.table.shard[number])], row["key"], source.bucket
+        url, key, bucket = source.table.urls[source.table.shard_of(number)], row["key"], source.bucket
         data = _member(url, row, "media", row["media"])
         crop = self.streams.draws(Purpose.CROP, ordinal) if self._random_crop else None
         sample = TrainingSample(

@@ -11,7 +11,7 @@ order permuted per cycle. So the number of batches a bucket has given before any
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -26,30 +26,52 @@ class EpochOrder:
     """Endless stream over the samples of one bucket.
 
     Args:
-        samples: numbers of the samples, any int64, (N,), grouped by shard.
-        shards: the shard of each sample, (N,), non-decreasing.
+        counts: the bucket's samples in each shard, (shards,).
+        members: the numbers of its samples in these shards, one shard after the other. Asked for a window at a time.
         window_shards: how many shards are mixed with each other.
         stream: tells buckets of the same run apart.
     """
 
     def __init__(
-        self, samples: np.ndarray, shards: np.ndarray, streams: Streams, *, window_shards: int = 16, stream: int = 0
+        self,
+        counts: np.ndarray,
+        members: Callable[[Sequence[int]], np.ndarray],
+        streams: Streams,
+        *,
+        window_shards: int = 16,
+        stream: int = 0,
     ) -> None:
-        if len(samples) == 0:
+        self._shards = np.flatnonzero(counts)
+        self._counts, self._length = counts[self._shards], int(counts.sum())
+        if not self._length:
             raise ValueError("an order over no samples")
-        self.samples, self._streams, self._stream = samples, streams, stream
+        self.members, self._streams, self._stream = members, streams, stream
         self._window_shards = max(1, window_shards)
-        starts = np.flatnonzero(np.r_[True, shards[1:] != shards[:-1]])
-        self._starts, self._counts = starts, np.diff(np.r_[starts, len(samples)])
         self._windows = lru_cache(maxsize=4)(self._window)
         self._epochs = lru_cache(maxsize=2)(self._epoch)
 
+    @classmethod
+    def over(
+        cls, samples: np.ndarray, shards: np.ndarray, streams: Streams, *, window_shards: int = 16, stream: int = 0
+    ) -> EpochOrder:
+        """Of samples that are all known: their numbers, any int64, and the shard of each, non-decreasing; (N,)."""
+
+        def members(chosen: Sequence[int]) -> np.ndarray:
+            return np.concatenate([samples[slice(*np.searchsorted(shards, [each, each + 1]))] for each in chosen])
+
+        return cls(np.bincount(shards), members, streams, window_shards=window_shards, stream=stream)
+
+    @property
+    def samples(self) -> np.ndarray:
+        """All samples, by shard. This reads the index of each."""
+        return self.members(self._shards.tolist())
+
     def __len__(self) -> int:
-        return len(self.samples)
+        return self._length
 
     def __getitem__(self, position: int) -> int:
         """The sample at a position of the endless stream; position // len(self) is the epoch."""
-        epoch, inside = divmod(position, len(self.samples))
+        epoch, inside = divmod(position, self._length)
         _, ends = self._epochs(epoch)
         window = int(np.searchsorted(ends, inside, side="right"))
         first = int(ends[window - 1]) if window else 0
@@ -57,7 +79,7 @@ class EpochOrder:
 
     def _epoch(self, epoch: int) -> tuple[np.ndarray, np.ndarray]:
         """(order of the shards, end of each window in samples)."""
-        order = self._streams.permutation(Purpose.SHARD_ORDER, len(self._starts), epoch, self._stream)
+        order = self._streams.permutation(Purpose.SHARD_ORDER, len(self._shards), epoch, self._stream)
         ends = np.cumsum(self._counts[order])
         last = np.arange(self._window_shards, len(order) + self._window_shards, self._window_shards)
         return order, ends[np.minimum(last, len(order)) - 1]
@@ -65,7 +87,7 @@ class EpochOrder:
     def _window(self, epoch: int, window: int) -> np.ndarray:
         order, _ = self._epochs(epoch)
         shards = order[window * self._window_shards : (window + 1) * self._window_shards]
-        samples = np.concatenate([self.samples[self._starts[s] : self._starts[s] + self._counts[s]] for s in shards])
+        samples = self.members(self._shards[shards].tolist())
         place = (epoch << 24) + window
         return samples[self._streams.permutation(Purpose.SAMPLE_ORDER, len(samples), place, self._stream)]
 

@@ -27,8 +27,11 @@ from typing import Any
 import fsspec
 import pyarrow as pa
 import pyarrow.parquet as pq
+from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.shard_summary import CAPTION_COLUMNS as CAPTION_COLUMNS
+from curation.dataset.shard_summary import facts_of_export, roles
 from model.data.strict_tar import strict_tar
 
 MEDIA = {
@@ -62,9 +65,6 @@ SCHEMA = pa.schema(
     ]
 )  # fmt: skip
 
-# The names a caption goes by in a sample's json, by role (design section 4).
-CAPTION_COLUMNS = {role: f"caption_{role}" for role in ("spatial", "temporal", "merged", "short", "long", "source")}
-
 
 class DataError(Exception):
     """The data cannot be used as asked: the message names the shard or sample and the way out."""
@@ -97,10 +97,10 @@ def find_shards(urls: Iterable[str]) -> list[str]:
     for url in urls:
         try:
             fs, path = fsspec.core.url_to_fs(url)
-            if any(c in path for c in "*?["):
-                paths = fs.glob(path)
+            if _is_glob(path):
+                paths = _glob(fs, path)
             elif fs.isdir(path):
-                paths = fs.glob(path.rstrip("/") + "/*.tar") or fs.glob(path.rstrip("/") + "/train/*.tar")
+                paths = _glob(fs, path.rstrip("/") + "/*.tar") or _glob(fs, path.rstrip("/") + "/train/*.tar")
             else:
                 paths = [path] if fs.exists(path) else []
         except Exception as error:  # of whichever store it is: no credentials, no such protocol, its package missing
@@ -109,9 +109,20 @@ def find_shards(urls: Iterable[str]) -> list[str]:
             raise ShardError(
                 f"{url}: no shard there. Name a .tar, a folder of .tar files or a glob: what `clipmill export` writes"
             )
-        local = "file" in (fs.protocol if isinstance(fs.protocol, tuple) else (fs.protocol,))
-        found += [os.path.abspath(p) if local else fs.unstrip_protocol(p) for p in paths]
+        found += map(os.path.abspath if isinstance(fs, LocalFileSystem) else fs.unstrip_protocol, paths)
     return sorted(set(found))
+
+
+def _is_glob(path: str) -> bool:
+    return any(c in path for c in "*?[")
+
+
+def _glob(fs: fsspec.AbstractFileSystem, pattern: str) -> list[str]:
+    """fsspec asks for the details of every local file, which takes seconds with 100,000 shards."""
+    folder = pattern.removesuffix("/*.tar")
+    if isinstance(fs, LocalFileSystem) and not _is_glob(folder) and os.path.isdir(folder):
+        return [f"{folder}/{name}" for name in os.listdir(folder) if name.endswith(".tar")]
+    return list(fs.glob(pattern))
 
 
 def open_shard(url: str) -> Shard:
@@ -128,7 +139,7 @@ def open_shard(url: str) -> Shard:
         if not fs.exists(path):
             continue
         try:
-            table = pq.read_table(arrow_file(fs.cat_file(path)))
+            table = pq.ParquetFile(arrow_file(fs.cat_file(path))).read(use_threads=False)
         except pa.ArrowInvalid as error:
             raise ShardError(f"{index}: not a readable index ({error}); delete it to have it made again") from error
         try:
@@ -153,27 +164,27 @@ def _export_index(url: str, table: pa.Table) -> tuple[int, Callable[[], pa.Table
     """The same of the index that `clipmill export` writes. Early ones lack what stages filter on: then each sample's
     json is read."""
     size = int(json.loads(table.schema.metadata[b"clipmill_shard"])["filesize"])
-    complete = "captions" in table.column_names
+    members = {
+        f"{kind}_{what}": table[f"{member}_{what}"]
+        for kind, member in (("media", "mp4"), ("json", "json"), ("txt", "txt"))
+        for what in ("offset", "size", "crc32")
+        if what != "crc32" or f"{member}_crc32" in table.column_names  # exports of early versions have none
+    }
 
-    def row_of(each: dict[str, Any]) -> dict[str, Any]:
-        row: dict[str, Any] = {"key": each["clip_id"], "media": "mp4", "captions": []}
-        for kind, member in (("media", "mp4"), ("json", "json"), ("txt", "txt")):
-            row |= {f"{kind}_{what}": each[f"{member}_{what}"] for what in ("offset", "size")}
-            row[f"{kind}_crc32"] = each.get(f"{member}_crc32")  # exports of early versions have none
-        if complete:
-            row |= {name: each.get(key) for name, key in _FACTS.items()}
-            row["captions"] = _roles(each["captions"])
-        else:
-            facts = read_member(url, f"{row['key']}.json", row["json_offset"], row["json_size"], row["json_crc32"])
-            row |= _facts(facts, f"{url}: {row['key']}.json")
-        if row["txt_size"] and not row["captions"]:
-            row["captions"] = ["text"]
-        return row
+    def with_json(row: dict[str, Any]) -> dict[str, Any]:
+        name = f"{row['key']}.json"
+        text = read_member(url, name, row["json_offset"], row["json_size"], row.get("json_crc32"))
+        return row | {"media": "mp4", "captions": ["text"] if row["txt_size"] else []} | _facts(text, f"{url}: {name}")
 
     def make() -> pa.Table:
+        if "captions" in table.column_names:
+            facts = facts_of_export(table)
+            columns = dict(zip(facts.column_names, facts.columns, strict=True)) | members
+            return pa.table([columns.get(name, pa.nulls(len(table))) for name in SCHEMA.names], schema=SCHEMA)
         with ThreadPoolExecutor(_REQUESTS_AT_ONCE) as pool:
-            apply: Any = pool.map if "://" in url and not complete else map
-            return pa.Table.from_pylist(list(apply(row_of, table.to_pylist())), schema=SCHEMA)
+            apply: Any = pool.map if "://" in url else map
+            rows = pa.table({"key": table["clip_id"]} | members).to_pylist()
+            return pa.Table.from_pylist(list(apply(with_json, rows)), schema=SCHEMA)
 
     return size, make
 
@@ -263,13 +274,8 @@ def _facts(text: bytes, where: str) -> dict[str, Any]:
             pa.scalar(facts[name], SCHEMA.field(name).type)
         except (pa.ArrowException, ValueError, TypeError, OverflowError) as error:
             raise ShardError(f"{where}: {key} {facts[name]!r}: no {SCHEMA.field(name).type}") from error
-    captions = _roles([key for key, value in meta.items() if value])
+    captions = roles([key for key, value in meta.items() if value])
     return facts | ({"captions": captions} if captions else {})
-
-
-def _roles(keys: list[str]) -> list[str]:
-    """The captions to draw from, given a sample's keys that hold text. An edit is its .txt and replaces all others."""
-    return ["text"] if "caption_edited" in keys else [role for role, key in CAPTION_COLUMNS.items() if key in keys]
 
 
 def _compression(url: str) -> str | None:

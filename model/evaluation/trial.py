@@ -27,8 +27,9 @@ import torch
 from curation.machine import cpu_count
 from model.data.loader import load_batches
 from model.data.sample import TrainingSample
-from model.data.selection import SampleTable, select
+from model.data.selection import select
 from model.data.shards import SampleError
+from model.data.table import SampleTable
 from model.evaluation._video_flaws import find_flaws, flawed_fractions, motion_distance
 from model.evaluation.distance import set_distance
 from model.evaluation.errors import EvaluationError

@@ -23,8 +23,8 @@ from model.conditioning.latents import Autoencoder
 from model.data.buckets import Bucket
 from model.data.latents import pack_latents, posterior
 from model.data.sample import TrainingSample
-from model.data.selection import SampleTable
 from model.data.shards import DataError, SampleError, Shard, read_member, scan_tar, write_index
+from model.data.table import SampleTable
 from model.network._device import default_device
 from model.training.config import StageConfig, TrainConfig
 from model.training.config_file import ConfigError
@@ -54,36 +54,35 @@ def precompute(config: TrainConfig, stage_name: str | None, output: str, *, rank
         model.autoencoder.to(device)
     data = stage_data(config.data, stage, seed=config.seed, size_multiple=model.size_multiple)
     # Joint training has sources of single images too: they are the first frames of what is encoded here.
-    source_of = {
-        int(sample): source
-        for source, order in zip(data.dataset.sources, data.dataset.plan.orders, strict=True)
-        if source.bucket.frames == stage.frames and source.table is data.table
-        for sample in order.samples
-    }
-    members = np.array(sorted(source_of), dtype=np.int64)
-    _refuse_latents(data.table, members)
+    sources = [each for each in data.dataset.sources if each.bucket.frames == stage.frames]
+    counts = data.selection.counts
+    source_of_size = dict(zip(np.flatnonzero(counts.any(axis=0)).tolist(), sources, strict=True))
+    _refuse_latents(data.table)
     folder = Path(output)
     folder.mkdir(parents=True, exist_ok=True)
     _claim(folder, config, stage, data, model.autoencoder.kind)
-    shards = data.table.shard[members]
     made, skipped, failed = 0, 0, 0
-    for number in np.unique(shards)[rank::world]:
+    for number in np.flatnonzero(counts.any(axis=1))[rank::world].tolist():
         final = folder / f"{number:06d}.tar"
         if final.exists():
             skipped += 1
             continue
+        source_of = {
+            int(sample): source
+            for size, source in source_of_size.items()
+            for sample in data.selection.members([number], size)
+        }
         with _partial(final) as partial:
             with tarfile.open(partial, "w") as tar:  # pax, which has room for keys of any length
-                for sample in members[shards == number]:
-                    source = source_of[int(sample)]
+                for sample, source in sorted(source_of.items()):
                     try:
                         # The draws of a sample are those of its number: the same crop and frames in every run.
-                        read = data.dataset.read(source, int(sample), int(sample))
+                        read = data.dataset.read(source, sample, sample)
                     except SampleError as error:
                         log.warning("left out: %s", error)
                         failed += 1
                         continue
-                    meta = _meta(data, int(sample), read, source.bucket)
+                    meta = _meta(data, sample, read, source.bucket)
                     _add(tar, read, _encoded(read, model.autoencoder, device, config), meta)
                     made += 1
                 empty = not tar.getmembers()
@@ -105,21 +104,24 @@ def _partial(final: Path) -> Iterator[Path]:
         path.unlink(missing_ok=True)
 
 
-def _refuse_latents(table: SampleTable, members: np.ndarray) -> None:
+def _refuse_latents(table: SampleTable) -> None:
     """There is nothing to encode in them. Raises DataError."""
-    found = members[table.among("media", ["latents"])[members]]
-    if len(found):
-        shard = table.urls[int(table.shard[found[0]])]
-        raise DataError(f"{shard}: holds latents already; set data.shards to the shards of clips they were made of")
+    for shards, block in table.blocks(["length"]):
+        values, codes = block.groups["length"]
+        found = np.repeat(shards, block.shards["samples"].to_numpy())[(values["media"].to_numpy() == "latents")[codes]]
+        if len(found):
+            shard = table.urls[found[0]]
+            raise DataError(f"{shard}: holds latents already; set data.shards to the shards of clips they were made of")
 
 
 def _claim(folder: Path, config: TrainConfig, stage: StageConfig, data: StageData, autoencoder: str) -> None:
     """Note what the latents are made of; refuse to add others to them."""
     keys = ("name", "task", "frames", "height", "width", "fps", "crop", "aspect_buckets", "camera")
     made_of = {key: getattr(stage, key) for key in keys}
-    made_of |= {"seed": config.seed, "autoencoder": autoencoder, "data": data.fingerprint}
-    text = json.dumps(made_of, indent=1) + "\n"
     note = folder / "latents.json"
+    fingerprint = data.fingerprint_like(json.loads(note.read_text()).get("data")) if note.exists() else data.fingerprint
+    made_of |= {"seed": config.seed, "autoencoder": autoencoder, "data": fingerprint}
+    text = json.dumps(made_of, indent=1) + "\n"
     if note.exists() and note.read_text() != text:
         then, now = json.loads(note.read_text()), json.loads(text)
         differ = ", ".join(f"{k} {then.get(k)} then, {now[k]} now" for k in now if then.get(k) != now[k])
@@ -141,7 +143,7 @@ def _meta(data: StageData, number: int, sample: TrainingSample, bucket: Bucket) 
     row: dict[str, object] = data.table.row(number)
     meta: dict[str, object] = {}
     if row["json_offset"] is not None:
-        url = data.table.urls[int(data.table.shard[number])]
+        url = data.table.urls[data.table.shard_of(number)]
         text = read_member(url, f"{row['key']}.json", row["json_offset"], row["json_size"], row["json_crc32"])  # type: ignore[arg-type]
         meta = json.loads(text)
     return meta | {

@@ -127,7 +127,8 @@ def is_done(config: TrainConfig, number: int) -> bool:
     if not steps:
         return finished  # the checkpoints were deleted: the result is all there is to know
     manifest = read_manifest(folder / "checkpoints", steps[-1])
-    compare_settings(manifest, run_settings(config, stage, data_fingerprint(config.data, stage)), folder)
+    fingerprint = data_fingerprint(config.data, stage, manifest.settings.get("data"))
+    compare_settings(manifest, run_settings(config, stage, fingerprint), folder)
     if manifest.step > stage.steps:
         raise CheckpointProblem(
             f"{folder} was trained for {manifest.step} steps, {stage.steps} are asked: choose another `output`"
@@ -214,7 +215,7 @@ def checked_data(config: TrainConfig, stage: StageConfig, model: VideoModel) -> 
     try:
         data = stage_data(config.data, stage, seed=config.seed, size_multiple=model.size_multiple)
         if config.saving.validate_every:
-            validation_clips(config.data, stage, data.table)
+            validation_clips(config.data, stage, data.selection)
     except ValueError as error:
         raise ConfigError(f"stage {stage.name}: {error}") from error
     except DataError as error:

@@ -312,7 +312,8 @@ class StageTrainer:
             return
         step = steps[-1] if step is None else step
         manifest = read_manifest(self.checkpoints.folder, step)
-        compare_settings(manifest, self.settings(), self.checkpoints.folder)
+        fingerprint = self.data.fingerprint_like(manifest.settings.get("data"))
+        compare_settings(manifest, self.settings() | {"data": fingerprint}, self.checkpoints.folder)
         state = self.state(self.checkpoints.names(step))
         with torch.no_grad():
             self.checkpoints.load(step, {name: value.detach() for name, value in state.items()})

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import hashlib
 import logging
-from dataclasses import dataclass, replace
-
-import numpy as np
+from dataclasses import dataclass
+from functools import partial
 
 from model.conditioning.motion import DEFAULT, MotionBuckets
-from model.data.buckets import sizes
+from model.data.buckets import Bucket, sizes
 from model.data.captions import advice
 from model.data.dataset import ClipDataset, Source
 from model.data.order import BatchPlan, EpochOrder
 from model.data.randomness import Streams
-from model.data.selection import SampleTable, Wanted, by_bucket, select
+from model.data.selection import Selection, Wanted, select
+from model.data.table import SampleTable
 from model.training.config import DataConfig, StageConfig
 
 log = logging.getLogger("clipmill.train")
@@ -27,9 +26,15 @@ class StageData:
     dataset: ClipDataset
     table: SampleTable
     streams: Streams
+    selection: Selection  # of `table`
+    pictures: SampleTable  # where the single images of joint training come from; may be `table`
     fingerprint: str
     summary: str
     advice: str = ""  # about captions that it leaves out
+
+    def fingerprint_like(self, stored: str | None) -> str:
+        """The fingerprint to compare a stored one with, see `SampleTable.fingerprint`."""
+        return self.fingerprint if stored == self.fingerprint else _fingerprint(self.table, self.pictures, stored)
 
 
 def stage_data(data: DataConfig, stage: StageConfig, *, seed: int, size_multiple: int) -> StageData:
@@ -46,26 +51,24 @@ def stage_data(data: DataConfig, stage: StageConfig, *, seed: int, size_multiple
     table, pictures = _tables(data, stage)
     choices = sizes(stage.height, stage.width, size_multiple, by_aspect=stage.aspect_buckets)
     wanted = wanted_of(stage)
-    selection = select(table, wanted)
-    groups = [(table, bucket, members) for bucket, members in by_bucket(table, selection, stage.frames, choices)]
-    weights = [float(len(members)) for _, _, members in groups]
+    selection = select(table, wanted, sizes=choices)
+    groups = _buckets(selection, stage.frames)
+    weights = [float(each.counts[:, size].sum()) for each, size, _ in groups]
     summary = str(selection)
-    if stage.frames == 1:
-        groups = [(t, replace(b, image=True), m) for t, b, m in groups]
-    elif stage.image_share:
-        images = select(pictures, wanted, image=True)
-        extra = [(pictures, bucket, m) for bucket, m in by_bucket(pictures, images, 1, choices, image=True)]
+    if stage.frames > 1 and stage.image_share:
+        images = select(pictures, wanted, image=True, sizes=choices)
+        extra = _buckets(images, 1)
         share = stage.image_share / (1 - stage.image_share) * sum(weights)
-        count = sum(len(m) for _, _, m in extra)
-        weights += [share * len(m) / count for _, _, m in extra]
+        weights += [share * int(images.counts[:, size].sum()) / len(images) for _, size, _ in extra]
         groups += extra
         summary += f" and {images} as images"
+    window = data.window_shards
     orders = [
-        EpochOrder(m, t.shard[m], streams, window_shards=data.window_shards, stream=i)
-        for i, (t, _, m) in enumerate(groups)
+        EpochOrder(each.counts[:, size], partial(each.members, size=size), streams, window_shards=window, stream=i)
+        for i, (each, size, _) in enumerate(groups)
     ]
     dataset = ClipDataset(
-        [Source(bucket, t) for t, bucket, _ in groups],
+        [Source(bucket, each.table) for each, _, bucket in groups],
         BatchPlan(orders, stage.global_batch, streams, weights),
         streams,
         rates_fps=stage.fps,
@@ -75,9 +78,19 @@ def stage_data(data: DataConfig, stage: StageConfig, *, seed: int, size_multiple
         whole_clips=wanted.whole,
     )
     if len(groups) > 1:
-        summary += " in shapes " + ", ".join(f"{b} ({len(m)})" for _, b, m in groups)
+        shapes = (f"{source.bucket} ({len(order)})" for source, order in zip(dataset.sources, orders, strict=True))
+        summary += " in shapes " + ", ".join(shapes)
     told = advice(table, stage.caption_weights) if wanted.caption else ""
-    return StageData(dataset, table, streams, _fingerprint(table, pictures), summary, told)
+    return StageData(dataset, table, streams, selection, pictures, _fingerprint(table, pictures), summary, told)
+
+
+def _buckets(selection: Selection, frames: int) -> list[tuple[Selection, int, Bucket]]:
+    """The buckets that have samples, each with the number of its size."""
+    return [
+        (selection, size, Bucket(frames, height, width, image=frames == 1))
+        for size, (height, width) in enumerate(selection.sizes)
+        if selection.counts[:, size].any()
+    ]
 
 
 def wanted_of(stage: StageConfig) -> Wanted:
@@ -99,16 +112,15 @@ def motion_map(data: StageData, known: MotionBuckets | None) -> MotionBuckets:
     equal). It is stored with the model, so that a bucket means when sampling what it meant here."""
     if known is not None:
         return known
-    scores = data.table.numbers("motion")
     try:
-        return MotionBuckets.fit(scores[np.isfinite(scores)].tolist())
+        return MotionBuckets.of_quantiles(*data.table.motion_quantiles())
     except ValueError:
         return DEFAULT
 
 
-def data_fingerprint(data: DataConfig, stage: StageConfig) -> str:
-    """The same as `stage_data`'s. Raises DataError."""
-    return _fingerprint(*_tables(data, stage))
+def data_fingerprint(data: DataConfig, stage: StageConfig, like: str | None = None) -> str:
+    """The same as `StageData.fingerprint_like`. Raises DataError."""
+    return _fingerprint(*_tables(data, stage), like)
 
 
 def _tables(data: DataConfig, stage: StageConfig) -> tuple[SampleTable, SampleTable]:
@@ -120,18 +132,6 @@ def _tables(data: DataConfig, stage: StageConfig) -> tuple[SampleTable, SampleTa
     return table, SampleTable.open(data.images) if apart else table
 
 
-def _fingerprint(table: SampleTable, pictures: SampleTable) -> str:
-    """What the order is over: keys and sizes of all samples, and which of them share a shard (whole shards are
-    permuted, and each gives one file of precomputed latents)."""
-    parts = []
-    for each in [table] if pictures is table else [table, pictures]:
-        digest = hashlib.sha256(repr(np.bincount(each.shard).tolist()).encode())
-        for column in ("key", "media_size"):
-            # Of the list of all values, made in pieces: as a whole it takes 20 GB for 150 million clips.
-            values, size = each.table[column], 1 << 20
-            pieces = (repr(values.slice(at, size).to_pylist())[1:-1] for at in range(0, len(values), size))
-            for i, piece in enumerate(pieces):
-                digest.update(f"{', ' if i else '['}{piece}".encode())
-            digest.update(b"]")
-        parts.append(f"{len(each)} samples in {len(each.urls)} shards, {digest.hexdigest()[:16]}")
-    return " and ".join(parts)
+def _fingerprint(table: SampleTable, pictures: SampleTable, like: str | None = None) -> str:
+    stored = (like or "").partition(" and ")
+    return table.fingerprint(stored[0]) + ("" if pictures is table else f" and {pictures.fingerprint(stored[2])}")

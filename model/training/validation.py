@@ -23,8 +23,9 @@ from model.data._splits import held_out_folders
 from model.data.buckets import nearest_size
 from model.data.dataset import ClipDataset, Source
 from model.data.sample import TrainingSample
-from model.data.selection import SampleTable, select
+from model.data.selection import Selection, select
 from model.data.shards import DataError
+from model.data.table import SampleTable
 from model.tasks.image_to_video import ImageToVideo
 from model.tasks.interpolation import Interpolation
 from model.tasks.orbit import Orbit
@@ -41,9 +42,9 @@ from model.video_io import write_video
 log = logging.getLogger("clipmill.train")
 
 
-def validation_clips(data: DataConfig, stage: StageConfig, trained: SampleTable) -> tuple[SampleTable, np.ndarray]:
-    """The clips that can be sampled, and the table they are in: their own shards, else the validation split of the
-    export, else those that are trained on.
+def validation_clips(data: DataConfig, stage: StageConfig, trained: Selection) -> Selection:
+    """The clips that can be sampled: their own shards, else the validation split of the export, else those that are
+    trained on.
 
     Raises:
         DataError: a shard cannot be used, or no clip suits the stage.
@@ -51,9 +52,8 @@ def validation_clips(data: DataConfig, stage: StageConfig, trained: SampleTable)
     if not data.validation and (held_out := held_out_folders(data.shards)):
         table = SampleTable.open(held_out)
         with suppress(DataError):  # a small split may have no clip for a stage that wants one camera motion
-            return table, select(table, wanted_of(stage)).samples
-    table = SampleTable.open(data.validation) if data.validation else trained
-    return table, select(table, wanted_of(stage)).samples
+            return select(table, wanted_of(stage))
+    return select(SampleTable.open(data.validation), wanted_of(stage)) if data.validation else trained
 
 
 class Validation:
@@ -62,22 +62,23 @@ class Validation:
     def __init__(self, trainer: StageTrainer) -> None:
         self.trainer = trainer
         saving = trainer.config.saving
-        table, chosen = validation_clips(trainer.config.data, trainer.stage, trainer.data.table)
+        chosen = validation_clips(trainer.config.data, trainer.stage, trainer.data.selection)
         ranks = trainer.ranks
-        if table is trainer.data.table and ranks.rank == 0:
+        if chosen is trainer.data.selection and ranks.rank == 0:
             log.warning(
                 "validating on training clips: no held-out clip suits this stage (see the rule validation_split)"
             )
         each = max(1, math.ceil(saving.validation_clips / ranks.world))
         reader: ClipDataset = trainer.data.dataset
         buckets = [source.bucket for source in reader.sources if source.bucket.frames == trainer.stage.frames]
-        width, height = (np.nan_to_num(table.numbers(side)[chosen], nan=1) for side in ("width", "height"))
-        nearest = nearest_size(width, height, [(bucket.height, bucket.width) for bucket in buckets])
+        sizes = [(bucket.height, bucket.width) for bucket in buckets]
 
         def from_(place: int) -> Iterator[tuple[Source, int]]:
             for at in itertools.count(place):
-                i = at % len(chosen)
-                yield Source(buckets[nearest[i]], table), int(chosen[i])
+                sample = chosen[at % len(chosen)]
+                row = chosen.table.row(sample)
+                (nearest,) = nearest_size(np.array([row["width"] or 1]), np.array([row["height"] or 1]), sizes)
+                yield Source(buckets[nearest], chosen.table), sample
 
         # Ordinals of training samples are far below 2**62.
         places = range(ranks.rank * each, (ranks.rank + 1) * each)

@@ -165,8 +165,8 @@ def loader(args: argparse.Namespace) -> dict[str, Any]:
     from model.data.loader import load_batches
     from model.data.order import BatchPlan, EpochOrder
     from model.data.randomness import Purpose, Streams
-    from model.data.selection import SampleTable
     from model.data.shards import read_member
+    from model.data.table import SampleTable
     from tests.model.training.training_shards import make_shards
 
     torch.set_num_threads(1)
@@ -174,7 +174,7 @@ def loader(args: argparse.Namespace) -> dict[str, Any]:
         make_shards(Path(folder), shards=2, clips=4, size=(240, 320), frames=48, rate=24)
         table = SampleTable.open([folder])
         streams, bucket = Streams(0), Bucket(14, 192, 256)
-        plan = BatchPlan([EpochOrder(np.arange(len(table)), table.shard, streams)], 4, streams)
+        plan = BatchPlan([EpochOrder.over(np.arange(len(table)), table.shard, streams)], 4, streams)
         dataset = ClipDataset(
             [Source(bucket, table)],
             plan,

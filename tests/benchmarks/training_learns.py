@@ -33,8 +33,8 @@ from torch import Tensor
 
 from curation.scorers.motion.coarse_flow import CoarseMotion
 from model.data.decode import fit
-from model.data.selection import SampleTable
 from model.data.shards import read_member
+from model.data.table import SampleTable
 from model.tasks import ImageToVideo, VideoModel
 from model.tasks.camera_lora import LoraAdapters
 from model.training.config import TrainConfig

@@ -16,17 +16,17 @@ from tests.examples import examples
 @given(st.lists(st.integers(1, 9), min_size=1, max_size=12), st.integers(1, 5), st.integers(0, 2**31))
 def test_an_epoch_visits_every_sample_once(counts: list[int], window: int, seed: int) -> None:
     shards = np.repeat(np.arange(len(counts)), counts)
-    order = EpochOrder(np.arange(len(shards)) * 7, shards, Streams(seed), window_shards=window)
+    order = EpochOrder.over(np.arange(len(shards)) * 7, shards, Streams(seed), window_shards=window)
     epochs = [[order[e * len(order) + i] for i in range(len(order))] for e in range(3)]
     assert all(sorted(epoch) == sorted((np.arange(len(shards)) * 7).tolist()) for epoch in epochs)
 
 
 def test_order_differs_between_epochs_and_seeds_and_stays_in_windows() -> None:
     shards = np.repeat(np.arange(20), 10)
-    order = EpochOrder(np.arange(200), shards, Streams(1), window_shards=4)
+    order = EpochOrder.over(np.arange(200), shards, Streams(1), window_shards=4)
     first, second = ([order[e * 200 + i] for i in range(200)] for e in (0, 1))
     assert first != second
-    assert first != [EpochOrder(np.arange(200), shards, Streams(2), window_shards=4)[i] for i in range(200)]
+    assert first != [EpochOrder.over(np.arange(200), shards, Streams(2), window_shards=4)[i] for i in range(200)]
     assert all(len(set(shards[first[i : i + 40]])) == 4 for i in range(0, 200, 40)), "40 samples come from 4 shards"
 
 
@@ -34,7 +34,7 @@ def test_order_differs_between_epochs_and_seeds_and_stays_in_windows() -> None:
 @given(st.lists(st.integers(1, 50), min_size=1, max_size=5), st.integers(1, 7), st.integers(0, 99))
 def test_every_bucket_gives_its_stream_in_order_and_its_share(sizes_: list[int], batch: int, seed: int) -> None:
     streams = Streams(seed)
-    orders = [EpochOrder(np.arange(n), np.zeros(n, int), streams, stream=i) for i, n in enumerate(sizes_)]
+    orders = [EpochOrder.over(np.arange(n), np.zeros(n, int), streams, stream=i) for i, n in enumerate(sizes_)]
     plan = BatchPlan(orders, batch, streams)
     taken = [0] * len(orders)
     for step in range(60):

@@ -20,8 +20,9 @@ from model.data.decode import read_image as decode_image
 from model.data.loader import load_batches
 from model.data.order import BatchPlan, EpochOrder
 from model.data.randomness import Streams
-from model.data.selection import SampleTable, Wanted, select
+from model.data.selection import Wanted, select
 from model.data.shards import DataError, SampleError
+from model.data.table import SampleTable
 from model.video_io import read_image, to_bytes
 from tests.examples import examples
 from tests.media import Shot, make_film
@@ -148,7 +149,7 @@ def test_images_are_clips_of_one_frame(tmp_path: Path) -> None:
     table = SampleTable.open([str(tmp_path)])
     assert len(select(table, Wanted(1, (3, 30))).samples) == 1
     streams = Streams(0)
-    plan = BatchPlan([EpochOrder(np.arange(1), table.shard, streams)], 1, streams)
+    plan = BatchPlan([EpochOrder.over(np.arange(1), table.shard, streams)], 1, streams)
     dataset = ClipDataset(
         [Source(Bucket(1, 48, 64, True), table)], plan, streams, rates_fps=(3.0, 30.0), random_crop=False,
         caption_weights={},

@@ -13,8 +13,8 @@ import pytest
 from click.testing import CliRunner
 
 from model.commands.train import train as command
-from model.data.selection import SampleTable
 from model.data.shards import DataError
+from model.data.table import SampleTable
 from model.training import precompute as precompute_module
 from model.training.config_file import ConfigError, render
 from model.training.precompute import precompute
@@ -59,7 +59,7 @@ def test_latents_of_mixed_sizes_are_made_once_and_not_mixed_with_others(tmp_path
     latents = tmp_path / "latents"
     assert "3 clips encoded" in precompute(config, None, str(latents))
     table = SampleTable.open([str(latents)])
-    sizes = set(zip(table.numbers("height"), table.numbers("width"), strict=True))
+    sizes = set(zip(table.table["height"].to_pylist(), table.table["width"].to_pylist(), strict=True))
     assert sizes == {(24.0, 48.0), (40.0, 24.0), (32.0, 32.0)}
     run(replace(config, data=replace(config.data, shards=(str(latents),))))
     with pytest.raises(ConfigError, match=r"latents of other settings \(frames 4 then, 5 now\)"):

@@ -18,7 +18,7 @@ import torch
 from click.testing import CliRunner
 
 from model.commands.train import train
-from model.data.selection import SampleTable
+from model.data.table import SampleTable
 from model.tasks import VideoModel
 from model.training.checkpoint import Checkpointer, CheckpointProblem, path_of, steps_in
 from model.training.config import SavingConfig, StageConfig, TrainConfig

@@ -220,8 +220,10 @@ def test_hugging_face_reads_the_card_and_its_splits_and_the_card_follows_a_remov
 
 
 def test_the_trainer_trains_on_one_split_and_validates_on_the_other(topics):
-    from model.data.selection import SampleTable
+    from model.data.selection import select
+    from model.data.table import SampleTable
     from model.training.config import DataConfig, StageConfig
+    from model.training.stage_data import wanted_of
     from model.training.validation import validation_clips
 
     clips = clipmill.open(topics).filter(SPLIT).save("split")
@@ -229,7 +231,7 @@ def test_the_trainer_trains_on_one_split_and_validates_on_the_other(topics):
     stage = StageConfig(name="video", task="image_to_video", frames=4, height=64, width=64, steps=1, global_batch=1)
     for shards in (f"{topics}/shards/split", f"{topics}/shards/split/train/"):
         trained = SampleTable.open([shards])
-        table, _ = validation_clips(DataConfig(shards=(shards,)), stage, trained)
+        table = validation_clips(DataConfig(shards=(shards,)), stage, select(trained, wanted_of(stage))).table
         assert set(trained.table["key"].to_pylist()) == ids(clips.split("train"))
         assert set(table.table["key"].to_pylist()) == ids(clips.split("validation"))
 
