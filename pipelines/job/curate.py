@@ -11,20 +11,17 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-import pyarrow as pa
-
 from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
-from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._second_pass import deferred, job_rules, second_pass
+from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.errors import JobFailed as JobFailed
-from pipelines.job.execution.executor import Event
 from pipelines.job.execution.work import on_sources
-from pipelines.job.execution.workplace import Workplace
+from pipelines.job.execution.workplace import FEW_SOURCES, Workplace
 from pipelines.job.preflight import (
     Refused,
     check_space,
@@ -34,7 +31,6 @@ from pipelines.job.preflight import (
     traceless,
 )
 from pipelines.job.removal.remove import finish_removal
-from pipelines.job.sources.found import Found
 from pipelines.job.sources.inputs import InputError, absolute
 from pipelines.job.sources.partition import write_seen
 from pipelines.job.sources.survey import Named, NoRoom, Survey
@@ -42,13 +38,10 @@ from pipelines.job.spec import Spec
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import Progress, describe, told
-from pipelines.job.status.metrics import Metrics
 from pipelines.job.store.commit import Committer, compact, duplicate_row, finish_compaction
 from pipelines.job.store.duplicates import near_duplicates_of
-from workers.source import overdue_row
 from workers.wire import Kind
 
-_FEW_SOURCES = 1000  # more are never a small job
 _LATE_COPIES = "some copies were recognised only after their download; this run does not use their captions and columns"
 
 Show = Callable[[Progress], None]
@@ -206,7 +199,7 @@ def _curate_sources(
     committer = Committer(dataset)
     duplicates = work.duplicates
     if duplicates:
-        for (uri, size), version in zip(work.todo(), work.versions(), strict=True):
+        for uri, size, version, *_ in work.pending_sources():
             if uri in duplicates:
                 committer.add(duplicate_row(uri, duplicates[uri], size) | {"file_version": version})
                 progress.sources_done += 1
@@ -215,54 +208,25 @@ def _curate_sources(
     if not progress.later:
         return
     show(progress)
-    files: dict[str, Found] = {}  # of the sources that are under way
-
-    def items() -> Iterator[tuple[str, pa.Table]]:
-        for (uri, size, block), version in zip(work.parts.blocks(work.todo()), work.versions(), strict=True):
-            if uri not in duplicates:
-                files[uri], progress.waiting[uri] = Found(uri, size, version=version), None
-                progress.later -= 1
-                yield uri, block.append_column("dataset", pa.array([dataset.storage.uri]))
-
+    sources = (each for each in work.pending_sources() if each.uri not in duplicates)
     first = on_sources(spec, only(tasks, given_by(tasks) - deferred(spec)), dataset.storage.uri)
-    known = work.pending <= _FEW_SOURCES and all(size is not None for _, size in work.todo())
     progress.stage = "curating"
+
+    def tell() -> None:
+        if committer.late_copies and work.parts.types:
+            progress.warn([_LATE_COPIES])
+        show(progress)
+
     try:
-        for event in place.run(first, items(), progress.later, work.size if known else math.inf):
-            if event.item in files:
-                if event.kind == "receipt":
-                    progress.clips += event.note["clips"]
-                    if place.metrics is not None:
-                        place.metrics.segment(event.note)
-                if row := _commit(spec, committer, event, files[event.item]):
-                    _count(progress, row, files.pop(event.item).size, place.metrics)
-                    if row["status"] == "duplicate" and work.parts.types and _LATE_COPIES not in progress.warnings:
-                        progress.warnings.append(_LATE_COPIES)
-            show(progress)
+        if shares := place.shares(first, progress.later):
+            from pipelines.job._coordinators import Coordinators
+
+            Coordinators(shares, spec.resources, dataset.storage.uri, progress).run(sources, committer, tell)
+            return
+        flow = SourceFlow(spec.resources, dataset.storage.uri, committer, progress)
+        known = work.pending <= FEW_SOURCES and all(size is not None for _, size in work.todo())
+        for event in place.run(first, flow.items(sources), progress.later, work.size if known else math.inf):
+            flow.take(event, place.metrics)
+            tell()
     finally:
         committer.flush()
-
-
-def _commit(spec: Spec, committer: Committer, event: Event, file: Found) -> dict[str, Any] | None:
-    """The source's row, if the event completes it."""
-    kind, uri, note = event
-    if kind == "receipt":
-        return committer.receipt(uri, note["index"], note.get("timings"))
-    if kind == "report":
-        return committer.report(uri, note["row"] | {"file_version": file.version}, note["segments"])
-    committer.forget_unfinished(uri)
-    if kind == "retry":
-        return None
-    died = f"the worker process died {spec.resources.attempts} times on this source"
-    row = overdue_row(uri, spec.resources.timeout) if kind == "timeout" else failed_row(uri, "crashed", died)
-    return committer.report(uri, row | {"size_bytes": file.size, "file_version": file.version}, 0)
-
-
-def _count(progress: Progress, row: dict[str, Any], size: int | None, metrics: Metrics | None) -> None:
-    progress.sources_done += 1
-    progress.waiting.pop(row["source_uri"], None)
-    progress.bytes_done += size or 0
-    progress.video_s += row["duration_s"] or 0.0
-    progress.failed += row["status"] == "failed"
-    if metrics is not None:
-        metrics.source(row)

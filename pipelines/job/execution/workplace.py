@@ -1,9 +1,10 @@
 """Choose where a job's stages run, size their pools, and run them."""
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Self
 
 import pyarrow as pa
@@ -20,12 +21,17 @@ from pipelines.job.execution.executor import Event, Executor, Stage, stream
 from pipelines.job.execution.growth import _pools_on_cluster, largest
 from pipelines.job.execution.local import LocalExecutor
 from pipelines.job.execution.pools import Pools, balanced_stages, pools_for, scoring_pools, workers_of
+from pipelines.job.execution.shares import coordinators_for, divided, narrowest
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
 from workers.scoring import ScorerActor
 from workers.tasks import using
 
+StartExecutor = Callable[[Callable[[str, int, float], None]], Executor]
+"""Starts an executor, given what observes its stages. It can be pickled."""
+
+FEW_SOURCES = 1000  # more are never a small job
 _SMALL_BYTES = 64 << 20  # minutes of video: the job is over before Ray and its actors would have started
 _SMALL_FOR_MODELS = 16 << 20
 _FEW_CPUS = 8  # up to so many processes may each hold a text detector
@@ -85,8 +91,28 @@ class Workplace(ExitStack):
         with closing(self._executor(work, number, size)) as executor:
             self.callback(executor.close)  # after Ctrl-C nobody may resume this generator
             for event in stream(executor, items, self._spec.resources.attempts):
-                self._warn(event.note.get("warnings", ()))
+                self._progress.warn(event.note.get("warnings", ()))
                 yield event
+
+    def shares(self, work: Work, items: int) -> list[StartExecutor]:
+        """What each coordinator of a large job runs; nothing where the driver can dispatch so many items alone."""
+        asked = self._spec.resources.coordinators
+        if asked == "auto":
+            is_large = items > FEW_SOURCES
+            asked = coordinators_for(self._task_cpus() or self._cpus) if is_large else 1
+        if min(asked, items) < 2:
+            return []
+        self._connect()
+        from pipelines.job.execution.on_ray import RayExecutor
+
+        stages = self._stages_on_ray(work)
+        stage, most = narrowest(stages)
+        if most < asked:
+            self._progress.warn([f"only {most} of {asked} coordinators run: each needs an actor of stage {stage}"])
+        if (number := min(asked, most, items)) < 2:
+            return []
+        shares = divided(stages, self._task_cpus() or self._cpus, number)
+        return [partial(RayExecutor, some, items, cpus) for some, cpus in shares]
 
     @property
     def _cpus(self) -> int:
@@ -108,14 +134,17 @@ class Workplace(ExitStack):
                 processes = 1 if large else max(1, min(self._cpus, number))
                 return LocalExecutor(work.stages(spec, pools, self._cpus // processes), processes)
         metrics = self._connect()
-        import ray
-
         from pipelines.job.execution.on_ray import RayExecutor
 
-        there = ray.cluster_resources()
+        return RayExecutor(self._stages_on_ray(work), number, spec.resources.cpus, metrics.stage_state)
+
+    def _stages_on_ray(self, work: Work) -> list[Stage]:
+        import ray
+
+        spec, tasks, there = self._spec, work.tasks, ray.cluster_resources()
         fraction = min(1.0, (spec.resources.cpus or math.inf) / (there.get("CPU") or 1))  # jobs share GPUs as CPUs
         pools = self._with_gpus(tasks, _pools_on_cluster(spec, tasks, there), fraction * there.get("GPU", 0))
-        return RayExecutor(work.stages(spec, pools), number, spec.resources.cpus, metrics.stage_state)
+        return work.stages(spec, pools)
 
     def _connect(self) -> Metrics:
         if self.metrics is None:
@@ -140,11 +169,8 @@ class Workplace(ExitStack):
                 if _has_gpus(asked):
                     raise Refused(f"the spec sets gpus, but {problem}")
                 pools, notes = asked, [f"the GPU stays idle: {problem}"]
-        self._warn(notes)
+        self._progress.warn(notes)
         return pools
-
-    def _warn(self, lines: Iterable[str]) -> None:
-        self._progress.warnings += [line for line in lines if line not in self._progress.warnings]
 
 
 def local_suffices(pools: Pools, size: float, large_models: bool, cpus: float = math.inf) -> bool:

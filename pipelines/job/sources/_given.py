@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import reduce
 from itertools import groupby
 from operator import xor
@@ -98,22 +98,22 @@ class Parts:
             )
         return [failed_row(uri, CHANGED, f"its {what} have changed", input_hash=-1) for (uri,) in changed], said
 
-    def blocks(self, todo: Iterable[tuple[str, int | None]]) -> Iterator[tuple[str, int | None, pa.Table]]:
-        """Each of `Survey.todo` with its message to a `SourceActor`."""
+    def of_pending(self) -> Callable[[bytes], tuple[str, int]]:
+        """Gives the parts of a source as JSON, and their hash. It must be asked about all pending uris, in order."""
         groups = groupby(self._pending(), lambda row: row[0])
         described, rows = next(groups, (None, iter(())))
-        types, commas = json.dumps(self.types), json.dumps(self.commas)
-        for uri, size in todo:
-            parts: dict[str, int] = {}
-            if described == uri.encode(errors="surrogateescape"):
-                parts = {part: digest for _, part, digest in rows}
-                described, rows = next(groups, (None, iter(())))
-            given = f'{{"types": {types}, "commas": {commas}, "parts": [{", ".join(parts)}]}}'
-            yield (
-                uri,
-                size,
-                pa.table({"uri": [uri], "given": [given], "input_hash": [reduce(xor, set(parts.values()), 0)]}),
-            )
+        start = f'{{"types": {json.dumps(self.types)}, "commas": {json.dumps(self.commas)}, "parts": ['
+        nothing = f"{start}]}}", 0
+
+        def given(uri: bytes) -> tuple[str, int]:
+            nonlocal described, rows
+            if described != uri:
+                return nothing
+            parts = {part: digest for _, part, digest in rows}
+            described, rows = next(groups, (None, iter(())))
+            return f"{start}{', '.join(parts)}]}}", reduce(xor, set(parts.values()), 0)
+
+        return given
 
     def _pending(self) -> Iterator[tuple[Any, ...]]:
         query = "SELECT uri, part, digest FROM parts SEMI JOIN pending USING (uri) ORDER BY uri, place"

@@ -8,6 +8,7 @@ import pyarrow.compute as pc
 from pipelines.catalog.dataset import Dataset
 
 _MANY = 100_000
+_GROWTH = 16  # from one sorted run of hashes to the one before it, so that the largest is seldom sorted again
 
 
 class Contents:
@@ -22,8 +23,7 @@ class Contents:
         self._fresh: dict[str, str] = {}
         parts = dataset.source_parts(["source_id", "status"])
         stored = (_hashes(table.filter(pc.equal(table["status"], "ok"))["source_id"].to_pylist()) for table in parts)
-        self._hashes = np.concatenate([np.empty(0, np.int64), *stored])
-        self._hashes.sort()
+        self._runs = [np.sort(np.concatenate([np.empty(0, np.int64), *stored]))]
 
     def first(self, source_id: str, uri: str) -> str:
         """The uri under which this content is known; from now on `uri` if it was not."""
@@ -35,13 +35,15 @@ class Contents:
     def stored(self) -> None:
         """All rows given to `first` so far are in the dataset's files now."""
         if len(self._fresh) > _MANY:
-            self._hashes = np.append(self._hashes, _hashes(self._fresh))
-            self._hashes.sort()
-            self._fresh = {}
+            run, self._fresh = _hashes(self._fresh), {}
+            while self._runs and len(self._runs[-1]) < _GROWTH * len(run):
+                run = np.concatenate([self._runs.pop(), run])
+            run.sort()
+            self._runs.append(run)
 
     def _is_kept(self, source_id: str) -> bool:
-        at = int(np.searchsorted(self._hashes, hash(source_id)))
-        return at < len(self._hashes) and bool(self._hashes[at] == hash(source_id))
+        key = hash(source_id)
+        return any((at := run.searchsorted(key)) < len(run) and run[at] == key for run in self._runs)
 
     def _read(self, source_id: str) -> str | None:
         for table in self._dataset.source_parts(["source_id", "source_uri", "status"]):

@@ -83,9 +83,12 @@ class Blocklist:
         self._storage = storage
         self._ids = {each.source_id for each in read_removed(storage)} - {None}
 
+    def __contains__(self, source_id: str | None) -> bool:
+        return source_id in self._ids
+
     def blocks(self, row: Mapping[str, Any]) -> bool:
         """Whether a row of `sources/` is of such a video. Its name is then listed too, so it is not read again."""
-        if row.get("source_id") not in self._ids:
+        if row.get("source_id") not in self:
             return False
         add_removed(self._storage, [Removed(row["source_uri"], row["source_id"])])
         return True

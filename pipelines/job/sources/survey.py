@@ -43,6 +43,22 @@ class Touched(NamedTuple):
     has_spans: bool
 
 
+class Pending(NamedTuple):
+    """A source to curate. `given`, `input_hash`: what the inputs say about it, as JSON, and the hash of that."""
+
+    uri: str
+    size: int | None
+    version: int | None
+    given: str
+    input_hash: int
+
+    def block(self, dataset: str) -> pa.Table:
+        """Its message to a `SourceActor`."""
+        return pa.table(
+            {"uri": [self.uri], "given": [self.given], "input_hash": [self.input_hash], "dataset": [dataset]}
+        )
+
+
 class NoRoom(Exception):
     """The temporary folder takes no more. One line for a person."""
 
@@ -79,9 +95,11 @@ class Survey:
         for uri, size in self._rows("SELECT uri, size FROM pending ORDER BY uri"):
             yield _text(uri), size
 
-    def versions(self) -> Iterator[int | None]:
-        """Of the sources of `todo`, in its order."""
-        return (version for (version,) in self._rows("SELECT version FROM pending ORDER BY uri"))
+    def pending_sources(self) -> Iterator[Pending]:
+        """The sources of `todo`, with all that is known of them."""
+        given = self.parts.of_pending()
+        for uri, size, version in self._rows("SELECT uri, size, version FROM pending ORDER BY uri"):
+            yield Pending(_text(uri), size, version, *given(uri))
 
     def perhaps_moved(self) -> tuple[list[str], list[Found]]:
         """Uris of the dataset that the inputs no longer name, and sources that are new, as far as they share sizes."""

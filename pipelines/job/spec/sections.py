@@ -228,6 +228,12 @@ class Workers(_Section):
     one for a stage on a GPU or behind a server."""
 
 
+def _checked_coordinators(value: Any) -> Any:
+    if value != "auto" and (type(value) is not int or value < 1):
+        raise ValueError(f"takes auto, or a number from 1 up (got {shown(value)})")
+    return value
+
+
 class Resources(_Section):
     cpus: int | None = Field(default=None, ge=1)
     """CPUs that the job may use. By default all of the machine or cluster, which leaves none for another job."""
@@ -235,6 +241,8 @@ class Resources(_Section):
     """CPUs of one source actor."""
     source_actors: Actors | None = None
     """Number of source actors, or `[minimum, maximum]`. By default as many as the remaining CPUs allow."""
+    coordinators: Annotated[int | Literal["auto"], BeforeValidator(_checked_coordinators)] = "auto"
+    """Processes that dispatch videos to the workers. `auto`: one for every 128 CPUs, above 1000 videos."""
     flow: Workers = Workers()
     """The actors of learned optical flow."""
     captions: Workers = Workers()

@@ -77,6 +77,7 @@ resources:
   cpus: null              # of a Ray started for this job; null: all of this machine
   source_cpus: 1          # per source actor
   source_actors: null     # a number, or [2, 64]; null: as many as the remaining CPUs allow
+  coordinators: auto      # processes that dispatch videos to the workers; auto: one for every 128 CPUs
   flow:                   # workers of the model of learned flow
     cpus: 1               # per actor
     gpus: auto            # per actor: 0.25 is a quarter of one, 0 none. auto: the stages share the available GPUs

@@ -9,7 +9,7 @@ when it was killed. The file says nothing that the dataset needs: losing it lose
 import json
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from itertools import islice
@@ -45,6 +45,10 @@ class Progress:
     stage: str = "starting"
     began: float = field(default_factory=time.monotonic)
     earlier_s: float = 0.0  # of this run, before it began with what is counted now
+
+    def warn(self, lines: Iterable[str]) -> None:
+        """Add the warnings that it does not have yet."""
+        self.warnings += [line for line in lines if line not in self.warnings]
 
     @property
     def elapsed_s(self) -> float:

@@ -1,9 +1,9 @@
 """What a job tells Prometheus, through Ray: every node of the cluster exports these beside Ray's own numbers.
 
 Ray writes `ray_` in front of a name and `_total` behind a counter. `deploy/grafana/clipmill.json` draws them. From Ray
-itself comes GPU utilisation (`ray_node_gpus_utilization`). The driver counts, because it hears of every source and
-segment exactly once; a resumed job counts what it does from then on. The tag that tells jobs apart is called
-`dataset`, because Prometheus gives every series a `job` of its own.
+itself comes GPU utilisation (`ray_node_gpus_utilization`). The driver counts, or its coordinators, because they hear
+of every source and segment once; a resumed job counts what it does from then on. The tag that tells jobs apart is
+called `dataset`, because Prometheus gives every series a `job` of its own.
 """
 
 import os
@@ -29,7 +29,8 @@ class Metrics:
     A thread says again and again what is left to do: no video may end for an hour.
     """
 
-    def __init__(self, dataset: Dataset, progress: Progress) -> None:
+    def __init__(self, dataset: Dataset, progress: Progress | None) -> None:
+        """`progress`: None in a coordinator, which does not know what the whole job has left."""
         from ray.util.metrics import Counter, Gauge
 
         self._job, self._progress = job_name(dataset.storage.root), progress
@@ -68,6 +69,8 @@ class Metrics:
             self._say_left()
 
     def _say_left(self) -> None:
+        if self._progress is None:
+            return
         tags = {"dataset": self._job}
         self._waiting.set(len(self._progress.waiting) + self._progress.later, tags)
         if (left_s := self._progress.left_s) is not None:

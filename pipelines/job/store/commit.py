@@ -62,21 +62,11 @@ class _Pending:
     report: dict[str, Any] | None = None
 
 
-class Committer:
-    """Collects messages of the graph and commits the sources that are complete."""
+class Collector:
+    """Collects messages of the graph, and gives the row of each source that is complete."""
 
-    def __init__(self, dataset: Dataset, *, flush_rows: int = 256, flush_s: float = 5.0) -> None:
-        self._dataset, self._job = dataset, job_name(dataset.storage.root)
-        self._flush_rows, self._flush_s = flush_rows, flush_s
+    def __init__(self) -> None:
         self._pending: dict[str, _Pending] = {}
-        self._rows: list[dict[str, Any]] = []
-        self._flushed_at = time.monotonic()
-        self._contents, self._removed = Contents(dataset), Blocklist(dataset.storage)
-        live = [name for name in dataset.part_files("sources") if name.startswith("part-live-")]
-        self._small: list[str] = []  # files of this run that are to be merged
-        self._merged: list[str] = []  # files whose rows are in a later one too
-        self._next_part = 1 + max((int(name[len("part-live-") : -len(".parquet")]) for name in live), default=-1)
-        _remove_unfinished(dataset)
 
     def receipt(self, uri: str, index: int, timings: dict[str, float] | None = None) -> dict[str, Any] | None:
         """A segment is stored; `timings`: its processor seconds by column. Returns the source's row if that completes
@@ -89,33 +79,85 @@ class Committer:
         self._pending.setdefault(uri, _Pending()).report = {"row": row, "segments": segments}
         return self._settle(uri)
 
+    def forget_unfinished(self, uri: str | None = None) -> None:
+        """Drop what is known of this source, or of all that did not complete; they start again from nothing."""
+        for name in list(self._pending) if uri is None else [uri]:
+            self._pending.pop(name, None)
+
+    def _settle(self, uri: str) -> dict[str, Any] | None:
+        pending = self._pending[uri]
+        if pending.report is None or len(pending.stored) < pending.report["segments"]:
+            return None
+        del self._pending[uri]
+        row: dict[str, Any] = pending.report["row"]
+        for spent in pending.stored.values():
+            add_timings(row, spent)
+        return row
+
+
+class Committer(Collector):
+    """Commits the sources that are complete.
+
+    Attributes:
+        late_copies: how many sources turned out to be copies only after they were read.
+    """
+
+    def __init__(self, dataset: Dataset, *, flush_rows: int = 256, flush_s: float = 5.0) -> None:
+        super().__init__()
+        self._dataset, self._job = dataset, job_name(dataset.storage.root)
+        self._flush_rows, self._flush_s = flush_rows, flush_s
+        self._rows: list[dict[str, Any]] = []
+        self._batches: list[pa.Table] = []
+        self._flushed_at = time.monotonic()
+        self._contents, self._removed = Contents(dataset), Blocklist(dataset.storage)
+        live = [name for name in dataset.part_files("sources") if name.startswith("part-live-")]
+        self._small: list[str] = []  # files of this run that are to be merged
+        self._merged: list[str] = []  # files whose rows are in a later one too
+        self._next_part = 1 + max((int(name[len("part-live-") : -len(".parquet")]) for name in live), default=-1)
+        self.late_copies = 0
+        _remove_unfinished(dataset)
+
     def add(self, row: dict[str, Any]) -> None:
         """Commit a row that needs no segment: a failure or a duplicate."""
         self._pending.pop(row["source_uri"], None)
         if self._removed.blocks(row):  # without a row, its clips go with the next compaction
             return
         self._rows.append(row)
-        ids = {key: row.get(key) for key in ("source_id", "source_uri", "status", "reason", "clips")}
-        log.info("source done", extra={"ids": {"job": self._job} | ids})
+        self._log(row)
         if len(self._rows) >= self._flush_rows or time.monotonic() - self._flushed_at >= self._flush_s:
             self.flush()
 
-    def forget_unfinished(self, uri: str | None = None) -> None:
-        """Drop what is known of this source, or of all that did not complete; they start again from nothing."""
-        for name in list(self._pending) if uri is None else [uri]:
-            self._pending.pop(name, None)
+    def add_all(self, rows: pa.Table) -> pa.Table:
+        """Commit the rows that a `Collector` in another process has given. Returns them as they are committed."""
+        ids, uris, statuses = rows.select(["source_id", "source_uri", "status"]).to_pydict().values()
+        is_usual = [
+            source_id not in self._removed and (status != "ok" or self._contents.first(source_id, uri) == uri)
+            for source_id, uri, status in zip(ids, uris, statuses, strict=True)
+        ]
+        usual = rows.filter(pa.array(is_usual, pa.bool_()))
+        self._batches.append(usual)
+        for row in usual.to_pylist() if log.isEnabledFor(logging.INFO) else ():
+            self._log(row)
+        others = [self._commit(row) for row in rows.filter(pc.invert(pa.array(is_usual, pa.bool_()))).to_pylist()]
+        if time.monotonic() - self._flushed_at >= self._flush_s:
+            self.flush()
+        return pa.concat_tables([usual, pa.Table.from_pylist(others, SOURCES)]) if others else usual
 
     def flush(self) -> None:
         """Write the rows that are complete: from now on those sources are part of the dataset."""
         self._flushed_at = time.monotonic()
-        if not self._rows:
+        if not self._rows and not self._batches:
             return
-        table = pa.Table.from_pylist(self._rows, schema=SOURCES)
+        table = pa.concat_tables([*self._batches, pa.Table.from_pylist(self._rows, schema=SOURCES)])
         self._small.append(self._write(table))
-        self._rows = []
+        self._rows, self._batches = [], []
         self._contents.stored()
         if len(self._small) >= _SMALL_FILES:
             self._merge()
+
+    def _log(self, row: dict[str, Any]) -> None:
+        ids = {key: row.get(key) for key in ("source_id", "source_uri", "status", "reason", "clips")}
+        log.info("source done", extra={"ids": {"job": self._job} | ids})
 
     def _write(self, rows: pa.Table) -> str:
         name = f"part-live-{self._next_part:06d}.parquet"
@@ -138,16 +180,16 @@ class Committer:
         self._small = [name] if rows.num_rows < ROWS_PER_FILE else []
 
     def _settle(self, uri: str) -> dict[str, Any] | None:
-        pending = self._pending[uri]
-        if pending.report is None or len(pending.stored) < pending.report["segments"]:
-            return None
-        row: dict[str, Any] = pending.report["row"]
-        for spent in pending.stored.values():
-            add_timings(row, spent)
+        row = super()._settle(uri)
+        return None if row is None else self._commit(row)
+
+    def _commit(self, row: dict[str, Any]) -> dict[str, Any]:
+        uri = row["source_uri"]
         first = self._contents.first(row["source_id"], uri) if row["status"] == "ok" else uri
-        if first != row["source_uri"]:  # sources whose size was not known could not be compared before
+        if first != uri:  # sources whose size was not known could not be compared before
             as_read = {name: row.get(name) for name in ("file_version", "checksum")}
-            row = duplicate_row(row["source_uri"], first, row.get("size_bytes")) | as_read
+            row = duplicate_row(uri, first, row.get("size_bytes")) | as_read
+            self.late_copies += 1
         self.add(row)
         return row
 

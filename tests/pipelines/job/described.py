@@ -20,10 +20,10 @@ def described(uri: Path | str, said: list[str] | None = None, **keys: Any) -> di
     if said is not None:
         said += named.remarks
     work, found = survey(named, Dataset(spec.output)), {}
-    for name, _, block in named.parts.blocks(work.todo()):
-        found[name] = [
+    for source in work.pending_sources():
+        found[source.uri] = [
             (span, row.get("caption_source"), {key: row[key] for key in row if not key.startswith("caption_source")})
-            for span, row in Given.loads(block["given"][0].as_py()).entries
+            for span, row in Given.loads(source.given).entries
         ]
     return found
 

@@ -1,0 +1,72 @@
+"""Take sources through the stages, and turn what the workers say into rows of `sources/`.
+
+The driver of a small job does this itself. In a large one, each coordinator does it for the sources that it is given.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import pyarrow as pa
+
+from curation.source import failed_row
+from pipelines.job.execution.executor import Event
+from pipelines.job.sources.survey import Pending
+from pipelines.job.spec import Resources
+from pipelines.job.status.live import Progress
+from pipelines.job.status.metrics import Metrics
+from pipelines.job.store.commit import Collector
+from workers.source import overdue_row
+
+Row = dict[str, Any]
+Items = Iterator[tuple[str, pa.Table]]
+
+
+class SourceFlow:
+    """`items` feed an executor, and `take` gets each of its events."""
+
+    def __init__(self, resources: Resources, output: str, collector: Collector, progress: Progress) -> None:
+        self._resources, self._output, self._collector, self._progress = resources, output, collector, progress
+        self._running: dict[str, Pending] = {}
+
+    def items(self, sources: Iterable[Pending]) -> Items:
+        for source in sources:
+            self._running[source.uri], self._progress.waiting[source.uri] = source, None
+            self._progress.later -= 1
+            yield source.uri, source.block(self._output)
+
+    def take(self, event: Event, metrics: Metrics | None) -> Row | None:
+        """The source's row, if the event completes it."""
+        if event.item not in self._running:
+            return None
+        if event.kind == "receipt":
+            self._progress.clips += event.note["clips"]
+            if metrics is not None:
+                metrics.segment(event.note)
+        row = self._row(event, self._running[event.item])
+        if row is not None:
+            count(self._progress, self._running.pop(event.item), row["duration_s"], row["status"])
+            if metrics is not None:
+                metrics.source(row)
+        return row
+
+    def _row(self, event: Event, source: Pending) -> Row | None:
+        (kind, uri, note), collector, resources = event, self._collector, self._resources
+        if kind == "receipt":
+            return collector.receipt(uri, note["index"], note.get("timings"))
+        if kind == "report":
+            return collector.report(uri, note["row"] | {"file_version": source.version}, note["segments"])
+        collector.forget_unfinished(uri)
+        if kind == "retry":
+            return None
+        died = f"the worker process died {resources.attempts} times on this source"
+        row = overdue_row(uri, resources.timeout) if kind == "timeout" else failed_row(uri, "crashed", died)
+        return collector.report(uri, row | {"size_bytes": source.size, "file_version": source.version}, 0)
+
+
+def count(progress: Progress, source: Pending, duration_s: float | None, status: str) -> None:
+    """A source is finished."""
+    progress.sources_done += 1
+    progress.waiting.pop(source.uri, None)
+    progress.bytes_done += source.size or 0
+    progress.video_s += duration_s or 0.0
+    progress.failed += status == "failed"
