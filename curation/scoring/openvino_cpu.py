@@ -29,6 +29,15 @@ def compiled(model: Any, threads: int, *, exact: bool = True) -> Any:
     return _core().compile_model(model, "CPU", options)
 
 
+def compiled_file(path: str, threads: int, *, exact: bool = True) -> Any:
+    """`compiled`, once in a process. Its callers also share the kernels that each new input size needs."""
+    has_16_bits = _core().get_property("CPU", "INFERENCE_PRECISION_HINT") != openvino().Type.f32
+    return _compiled_once(path, threads, exact=exact or not has_16_bits)
+
+
+_compiled_once = cache(compiled)
+
+
 @cache
 def _core() -> Any:
     """One for the life of the process.

@@ -27,7 +27,7 @@ from typing import Any
 import httpx
 
 from curation.errors import CannotScore
-from curation.fetch.download import retry_after
+from curation.fetch.pace import retry_after
 from curation.scorers.captions._reasoning import CLOSE, OPEN, without_reasoning
 
 PATIENCE_S = 600.0

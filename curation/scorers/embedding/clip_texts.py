@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-import ftfy
 import numpy as np
 from numpy.typing import NDArray
 
@@ -92,6 +91,8 @@ def _config(folder: Path) -> dict[str, Any]:
 
 def _clean(text: str) -> str:
     """As open_clip's tokenizer does."""
+    import ftfy  # slow to import, and most jobs embed no text
+
     return html.unescape(html.unescape(ftfy.fix_text(text))).strip()
 
 

@@ -134,8 +134,9 @@ class Graph:
         """For one 8-bit image of this height, width and number of planes."""
         op = self._op
         planes = op.parameter([1, *shape], np.uint8)
-        centred = op.convert(op.transpose(planes, [0, 3, 1, 2]), np.float32) - op.constant(np.float32(INPUT_ZERO))
-        return openvino().Model(outputs(centred), [planes])
+        centred = op.convert(planes, np.float32) - op.constant(np.float32(INPUT_ZERO))
+        # Transposed last, where it costs nothing: the convolutions keep their channels innermost.
+        return openvino().Model(outputs(op.transpose(centred, [0, 3, 1, 2])), [planes])
 
     def layer(self, name: str, x: Any) -> Any:
         """See `Operations`."""

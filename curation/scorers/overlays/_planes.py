@@ -7,6 +7,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scorers.alignment import aligned
 from curation.scorers.overlays.bars import Luma, evenly
 
 Edges = NDArray[np.int16]
@@ -19,6 +20,7 @@ SIZES = ((512, 288), (384, 384), (288, 512))
 
 _CLIP_FRAMES = 10
 _MOMENTS = 3  # at which the change within a second is measured; at a single one, a real scene may rest
+_SCENE_AGREEMENT = 0.3  # many corners may belong to an overlay, which does not move with the scene
 _SOURCE_FRAMES, _FEWEST_SOURCE_FRAMES = 16, 4
 _BLANK, _SIMILAR = 8, 6  # levels: the deviation of a blank thumbnail, and the distance between similar ones
 _LEVELS = np.arange(256) - 128
@@ -58,8 +60,7 @@ class Planes:
         high = np.maximum(own, self._edges[others].min(axis=0))
         held = _beyond_zero(low, high)  # the detail that the frame before or after has, too
         change = self._changes[number * len(self._changes) // len(self._frames)]
-        planes: Luma = cv2.merge([self._frames[number], _signed(own), _signed(held), *self._of_clip, change])
-        return planes
+        return _interleaved([self._frames[number], _signed(own), _signed(held), *self._of_clip, change])
 
 
 def most_different(frames: Luma) -> Luma:
@@ -79,6 +80,13 @@ def shared_edges(different: Luma) -> Edges | None:
     if len(different) < _FEWEST_SOURCE_FRAMES:
         return None
     return _lasting(_edges(different), (len(different) - 3) // 3)  # title cards and credits have no logo
+
+
+def _interleaved(planes: list[Luma]) -> Luma:
+    """(H, W, 8). OpenCV merges up to four channels with SIMD, and more byte by byte."""
+    halves = [cv2.merge(half).view(np.int32) for half in (planes[:4], planes[4:])]
+    whole: Luma = cv2.merge(halves).view(np.uint8)
+    return whole
 
 
 def _edges(frames: Luma) -> Edges:
@@ -115,11 +123,6 @@ def _unexplained(first: Luma, second: Luma) -> Luma:
     (mean, deviation), (mean_after, deviation_after) = cv2.meanStdDev(before), cv2.meanStdDev(after)
     gain = (deviation_after.item() + 1) / (deviation.item() + 1)
     before = cv2.addWeighted(before, gain, before, 0, mean_after.item() - gain * mean.item())
-    corners = cv2.goodFeaturesToTrack(before, 40, 0.02, 12)
-    if corners is not None and len(corners) >= 4:
-        tracked = cv2.calcOpticalFlowPyrLK(before, after, corners, None, winSize=(15, 15))[0]
-        warp, agree = cv2.estimateAffinePartial2D(corners, tracked, ransacReprojThreshold=0.5, maxIters=50)
-        if warp is not None and agree.mean() > 0.3 and abs(warp[0, 0] - 1) < 0.3:  # a wild fit would compare nothing
-            before = cv2.warpAffine(before, warp, before.shape[::-1], after.copy(), borderMode=cv2.BORDER_TRANSPARENT)
+    before = aligned(before, after, agreement=_SCENE_AGREEMENT)
     plane: Luma = cv2.resize(cv2.LUT(cv2.absdiff(before, after), _ROOT), first.shape[::-1])
     return plane

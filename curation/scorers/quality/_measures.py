@@ -11,10 +11,12 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scorers.alignment import aligned
 from curation.scorers.overlays.bars import Luma, evenly
 
 _FRAMES = 5
 _SHAKE_S = 6.0  # from the middle of a clip
+_STILL_AGREEMENT = 0.5  # in a still image, most corners move together
 _STEADY = 0.3  # percent of the frame; less is not examined further
 
 
@@ -103,12 +105,7 @@ def _top_slope(frame: Luma, x: int, y: int) -> float:
 
 def _unexplained(before: Luma, after: Luma) -> float:
     """The largest local change, in levels, that neither a pan and zoom of the whole image nor noise explains."""
-    corners = cv2.goodFeaturesToTrack(before, 40, 0.02, 12)
-    if corners is not None and len(corners) >= 4:
-        tracked = cv2.calcOpticalFlowPyrLK(before, after, corners, None, winSize=(15, 15))[0]
-        warp, agree = cv2.estimateAffinePartial2D(corners, tracked, ransacReprojThreshold=0.5, maxIters=50)
-        if warp is not None and agree.mean() > 0.5 and abs(warp[0, 0] - 1) < 0.3:  # a wild fit would compare nothing
-            before = cv2.warpAffine(before, warp, before.shape[::-1], after.copy(), borderMode=cv2.BORDER_TRANSPARENT)
+    before = aligned(before, after, agreement=_STILL_AGREEMENT)
     tolerance = cv2.morphologyEx(after, cv2.MORPH_GRADIENT, np.ones((3, 3), np.uint8)) // 5 + 2
     return float(
         cv2.blur(cv2.subtract(cv2.absdiff(before, after), tolerance).astype(np.float32), (11, 11))[4:-4, 4:-4].max(

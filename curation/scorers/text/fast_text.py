@@ -10,8 +10,9 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.text.text_area import Polygon, PPOCRTextArea, _compiled_file, reduced_to
+from curation.scorers.text.text_area import Polygon, PPOCRTextArea, reduced_to
 from curation.scorers.text.text_look import LOOK_PX
+from curation.scoring.openvino_cpu import compiled_file
 from curation.weights.packaged import PP_OCR_RECOGNIZER
 
 _GLANCE_PX = 224 * 128  # a third of the cost
@@ -84,7 +85,7 @@ class FastTextArea(_In16Bits):
 
     def _characters(self, line: np.ndarray) -> int:
         batch = (line[..., ::-1].astype(np.float32) / 127.5 - 1).transpose(2, 0, 1)[None]
-        steps = _compiled_file(*self._recognizer, exact=False)([np.ascontiguousarray(batch)])[0][0]
+        steps = compiled_file(*self._recognizer, exact=False)([np.ascontiguousarray(batch)])[0][0]
         best = steps.argmax(axis=1)
         is_new = (best > 0) & (np.diff(best, prepend=0) != 0)  # CTC: 0 is blank, and a repeat is the same character
         return int(np.count_nonzero(steps.max(axis=1)[is_new] > _SURE))

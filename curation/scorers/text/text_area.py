@@ -25,7 +25,7 @@ from numpy.typing import NDArray
 
 from curation.errors import CannotScore
 from curation.scorers.text.craft_network import craft_on_cpu
-from curation.scoring.openvino_cpu import compiled
+from curation.scoring.openvino_cpu import compiled_file
 from curation.weights.compat import ensure_torchvision, module_alone
 from curation.weights.packaged import PP_OCR_DETECTOR, read_state
 from curation.weights.published import CRAFT
@@ -79,9 +79,6 @@ def reduced_to(frame: NDArray[np.uint8], pixels: int) -> NDArray[np.uint8]:
         return frame
     size = max(MIN_SIDE_PX, round(width * scale)), max(MIN_SIDE_PX, round(height * scale))
     return cv2.resize(frame, size, interpolation=cv2.INTER_AREA)
-
-
-_compiled_file = functools.cache(compiled)  # two detectors of a process may share their network
 
 
 @functools.cache
@@ -217,7 +214,7 @@ class PPOCRTextArea:
     ) -> None:
         path = weights[0] if weights else PP_OCR_DETECTOR.path()
         # A third of onnxruntime's processor time, for the same boxes.
-        self._network = _compiled_file(str(path), threads, exact=self._exact)
+        self._network = compiled_file(str(path), threads, exact=self._exact)
         # On real film, boxes below 0.7 were wheels and branches, up to 47 % of a frame. Drawn text stays above 0.8.
         self._surely = surely
         self._canvas_px = canvas_px

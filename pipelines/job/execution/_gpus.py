@@ -4,7 +4,6 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
-from curation.scorers.captions.local import working_memory_gb
 from curation.scoring.plan import Task, by_stage
 from curation.weights.implementations import LOCAL_CAPTIONER
 from pipelines.job.execution.pools import Pools, countable, gpus_for, scoring_pools, with_pools, workers_of
@@ -23,6 +22,8 @@ def memory_gb(tasks: Sequence[Task], card_gb: float = math.inf) -> float:
     working = max((task.scorer.gpu_memory_gb for task in able), default=0.0)
     if not working:
         return 0.0
+    from curation.scorers.captions.local import working_memory_gb  # it imports an HTTP client
+
     files = {repr(each): each.about_bytes or 0 for choice in models for each in choice.weights}
     least = _CONTEXT_GB + working + sum(files.values()) / 1e9
     captioners = [choice for choice in models if choice.implementation.loads == LOCAL_CAPTIONER]
