@@ -8,7 +8,9 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partialmethod
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +41,16 @@ def s3_port() -> int:
     return port
 
 
+@contextmanager
+def _any_agent_port() -> Iterator[None]:
+    """Ray takes no jobs if another Ray has its agent's usual port, and `ray.init` has no argument for that port."""
+    from ray._private.parameter import RayParams
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(RayParams, "__init__", partialmethod(RayParams.__init__, dashboard_agent_listen_port=0))
+        yield
+
+
 @pytest.fixture(scope="session")
 def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     """Two CPUs, as small as a machine gets on which everything must run."""
@@ -61,7 +73,7 @@ def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     for attempt in range(5):  # with a port of its own each time: a dashboard that came up late keeps the one before
         dashboard_port = free_port()
         try:
-            with forked_workers():
+            with forked_workers(), _any_agent_port():
                 start(2, 1, object_store_memory=512 << 20, include_dashboard=True, dashboard_port=dashboard_port)
             break
         except Exception as error:  # Ray raises plain Exception
