@@ -3,11 +3,13 @@
 import os
 import stat
 import time
-from collections.abc import Set
+from collections.abc import Sequence, Set
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from curation.clips import Clip, Mode
+from curation.clips import Clip, ClipFailure, Mode
+from curation.clips.plan import Plan
 from curation.errors import CannotDecode
 from curation.fetch.identity import clip_id, source_id
 from curation.video.color import Color
@@ -22,6 +24,12 @@ class _Clock:
         self.seconds: dict[str, float] = {}
         self._stage = ""
         self._since = 0.0
+        self._lapped: dict[str, float] = {}
+
+    def lap(self) -> dict[str, float]:
+        """The seconds since the last lap."""
+        before, self._lapped = self._lapped, dict(self.seconds)
+        return {stage: seconds - before.get(stage, 0.0) for stage, seconds in self.seconds.items()}
 
     def __call__(self, stage: str) -> "_Clock":
         self._stage = stage
@@ -74,6 +82,56 @@ def _about_fields(scans: Set[str]) -> tuple[str | None, str | None]:
     if "interlaced" in scans:
         return "interlaced", "its clips are copied, and so combed"
     return ("interlaced", "its clips are deinterlaced") if "deinterlaced" in scans else (None, None)
+
+
+@dataclass
+class _Made:
+    """What has become of the planned clips of a range.
+
+    Attributes:
+        segments: the indices of its segments.
+        seconds: CPU time by column.
+    """
+
+    segments: list[int] = field(default_factory=list)
+    clips: int = 0
+    kept_pts: int = 0
+    scans: list[str] = field(default_factory=list)
+    failures: list[ClipFailure] = field(default_factory=list)
+    seconds: dict[str, float] = field(default_factory=dict)
+
+    def add(self, row: dict[str, Any]) -> None:
+        self.clips += 1
+        self.kept_pts += row["end_pts"] - row["start_pts"]
+        self.scans = sorted({*self.scans, row["scan"]})
+
+
+def _outcome(
+    info: VideoInfo, planned: Plan, made: Sequence[_Made], note: tuple[str | None, str | None], why_none: str
+) -> dict[str, Any]:
+    """The columns that say what has become of a source. `note`: (reason, message) unless clips were lost."""
+    clips, kept_pts = sum(each.clips for each in made), sum(each.kept_pts for each in made)
+    failures = [failure for each in made for failure in each.failures]
+    status, (reason, message) = "ok", note
+    if failures:
+        reason, message = failures[0].reason, f"{len(failures)} clips lost: {failures[0].message}"
+        status = "ok" if clips else "failed"
+    elif not clips and reason is None:
+        reason, message = "no_clips", why_none
+    elif reason is None:
+        reason, message = _about_fields({scan for each in made for scan in each.scans})
+    return {
+        "status": status,
+        "reason": reason,
+        "message": message,
+        "duration_s": planned.seconds_in,
+        "clips": clips,
+        "kept_s": float(kept_pts * info.time_base),
+        "lost_transition_s": planned.lost_transition_s,
+        "lost_short_s": planned.lost_short_s,
+        "lost_keyframe_s": planned.lost_keyframe_s,
+        "lost_error_s": float((planned.kept_pts - kept_pts) * info.time_base),
+    }
 
 
 def _clip_row(uri: str, info: VideoInfo, source: str, mode: Mode, clip: Clip) -> dict[str, Any]:

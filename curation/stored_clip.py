@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from curation._source_clips import _SharedFrameScorers
 from curation.clips.correction import CORRECTION, MANUAL_CROP, WHOLE_FRAME
 from curation.clips.delivery import plan_delivery
 from curation.clips.join import joined
@@ -18,7 +19,7 @@ from curation.clips.render import render
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
 from curation.scoring.scorer import LumaFrames
-from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SourceSettings, _SharedFrameScorers
+from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SourceSettings
 from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma, collecting

@@ -39,7 +39,7 @@ class Worker:
 
     @ray.method(num_returns=2)
     def step(self, block: pa.Table | None) -> tuple[tuple[list[Any], bool, bool], pa.Table | None]:
-        """Begin with a block, or continue with the last one, up to the next segment.
+        """Begin with a block, or continue with the last one, up to the next segment or word of progress.
 
         Returns:
             Two objects, so that clips never pass through the driver: (the messages without clips, whether there is
@@ -55,4 +55,6 @@ class Worker:
             if clips is not None:
                 return (said, True, self._single), part
             said.append((kind, uri, note))
+            if kind == "progress" and not self._single:
+                return (said, False, False), None
         return (said, False, True), None

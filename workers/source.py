@@ -5,8 +5,9 @@ import json
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager
+from dataclasses import asdict
 from typing import Any
 
 import cv2
@@ -15,15 +16,16 @@ import pyarrow as pa
 from curation.dataset.entries import Given, schema_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.segment import Segment
+from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.storage import Storage
 from curation.dataset.tracing import span
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archives
 from curation.fetch.input_policy import Forbidden, enforce
-from curation.fetch.local_file import fetched
+from curation.fetch.local_file import Fetched, fetched
 from curation.fetch.pace import Pace
-from curation.fetch.version import checksum
-from curation.source import SourceSettings, SourceStage, failed_row
+from curation.source import SourceReport, SourceSettings, SourceStage, StepsFinished, StoredSegment, failed_row
+from workers._source_files import SourceFiles
 from workers.wire import message, pack
 
 _TRACED = ("source_id", "status", "reason", "clips", "duration_s", "probe_s", "cuts_s", "clips_s", "scores_s")
@@ -52,7 +54,7 @@ class SourceActor:
         cv2.setNumThreads(1)
         self._policy = enforce()
         self._stage = SourceStage(settings)
-        self._archives = Archives()
+        self._files = SourceFiles()
         self._paces: dict[str | None, Pace] = {}
         self._timeout_s = timeout_s
         self._ledger = ledger
@@ -62,7 +64,8 @@ class SourceActor:
         for item in batch.to_pylist():
             uri = item["uri"]
             with span("source", uri) as said:
-                for part in self._within_time(uri, self._messages(uri, item)):
+                name = json.loads(item.get("steps") or "{}").get("item", uri)
+                for part in self._within_time(name, self._messages(uri, item)):
                     if part["kind"][0].as_py() == "report":
                         row = json.loads(part["note"][0].as_py())["row"]
                         said |= {key: row.get(key) for key in _TRACED}
@@ -71,34 +74,54 @@ class SourceActor:
     def _messages(self, uri: str, item: dict[str, Any]) -> Iterator[pa.Table]:
         known = {"input_hash": item.get("input_hash", 0)}
         pace = self._pace(item.get("dataset"))
-
-        def report(row: dict[str, Any], segments: int = 0) -> pa.Table:
-            warnings = [f"{host} limits requests, so downloads from it are slowed down" for host in pace.slowed]
-            return message("report", uri, {"row": row | known, "segments": segments, "warnings": warnings})
-
+        asked = json.loads(item.get("steps") or "{}")
         try:
             if self._policy is not None:
                 self._policy.check(uri)
             given = Given.loads(item.get("given"))
-            with fetched(uri, given.place, self._archives, pace) as source:
-                known["checksum"] = checksum(source.path)
-                given = given.with_defaults(source.columns)
-                for part in self._stage.run_entries(source.path, uri, given.entries):
-                    if isinstance(part, Segment):
-                        if given.types:
-                            part.schema = merged_schema([part.schema, schema_of(given.types)])
-                        yield message("segment", uri, {"source_id": part.source_id, "index": part.index}, pack(part))
-                    else:
-                        row = part.row | ({} if source.size is None else {"size_bytes": source.size})
-                        if row["message"]:  # the user has never seen the temporary copy
-                            row["message"] = row["message"].replace(source.path, uri)
-                        yield report(row, part.segments)
+            with self._files.opened(uri, item.get("dataset"), asked, given.place, pace) as (source, steps):
+                known["checksum"] = steps.checksum
+                end = yield from self._parts(uri, source, given.with_defaults(source.columns), steps)
+            if end is None:
+                return
+            row, segments = end.row, end.segments
+        except CannotSave as error:
+            yield message("abort", uri, {"message": f"cannot write to {item['dataset']}: {error}"})
+            return
         except Forbidden as error:
-            yield report(failed_row(uri, "forbidden", str(error)))
+            row, segments = failed_row(uri, "forbidden", str(error)), 0
         except CannotDecode as error:
-            yield report(failed_row(uri, error.reason, str(error)))
+            row, segments = failed_row(uri, error.reason, str(error)), 0
         except Exception as error:  # else Ray would drop the block and say nothing
-            yield report(failed_row(uri, "internal_error", f"{type(error).__name__}: {error}"))
+            row, segments = failed_row(uri, "internal_error", f"{type(error).__name__}: {error}"), 0
+        if "only" not in asked:  # a step that fails stays missing, so the video's own item meets the error again
+            warnings = [f"{host} limits requests, so downloads from it are slowed down" for host in pace.slowed]
+            yield message("report", uri, {"row": row | known, "segments": segments, "warnings": warnings})
+
+    def _parts(
+        self, uri: str, source: Fetched, given: Given, steps: Steps
+    ) -> Generator[pa.Table, None, SourceReport | None]:
+        """The messages before the report. Returns the report, or None after a handover."""
+        try:
+            for part in self._stage.run_entries(source.path, uri, given.entries, steps):
+                if isinstance(part, Segment):
+                    if given.types:
+                        part.schema = merged_schema([part.schema, schema_of(given.types)])
+                    note = {"source_id": part.source_id, "index": part.index}
+                    yield message("segment", uri, note | ({"steps": steps.folder} if steps.folder else {}), pack(part))
+                elif isinstance(part, StoredSegment):
+                    yield message("receipt", uri, part.receipt)
+                elif isinstance(part, StepsFinished):
+                    yield message("progress", uri, asdict(part))
+                else:
+                    row = part.row | ({} if source.size is None else {"size_bytes": source.size})
+                    if row["message"]:  # the user has never seen the temporary copy
+                        row["message"] = row["message"].replace(source.path, uri)
+                    return SourceReport(row, part.segments)
+        except Handover as handover:
+            if handover.steps:
+                yield message("handover", uri, {"steps": handover.steps, "source": self._files.share(source, steps)})
+        return None
 
     def _pace(self, dataset: str | None) -> Pace:
         """For the next source. The workers of a job share their pauses through its dataset."""
@@ -123,7 +146,8 @@ class SourceActor:
                 faulthandler.cancel_dump_traceback_later()
             if step is None:
                 return
-            left_s -= time.monotonic() - began
+            is_progress = step["kind"][0].as_py() == "progress"  # each range of a long video has the whole limit
+            left_s = self._timeout_s if is_progress else left_s - (time.monotonic() - began)
             yield step
 
     def _give_up(self, uri: str) -> None:

@@ -15,7 +15,7 @@ from curation.clips.delivery import Box
 from curation.dataset.segment import Segment
 from curation.scoring.finished_clip import Cropped, FinishedClip
 
-Kind = Literal["segment", "report", "receipt", "abort"]
+Kind = Literal["segment", "report", "receipt", "abort", "progress", "handover"]
 
 MESSAGE = pa.schema(
     [

@@ -1,4 +1,4 @@
-"""The actor that stores segments. It is the only one that writes to the dataset."""
+"""The actor that stores segments. It is the only one that writes clips to the dataset."""
 
 import logging
 import os
@@ -7,6 +7,7 @@ import pyarrow as pa
 
 from curation.dataset.schema import scores_of
 from curation.dataset.segment import Segment, write_segment
+from curation.dataset.steps import save_segment
 from curation.dataset.storage import Storage
 from curation.dataset.structured_log import log_if_asked
 from curation.dataset.tracing import span
@@ -41,6 +42,8 @@ class WriterActor:
             try:
                 with span("store", uri, segment=segment.index, clips=len(segment.clips)) as traced:
                     receipt["bytes"] = traced["bytes"] = write_segment(self._storage, segment)
+                if "steps" in note:
+                    save_segment(self._storage, note["steps"], segment.name, receipt)
                 answers.append(message("receipt", uri, receipt))
                 ids = {"job": os.environ.get("CLIPMILL_JOB"), "source_id": segment.source_id, "source_uri": uri}
                 log.info("segment stored", extra={"ids": ids | {"clips": [c.row["clip_id"] for c in segment.clips]}})

@@ -8,10 +8,12 @@ decoded frame is kept, and no clip outlives its being handed out: memory is one 
 import itertools
 from collections import deque
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 import av
 import numpy as np
+from av.container import InputContainer
 from av.video.frame import VideoFrame
 
 from curation.clips.assemble import ClipError, Job
@@ -21,12 +23,13 @@ from curation.clips.keys import SPLICED_CODECS, entry_frames
 from curation.clips.layout import Layout, exact_layout, keyframe_layout, smart_layout
 from curation.clips.pictures import Pictures, telecined_pictures
 from curation.clips.sound import Sound, SoundReader
-from curation.video.decode import decode_ranges, open_decoder
+from curation.video.decode import can_seek, decode_ranges, open_decoder
 from curation.video.fields import combed_part, is_interlaced
 from curation.video.probe import VideoInfo, first_audio_stream, open_video, packets_of
 from curation.video.telecine import Weaver
 
 _SKIPPING_CODECS = ("h264", "hevc")  # whose decoders may be told by the packet what to leave out
+_SEEK_OVER_FRAMES = 2000  # reading fewer takes no time worth saving
 _SOUND_LAG_S = 5  # sound that lies this far behind its picture in the file is given up
 
 
@@ -53,7 +56,9 @@ def cut_clips(
         mode = "exact"
     if spans:
         pictures = telecined_pictures(info, spans) if mode != "keyframe" else None
-        yield from _Pass(replace(info, interlaced=is_interlaced(info)), spans, mode, threads, pictures).run()
+        if info.interlaced != is_interlaced(info):  # else what is remembered about this very index still holds
+            info = replace(info, interlaced=is_interlaced(info))
+        yield from _Pass(info, spans, mode, threads, pictures).run()
 
 
 def _layouts(info: VideoInfo, spans: Sequence[ClipSpan], mode: Mode) -> list[Layout]:
@@ -118,6 +123,7 @@ class _Pass:
             broken: str | None = None
             self._open_jobs(0)
             try:
+                self._seek(container)
                 for packet in packets_of(container, *streams, times=self.info.corrected_times):
                     if packet.size == 0:
                         continue
@@ -135,6 +141,20 @@ class _Pass:
             while self.open:
                 yield self._finish(self.open.popleft(), broken)
                 self._open_jobs(self.info.frames)
+
+    def _seek(self, container: InputContainer) -> None:
+        """Pass over a long stretch before the first clip, where the container's index allows it."""
+        info, first = self.info, self.spans[0].start_frame
+        if self.ranges:
+            first = min(first, int(np.argmax(info.decode_rank >= self.ranges[0][0])))
+        keys = np.flatnonzero(info.keyframe & (info.times_s < info.times_s[first] - 2 * _SOUND_LAG_S))
+        if not (can_seek(info) and len(keys) and keys[-1] > _SEEK_OVER_FRAMES):
+            return
+        at = int(info.pts[keys[-1]])
+        with suppress(av.error.FFmpegError):
+            container.seek(at, stream=self.stream)
+            reached = next(container.demux(self.stream)).pts
+            container.seek(at if reached is not None and reached <= at else int(info.pts[0]), stream=self.stream)
 
     def _open_jobs(self, frame: int) -> None:
         """Start the clips that begin at or before `frame`, and always the next one."""

@@ -14,6 +14,7 @@ from curation.clips.clip import ClipSpan, Mode
 from curation.clips.plan import Plan, SpeechAt, plan
 from curation.cuts.continuity import cuts_and_candidates
 from curation.cuts.cut import Cut, CutDetector, cut_time_s
+from curation.cuts.ranges import Frames, Range
 from curation.errors import CannotDecode
 from curation.fetch.entry import Entry
 from curation.fetch.identity import ID_BYTES
@@ -42,7 +43,7 @@ class Spans:
         self._info = info
         self._edges = np.append(info.pts, info.end_pts) - np.append(0, np.cumsum(info.gaps))  # gaps are no footage
         self._ranges: dict[tuple[int, int], dict[str, Any]] = {}  # frames [first, stop) -> what their clips carry
-        self._rows: dict[tuple[int, int], dict[str, Any]] = {}  # the same of each planned clip
+        self.origins: dict[Frames, Frames] = {}  # of each planned clip, the span that it came from
         edges_s, entries = np.append(info.times_s, info.duration_s), entries or [Entry(None, {})]
         starts_s = [span[0] for span, _ in entries if span]
         self._outside = sum(start >= info.duration_s for start in starts_s)
@@ -73,16 +74,19 @@ class Spans:
             return "repeated_rows", f"{self._repeated} rows repeat the span of an earlier row, whose caption is used"
         return None
 
-    def cuts(self, detector: CutDetector, frames: FilmFrames) -> tuple[list[Cut], list[Cut] | None]:
-        """As `cuts_and_candidates`, but nothing is decoded that the spans do not need."""
+    def cuts(
+        self, detector: CutDetector, frames: FilmFrames, part: Range | None = None
+    ) -> tuple[list[Cut], list[Cut] | None]:
+        """As `cuts_and_candidates`, but nothing is decoded that the spans do not need. `part`: only this range's."""
+        part = part or Range(0, self._info.frames)
         cuts: list[Cut] = []
         candidates: list[Cut] | None = None
-        for first, stop in self._windows():
+        for first, stop in part.windows(self.windows()):
             window = frames if stop - first == self._info.frames else Window(frames, first, stop)
             found, rejected = cuts_and_candidates(detector, window.info, window)
-            cuts += [self._moved(cut, first) for cut in found]
+            cuts += filter(part.owns, (self._moved(cut, first) for cut in found))
             if rejected is not None:
-                candidates = (candidates or []) + [self._moved(cut, first) for cut in rejected]
+                candidates = [*(candidates or []), *filter(part.owns, (self._moved(cut, first) for cut in rejected))]
         if (0, self._info.frames) not in self._ranges:
             cuts = [cut for cut in cuts if any(a < cut.end_frame and cut.start_frame < b for a, b in self._ranges)]
         return cuts, candidates
@@ -93,7 +97,8 @@ class Spans:
         """As `plan`. Its clips are in order of their starts, and may overlap."""
         info, edges, clips = self._info, self._edges, list[ClipSpan]()
         whole = transition = short = keyframe = shots = 0
-        for (first, stop), row in sorted(self._ranges.items(), key=lambda each: each[0]):
+        self.origins = {}
+        for first, stop in sorted(self._ranges):
             outside = [Cut(b, 0.0, "gradual", a, b, 1.0, 0.0) for a, b in ((0, first), (stop, info.frames)) if a < b]
             near = [cut for cut in cuts if first <= cut.end_frame and cut.start_frame <= stop]
             part = plan(info, [*near, *outside], mode=mode, min_s=min_s, max_s=max_s, speech=speech)
@@ -101,10 +106,10 @@ class Spans:
             transition += part.lost_transition_pts - (int(edges[-1] - edges[0]) - length)
             short, keyframe, whole = short + part.lost_short_pts, keyframe + part.lost_keyframe_pts, whole + length
             for clip in part.spans:
-                if (key := (clip.start_frame, clip.end_frame)) in self._rows:
+                if (key := (clip.start_frame, clip.end_frame)) in self.origins:
                     whole -= clip.end_pts - clip.start_pts
                 else:
-                    self._rows[key] = row
+                    self.origins[key] = first, stop
                     clips.append(replace(clip, shot=clip.shot + shots))
             shots = clips[-1].shot + 1 if clips else 0
         clips.sort(key=lambda clip: (clip.start_frame, clip.end_frame))
@@ -113,9 +118,10 @@ class Spans:
 
     def row(self, clip: ClipSpan) -> dict[str, Any]:
         """The caption and columns of a planned clip."""
-        return self._rows[clip.start_frame, clip.end_frame]
+        return self._ranges[self.origins[clip.start_frame, clip.end_frame]]
 
-    def _windows(self) -> list[tuple[int, int]]:
+    def windows(self) -> list[Frames]:
+        """The stretches in which cuts are looked for."""
         info, windows = self._info, list[tuple[int, int]]()
         context = max(2, round(_CONTEXT_S * info.nominal_rate))
         for first, stop in sorted(each for each in self._ranges if each[0] < each[1]):

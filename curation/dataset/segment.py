@@ -36,7 +36,11 @@ class Segment:
     @property
     def name(self) -> str:
         """The stem of both files."""
-        return f"part-{self.source_id}-{self.index:04d}"
+        return segment_name(self.source_id, self.index)
+
+
+def segment_name(source_id: str, index: int) -> str:
+    return f"part-{source_id}-{index:04d}"
 
 
 def write_segment(storage: Storage, segment: Segment) -> int:

@@ -84,6 +84,11 @@ class Storage:
         with self._faults(name):
             return bytes(self.fs.cat_file(self.path(name), start=offset, end=offset + size))
 
+    def download(self, name: str, path: str) -> None:
+        """Copy a file to this path of this machine."""
+        with self._faults(name):
+            self.fs.get_file(self.path(name), path)
+
     def write(self, name: str, data: bytes | memoryview) -> None:
         """Put a whole file under its final name, atomically. Raises OSError."""
         if self.is_local:
@@ -161,6 +166,14 @@ class Storage:
         }  # fmt: skip
         return {name: found[name] for name in sorted(found) if name and not name.startswith(TEMPORARY_PREFIX)}
 
+    def folders(self, folder: str) -> Sequence[str]:
+        """Names of the folders directly inside `folder`; none when it does not exist."""
+        self.fs.invalidate_cache()
+        entries = []
+        with suppress(FileNotFoundError), self._faults(folder):
+            entries = self.fs.ls(self.path(folder), detail=True)
+        return [str(each["name"]).rstrip("/").rpartition("/")[2] for each in entries if each["type"] == "directory"]
+
     def rename(self, old: str, new: str) -> None:
         """Move a file, replacing what is there. Killed on an object store, it may leave both names."""
         with self._faults(old):
@@ -185,6 +198,12 @@ class Storage:
         """Delete one file; no error when it is already gone."""
         with suppress(FileNotFoundError), self._faults(name):
             self.fs.rm_file(self.path(name))
+
+    def remove_tree(self, folder: str) -> None:
+        """Delete a folder with all that is in it; no error when it is already gone."""
+        if self.exists(folder):
+            with suppress(FileNotFoundError), self._faults(folder):
+                self.fs.rm(self.path(folder), recursive=True)
 
     def remove_leftovers(self, folder: str) -> None:
         """Delete the temporary files that killed writers left in `folder`."""

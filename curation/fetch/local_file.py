@@ -28,6 +28,8 @@ class Fetched:
     """Of the source, where that is not the file's."""
     columns: Mapping[str, Any] = field(default_factory=dict)
     """What a web page says about its video."""
+    in_place: bool = False
+    """It is the source itself, and no temporary copy."""
 
 
 @contextmanager
@@ -37,7 +39,7 @@ def fetched(uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace |
     if member is None:
         fs, path = file_system(uri)
         if isinstance(fs, LocalFileSystem) and is_unicode(path):
-            yield Fetched(path)
+            yield Fetched(path, in_place=True)
             return
     with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
         if member is None:

@@ -12,6 +12,7 @@ clearly worse. Which of the two weaves is the near one gives the field order.
 """
 
 import math
+from collections.abc import Mapping
 from dataclasses import replace
 
 import cv2
@@ -72,19 +73,15 @@ class CombWatch:
             self._held = number, top, bottom
 
     def marked(self) -> VideoInfo | None:
-        """The video with its combed frames in `combed`; None if it has none. Decodes what a detector skipped."""
+        """The video with its combed frames in `combed`; None if it has none."""
+        return with_combed(self._info, self.found())
+
+    def found(self) -> dict[int, Field]:
+        """The frames that look combed, each with its first field. Decodes what a detector skipped."""
         wanted = np.array(self._undecided, dtype=np.int64)[:, None] + np.arange(_CLOSE_LOOK)
         for number, frame in decode(self._info, wanted[wanted < self._info.frames], loop_filter=False):
             self.see(number, frame)
-        numbers = {first: np.array(sorted(n for n, each in self._found.items() if each == first)) for first in FIELDS}
-        combed = []
-        for number, first in sorted(self._found.items()):
-            around = [number - _AROUND, number + _AROUND + 1]
-            near = {each: int(np.diff(np.searchsorted(numbers[each], around))[0]) for each in FIELDS}
-            support = near.pop(first)
-            if support >= max(_SUPPORT, _MAJORITY * sum(near.values())):
-                combed.append((number, first))
-        return replace(self._info, combed=tuple(combed)) if combed else None
+        return self._found
 
     def _is_sampled(self, number: int) -> bool:
         return number % _STRIDE == 0 or number in self._close_look
@@ -92,6 +89,19 @@ class CombWatch:
     def _is_repaired(self, frame: VideoFrame) -> bool:
         """Whether the video's own flags already lead to the frame's repair."""
         return self._stated.telecined is not None or (self._stated.interlaced and frame.interlaced_frame)
+
+
+def with_combed(info: VideoInfo, found: Mapping[int, Field]) -> VideoInfo | None:
+    """The video with those of the found frames in `combed` that others support; None if there are none."""
+    numbers = {first: np.array(sorted(n for n, each in found.items() if each == first)) for first in FIELDS}
+    combed = []
+    for number, first in sorted(found.items()):
+        around = [number - _AROUND, number + _AROUND + 1]
+        near = {each: int(np.diff(np.searchsorted(numbers[each], around))[0]) for each in FIELDS}
+        support = near.pop(first)
+        if support >= max(_SUPPORT, _MAJORITY * sum(near.values())):
+            combed.append((number, first))
+    return replace(info, combed=tuple(combed)) if combed else None
 
 
 def _sampled_fields(frame: VideoFrame) -> tuple[_Luma, _Luma]:

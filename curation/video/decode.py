@@ -127,6 +127,14 @@ def open_decoder(info: VideoInfo, stream: VideoStream, threads: int) -> VideoCod
     return context
 
 
+def can_seek(info: VideoInfo) -> bool:
+    """Whether a seek to a keyframe gives the same packets as reading up to it."""
+    # A seek would miss what `packets_of` carries along: shifted or corrected times, new parameter sets, and
+    # the frames of packed MPEG-4.
+    carries = info.restarts or info.format_runs or info.corrected_times is not None or info.codec == "mpeg4"
+    return info.container.split(",")[0] in _INDEXED_CONTAINERS and not carries
+
+
 def _feed(
     info: VideoInfo,
     container: InputContainer,
@@ -141,10 +149,6 @@ def _feed(
     ranks = [*info.decode_rank.tolist(), info.frames]  # the last one: of `resume_at` where nothing more is wanted
     skips = [_SKIP_FRAME[level] for level in levels.tolist()]
     by_rank = np.argsort(info.decode_rank)
-    # A seek would miss what `packets_of` carries along: shifted or corrected times, new parameter sets, and
-    # the frames of packed MPEG-4.
-    carries = info.restarts or info.format_runs or info.corrected_times is not None or info.codec == "mpeg4"
-    can_seek = info.container.split(",")[0] in _INDEXED_CONTAINERS and not carries
     unfiltered = not loop_filter and info.codec == "vp9" and not info.side_alpha
     given = -1  # the last frame that was given out
 
@@ -168,7 +172,7 @@ def _feed(
     for start, stop in ranges:
         if info.packets is not None:
             packets = map(info.packets.__getitem__, range(start, len(info.packets)))  # none comes before its rank
-        elif can_seek and start - at_rank > _SEEK_OVER_PACKETS:
+        elif can_seek(info) and start - at_rank > _SEEK_OVER_PACKETS:
             try:
                 container.seek(int(info.pts[by_rank[start]]), stream=stream, backward=True)
                 packets = packets_of(container, stream)

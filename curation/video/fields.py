@@ -32,6 +32,7 @@ _DEINTERLACED = "mode=send_frame:parity=auto:deint=interlaced"
 _FORCED = {"top": "mode=send_frame:parity=tff:deint=all", "bottom": "mode=send_frame:parity=bff:deint=all"}
 
 _Found = TypeVar("_Found")
+_given_cadences = WeakKeyDictionary[VideoInfo, Cadence]()
 
 
 @dataclass(frozen=True)
@@ -116,8 +117,8 @@ def _examined(info: VideoInfo, starts: np.ndarray, *, needs_flags: bool) -> Fiel
 def cadence(info: VideoInfo) -> Cadence | None:
     """What each frame of telecined film gives, for which all of it is decoded; None of other film."""
     first = fields(info).telecined
-    if first is None:
-        return None
+    if first is None or info in _given_cadences:
+        return _given_cadences.get(info)
     changes, numbers = FieldChanges(), list[int]()
     for number, frame in decode(info, loop_filter=False):
         changes.see(frame)
@@ -130,6 +131,11 @@ def cadence(info: VideoInfo) -> Cadence | None:
         return whole
 
     return Cadence(*map(of_film, dataclasses.astuple(changes.cadence(first))))
+
+
+def remember_cadence(info: VideoInfo, found: Cadence) -> None:
+    """Take the `cadence` that another process has found."""
+    _given_cadences[info] = found
 
 
 class _Judge:

@@ -3,6 +3,8 @@
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import cached_property
+from typing import Any
 
 import cv2
 import numpy as np
@@ -145,16 +147,29 @@ class FilmFrames:
         frames that show a picture again are left out.
         """
         grid = self._grid_numbers(2.0) if keep_small else np.zeros(0, np.int64)
-        on_grid = set(grid.tolist())
         skip = skip.copy()
         skip[grid] = SKIPS.index("nothing")
         skip = complete(self.info, skip)
         for number, frame in self._decode(numbers, skip, loop_filter=loop_filter, resume_at=resume_at):
-            if number in on_grid and number not in self._cache:
-                self._keep({number: self._shrink(frame)})
-                self._see(number, frame)
+            if keep_small:
+                self.keep_small(number, frame)
             if not self._is_needless(number):
                 yield number, frame
+
+    def keep_small(self, number: int, frame: VideoFrame) -> None:
+        """Keep a decoded frame if it is on the 2 fps grid."""
+        if number in self._small_numbers and number not in self._cache:
+            self._keep({number: self._shrink(frame)})
+            self._see(number, frame)
+
+    @cached_property
+    def _small_numbers(self) -> set[int]:
+        return set(self._grid_numbers(2.0).tolist())
+
+    @property
+    def kept(self) -> dict[str, dict[int, Any]]:
+        """What it holds, by kind and frame number. Another one of the same video can be filled from it."""
+        return {"small": self._cache, "previews": self._previews}
 
     def keyframes(self) -> Iterator[tuple[int, VideoFrame]]:
         """The film's key frames, and no others, in one pass; nothing is kept.

@@ -27,6 +27,7 @@ class SourceLuma:
     """Frames spread over a whole source, and what its clips will need, so that they need no second decode.
 
     Attributes:
+        spread: the first frame that was decoded of each stretch, by the stretch's number.
         detail, run: as in `ClipLuma`, by frame number, from the start of the source until `_KEPT_BYTES` are held.
     """
 
@@ -36,14 +37,14 @@ class SourceLuma:
         self._stride = max(round(info.nominal_rate / 2), math.ceil(info.frames / _SOURCE_FRAMES))
         self._on_grid = set() if grid_pts is None else set(np.searchsorted(info.pts, grid_pts).tolist())
         self._room = 0 if grid_pts is None or info.duration_s > KEPT_UP_TO_S else _KEPT_BYTES
-        self._seen: dict[int, NDArray[np.uint8]] = {}
+        self.spread: dict[int, NDArray[np.uint8]] = {}
         self.detail: dict[int, NDArray[np.uint8]] = {}
         self.run: dict[int, NDArray[np.uint8]] = {}
 
     def see(self, number: int, frame: VideoFrame) -> None:
         """Call it with every decoded frame."""
-        if number // self._stride not in self._seen:
-            self._seen[number // self._stride] = _luma(frame, self._info, self._size)
+        if number // self._stride not in self.spread:
+            self.spread[number // self._stride] = _luma(frame, self._info, self._size)
         if self._room > 0:
             self.run[number] = _luma(frame, self._info, _run_size(self._size))
             self._room -= self.run[number].nbytes
@@ -52,8 +53,22 @@ class SourceLuma:
                 self._room -= self.detail[number].nbytes
 
     def frames(self) -> NDArray[np.uint8]:
-        """(N, H, W) the first frame that was decoded of each stretch, in order."""
-        return _stacked(self._seen)
+        """(N, H, W) those of `spread`, in order."""
+        return _stacked(self.spread)
+
+    @property
+    def kept(self) -> dict[str, dict[int, NDArray[np.uint8]]]:
+        """As `FilmFrames.kept`."""
+        return {"detail": self.detail, "run": self.run}
+
+
+def frames_kept(info: VideoInfo, grid_fps: float) -> int:
+    """Of how many frames from the start a `SourceLuma` has room for all that the clips need."""
+    if info.duration_s > KEPT_UP_TO_S:
+        return 0
+    size = _detail_size(info)
+    held = np.arange(1, info.frames + 1) * math.prod(_run_size(size)) + (info.times_s * grid_fps + 2) * math.prod(size)
+    return int(np.searchsorted(held, _KEPT_BYTES))
 
 
 class ClipLuma:

@@ -38,6 +38,9 @@ class SourceFlow:
         """The source's row, if the event completes it."""
         if event.item not in self._running:
             return None
+        if event.kind == "progress":
+            self._progress.count_part(event.item, self._running[event.item].size, **event.note)
+            return None
         if event.kind == "receipt":
             self._progress.clips += event.note["clips"]
             if metrics is not None:
@@ -65,6 +68,7 @@ class SourceFlow:
 
 def count(progress: Progress, source: Pending, duration_s: float | None, status: str) -> None:
     """A source is finished."""
+    progress.count_part(source.uri)
     progress.sources_done += 1
     progress.waiting.pop(source.uri, None)
     progress.bytes_done += source.size or 0

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from curation.dataset.steps import discard_steps
 from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
 from pipelines.catalog.dataset import Dataset
@@ -115,6 +116,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
             if work.pending:
                 with _shared_pace(named.pace, dataset):
                     _curate_sources(spec, dataset, work, place, progress, show)
+            discard_steps(dataset.storage)
             _compact(spec, dataset, progress, show)
             for unscored in second_pass(spec, dataset, resumed=earlier > 0):
                 if unscored.parts:

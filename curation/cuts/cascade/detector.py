@@ -66,11 +66,7 @@ class LearnedDetector:
     def _search(
         self, info: VideoInfo, film: FilmFrames, seen: Seen, *, keep_small: bool
     ) -> tuple[list[Cut], list[Cut]]:
-        skip = np.full(info.frames, SKIPS.index("nothing"), np.int8)
-        # A job's scores share this pass, so it is deblocked. They see HD so reduced that one frame's blocks vanish.
-        deblocked: LoopFilter = "references" if min(info.width, info.height) >= _HD_PX else True
-        frames = film.draft(np.arange(info.frames), skip, keep_small=keep_small, loop_filter=deblocked)
-        return self._examine(info, frames, seen)
+        return self._examine(info, every_frame(film, keep_small=keep_small), seen)
 
     def _examine(
         self, info: VideoInfo, frames: Iterable[tuple[int, VideoFrame]], seen: Seen
@@ -83,6 +79,15 @@ class LearnedDetector:
             rejected += [_cut(info, chunk, each) for each in unsure if chunk.owns(each)]
             seen(int(chunk.numbers[-1]) / info.frames)
         return cuts, rejected
+
+
+def every_frame(frames: FilmFrames, *, keep_small: bool = False) -> Iterator[tuple[int, VideoFrame]]:
+    """The detector's decoding pass."""
+    info = frames.info
+    skip = np.full(info.frames, SKIPS.index("nothing"), np.int8)
+    # A job's scores share this pass, so it is deblocked. They see HD so reduced that one frame's blocks vanish.
+    deblocked: LoopFilter = "references" if min(info.width, info.height) >= _HD_PX else True
+    return frames.draft(np.arange(info.frames), skip, keep_small=keep_small, loop_filter=deblocked)
 
 
 def _joined(cuts: list[Cut]) -> list[Cut]:

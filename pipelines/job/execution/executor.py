@@ -8,12 +8,13 @@ starts as soon as there is room, so nothing waits for the slowest one.
 
 from collections import deque
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
-from typing import Any, Literal, NamedTuple, Protocol
+from dataclasses import dataclass, replace
+from typing import Any, Literal, NamedTuple, Protocol, get_args
 
 import pyarrow as pa
 
 from pipelines.job.errors import JobFailed
+from pipelines.job.execution._long_videos import LongVideo, tell_workers
 from pipelines.job.execution.pools import Pool
 
 Outcome = Literal["done", "crashed", "timeout", "moved"]
@@ -40,7 +41,16 @@ class Event(NamedTuple):
 
 
 class Executor(Protocol):
-    """Runs stages, in local processes or on Ray."""
+    """Runs stages, in local processes or on Ray.
+
+    Attributes:
+        capacity: how many items it could read at once.
+    """
+
+    capacity: int
+
+    def expect(self, items: int) -> None:
+        """There will be so many more items than it was made for."""
 
     def has_room(self) -> bool:
         """Whether it takes another item now."""
@@ -59,34 +69,97 @@ class Executor(Protocol):
         """End all workers."""
 
 
+@dataclass(frozen=True, eq=False)
+class _Item:
+    name: str
+    block: pa.Table
+    crashes: int = 0
+    step_of: LongVideo | None = None
+
+
 def stream(executor: Executor, items: Iterable[tuple[str, pa.Table]], attempts: int) -> Iterator[Event]:
     """Take the items through the stages. Each ends with `done`, `timeout`, or `crashed` after so many attempts.
 
     An item whose worker died is tried again last, when what crowded it out of memory has probably finished. The event
-    `retry` says that its messages so far are void.
+    `retry` says that its messages so far are void. A long video has `progress` events, with the `fraction` that is
+    finished and its `duration_s`, and is shared among the workers once some have nothing else to do.
 
     Raises:
         JobFailed: the writer cannot write.
     """
-    new = ((item, block, 0) for item, block in items)
-    again: deque[tuple[str, pa.Table, int]] = deque()
-    running: dict[str, tuple[pa.Table, int]] = {}
-    upcoming = next(new, None)
-    while upcoming or again or running:
-        while (upcoming or again) and executor.has_room():
-            item, block, crashes = upcoming or again.popleft()
-            running[item] = block, crashes
-            executor.submit(item, block)
-            upcoming = next(new, None)
-        for event in executor.wait():
-            if event.kind == "abort":
-                raise JobFailed(event.note["message"])
-            if event.kind in ("done", "timeout"):
-                del running[event.item]
-            elif event.kind in ("crashed", "moved"):
-                block, crashes = running.pop(event.item)
-                crashes += event.kind == "crashed"
-                if crashes < attempts:
-                    again.append((event.item, block, crashes))
-                    event = event._replace(kind="retry")
+    return _Stream(executor, items, attempts).events()
+
+
+class _Stream:
+    def __init__(self, executor: Executor, items: Iterable[tuple[str, pa.Table]], attempts: int) -> None:
+        self._executor, self._attempts = executor, attempts
+        self._new = (_Item(*each) for each in items)
+        self._first: deque[_Item] = deque()  # of the long videos that are under way
+        self._again: deque[_Item] = deque()
+        self._running: dict[str, _Item] = {}
+        self._long: dict[str, LongVideo] = {}
+
+    def events(self) -> Iterator[Event]:
+        if (upcoming := next(self._new, None)) is None:
+            return
+        any_block, idle = upcoming.block, False
+        tell_workers(any_block, idle=False)
+        while upcoming or self._first or self._again or self._running:
+            while (upcoming or self._first or self._again) and self._executor.has_room():
+                item = self._first.popleft() if self._first else upcoming or self._again.popleft()
+                self._running[item.name] = item
+                self._executor.submit(item.name, item.block)
+                if item is upcoming:
+                    upcoming = next(self._new, None)
+            if not (idle or upcoming) and len(self._running) + len(self._again) < self._executor.capacity:
+                tell_workers(any_block, idle=(idle := True))
+            for event in self._executor.wait():
+                if event.kind == "abort":
+                    raise JobFailed(event.note["message"])
+                yield from self._ended(event) if event.kind in get_args(Outcome) else self._said(event)
+
+    def _said(self, event: Event) -> Iterator[Event]:
+        kind, uri, note = event
+        if uri not in self._long and (kind in ("progress", "handover") or "steps" in note):
+            self._long[uri] = LongVideo(uri, self._running[uri].block)
+        if kind == "handover":
+            self._long[uri].handover = note
+        elif kind == "progress":
+            yield Event(kind, uri, self._long[uri].progress(note))
+        elif kind != "receipt" or uri not in self._long or self._long[uri].is_new(note):
             yield event
+
+    def _ended(self, event: Event) -> Iterator[Event]:
+        item = self._running.pop(event.item)
+        crashes = item.crashes + (event.kind == "crashed")
+        if event.kind in ("crashed", "moved") and crashes < self._attempts:
+            if item.name in self._long:  # what it has stored stands
+                self._long[item.name].handover = None
+            self._again.append(replace(item, crashes=crashes))
+            if item.step_of is None and item.name not in self._long:
+                yield event._replace(kind="retry")
+        elif (video := item.step_of) is not None:
+            yield from self._step_ended(video, event)
+        elif event.kind == "done" and (video := self._long.get(item.name)) and video.handover:
+            steps = [_Item(name, block, step_of=video) for name, block in video.steps()]
+            self._first += steps
+            self._executor.expect(len(steps) + 1)
+        else:
+            self._long.pop(item.name, None)
+            yield event
+
+    def _step_ended(self, video: LongVideo, event: Event) -> Iterator[Event]:
+        video.open_steps.remove(event.item)
+        if event.kind != "done":
+            video.failure = event.kind
+            for waiting in (self._first, self._again):
+                for item in [each for each in waiting if each.step_of is video]:
+                    waiting.remove(item)
+                    video.open_steps.remove(item.name)
+        if video.open_steps:
+            return
+        if video.failure is None:
+            self._first.append(_Item(video.uri, video.rest()))
+        else:
+            del self._long[video.uri]
+            yield Event(video.failure, video.uri, {})

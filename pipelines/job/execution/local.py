@@ -25,20 +25,26 @@ class _Process:
 
 
 class LocalExecutor:
-    """An `Executor` of up to `number` processes, which start when there is work for them."""
+    """An `Executor` of up to `number` processes, which start when there is work for them.
 
-    def __init__(self, stages: Sequence[Stage], number: int) -> None:
-        self._stages = [(stage.actor, stage.arguments) for stage in stages]
-        self._number = number
+    `spare`: the stages and the number of further processes, for more items than there were at first.
+    """
+
+    def __init__(self, stages: Sequence[Stage], number: int, spare: tuple[Sequence[Stage], int] = ((), 0)) -> None:
+        self._stages, self._spare_stages = stages, spare[0] or stages
+        self._number, self.capacity = number, number + spare[1]
         self._processes: dict[Any, _Process] = {}
         self._failed_starts = 0
+
+    def expect(self, items: int) -> None:
+        self._stages, self._number = self._spare_stages, self.capacity
 
     def has_room(self) -> bool:
         return sum(each.item is not None for each in self._processes.values()) < self._number
 
     def submit(self, item: str, block: pa.Table) -> None:
         idle = next((each for each in self._processes.values() if each.item is None), None)
-        process = idle or _Process(Child(StageChain, (self._stages,)))
+        process = idle or _Process(Child(StageChain, ([(each.actor, each.arguments) for each in self._stages],)))
         self._processes[process.child.connection] = process
         process.item = item
         process.child.send(block)

@@ -145,6 +145,15 @@ class RayExecutor:
             pool = _Pool(stage, ray.put(arguments), min(least, most), most, next(iter(self._pools), None))
             self._pools.insert(0, pool)
             self._add(pool, min(stage.pool.actors, most))
+        self._readers = stages[0].pool.between or (stages[0].pool.actors, stages[0].pool.actors)  # least and most
+        self.capacity = self._readers[1]
+
+    def expect(self, items: int) -> None:
+        self._left += items
+        readers = self._pools[0]
+        if not readers.stage.balanced:  # such a pool follows `_left`
+            readers.most = max(readers.most, min(self.capacity, self._left))
+            readers.least = min(self._readers[0], readers.most)
 
     def has_room(self) -> bool:
         readers = self._pools[0]

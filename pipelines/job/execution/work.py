@@ -1,6 +1,8 @@
 """The two kinds of work: sources, and clips that a dataset holds."""
 
+import hashlib
 from collections.abc import Sequence
+from dataclasses import replace
 
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by
@@ -14,7 +16,20 @@ from workers.writer import WriterActor
 def on_sources(spec: Spec, tasks: Sequence[Task], output: str) -> Work:
     """Cut sources into clips, score and store them."""
     settings = spec.settings_for(tasks, spec.gate_rules(), spec.crop_limit())
+    settings = replace(settings, job=_fingerprint(spec, tasks))
     return Work((SourceActor, (settings, spec.resources.timeout)), tasks, settings.gates, (WriterActor, (output,)))
+
+
+def _fingerprint(spec: Spec, tasks: Sequence[Task]) -> str:
+    """Of what decides the segments of a source, besides the source and our code."""
+    keys = spec.model_dump_json(exclude={"input", "output", "decision", "shards", "resources"})
+    models = [
+        task.choices[column.role].implementation.name if column.role else task.scorer.model(column)
+        for task in tasks
+        for column in task.columns
+    ]
+    parts = keys, models, spec.crop_limit(), spec.resources.segment
+    return hashlib.blake2b(repr(parts).encode(), digest_size=16).hexdigest()
 
 
 def on_clips(spec: Spec, tasks: Sequence[Task], dataset: str, crop_limit: float | None) -> Work:

@@ -132,7 +132,8 @@ class Workplace(ExitStack):
                 size = 0  # a captioner on the CPU outweighs all else, and a local process gives it every core
             if local_suffices(asked, size, large, self._cpus) and (gpus < 2 or pools == asked):
                 processes = 1 if large else max(1, min(self._cpus, number))
-                return LocalExecutor(work.stages(spec, pools, self._cpus // processes), processes)
+                spare = work.stages(spec, pools, 1), 0 if large else self._cpus - processes  # for a long video's ranges
+                return LocalExecutor(work.stages(spec, pools, self._cpus // processes), processes, spare)
         metrics = self._connect()
         from pipelines.job.execution.on_ray import RayExecutor
 

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
+from curation.dataset.steps import discard_steps
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.catalog.decide import DatasetError, check_is_dataset
@@ -112,6 +113,7 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     _drop_videos(dataset, videos, journal["media"], show)
     failures = _remove_from_parts(dataset, videos, show) if journal.get("parts") else []
     delete_cached(dataset)
+    discard_steps(storage)  # those of an interrupted job hold frames of its long videos
     with open_clips(dataset).connect() as con:
         for name in journal["exports"]:
             write_card(storage, con, name, None)

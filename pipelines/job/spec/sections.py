@@ -254,7 +254,7 @@ class Resources(_Section):
     scorers: dict[str, Workers] = Field(default_factory=dict)
     """Overrides the resources that a custom scorer declares."""
     timeout: Seconds = 3600.0
-    """Time limit for one source."""
+    """Time limit for one source, or for one step of a long video."""
     attempts: int = Field(default=3, ge=1)
     """Attempts for a source whose worker process dies."""
     segment: Bytes = 64 * 10**6

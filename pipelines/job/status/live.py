@@ -45,6 +45,7 @@ class Progress:
     stage: str = "starting"
     began: float = field(default_factory=time.monotonic)
     earlier_s: float = 0.0  # of this run, before it began with what is counted now
+    _parts: dict[str, tuple[int, float]] = field(default_factory=dict)  # by uri: what `count_part` has counted
 
     def warn(self, lines: Iterable[str]) -> None:
         """Add the warnings that it does not have yet."""
@@ -54,6 +55,14 @@ class Progress:
     def elapsed_s(self) -> float:
         """Wall seconds of this run."""
         return time.monotonic() - self.began
+
+    def count_part(self, uri: str, size: int | None = 0, fraction: float = 0.0, duration_s: float = 0.0) -> None:
+        """Count this fraction of an unfinished video as done, in place of the one before. By default, nothing."""
+        before, part = self._parts.pop(uri, (0, 0.0)), (int(fraction * (size or 0)), fraction * duration_s)
+        self.bytes_done += part[0] - before[0]
+        self.video_s += part[1] - before[1]
+        if fraction:
+            self._parts[uri] = part
 
     @property
     def left_s(self) -> float | None:

@@ -28,6 +28,7 @@ import pyarrow.compute as pc
 from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
+from curation.dataset.steps import discard_steps
 from curation.dataset.timings import add_timings
 from curation.source import failed_row
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
@@ -152,6 +153,7 @@ class Committer(Collector):
         self._small.append(self._write(table))
         self._rows, self._batches = [], []
         self._contents.stored()
+        discard_steps(self._dataset.storage, table["source_uri"].to_pylist())
         if len(self._small) >= _SMALL_FILES:
             self._merge()
 

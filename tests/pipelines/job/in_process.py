@@ -28,6 +28,8 @@ class InProcess:
     Jobs with the same models share what has loaded them.
     """
 
+    capacity = 1
+
     def __init__(self) -> None:
         self.stored: list[str] = []
         self._actors: list[tuple[Any, Any]] = []

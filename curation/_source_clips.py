@@ -1,0 +1,290 @@
+"""The second half of a source's way: planned clips are cut and scored, and come out in segments."""
+
+from collections.abc import Generator, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import cv2
+import numpy as np
+
+from curation._source_rows import _clip_row, _Clock, _Made
+from curation._source_settings import (
+    KEY_SHORT_SIDE_PX,
+    MOTION_FPS,
+    SMALL_SHORT_SIDE_PX,
+    THUMBNAIL_SHORT_SIDE_PX,
+    SourceSettings,
+)
+from curation._source_shots import _Shots
+from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
+from curation.clips.delivery import plan_delivery
+from curation.clips.spans import Spans, disjoint
+from curation.clips.validate import failure_of
+from curation.cuts.continuity import continuity
+from curation.cuts.cut import Cut
+from curation.cuts.ranges import Range
+from curation.dataset.entries import Entry
+from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.steps import Steps
+from curation.decisions.gates import apply_gates
+from curation.errors import CannotDecode
+from curation.scorers.built_in import SCORERS
+from curation.scorers.overlays.overlays import SourceLayout
+from curation.scoring.cropping import cropped_frames
+from curation.scoring.plan import Task, only
+from curation.scoring.runner import in_this_process
+from curation.scoring.scorer import SOURCE, Context, LumaFrames
+from curation.video.fields import cadence
+from curation.video.frames import FilmFrames, jpeg
+from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
+from curation.video.probe import VideoInfo
+
+_SMALL_CACHE_BYTES = 224 << 20  # the 2 fps frames of a quarter of an hour, also of wide video
+_CLIPS_AT_ONCE, _BYTES_AT_ONCE = 8, 64 << 20
+"""Clips whose frames are asked for in one pass: up to 24 frames of 854x480 are 30 MB."""
+
+
+@dataclass
+class _Source:
+    """A source at work. Its worker keeps it from one step to the next.
+
+    Attributes:
+        known: the columns of its row so far.
+        passes: of shot detection; a second one follows if the first finds combing.
+    """
+
+    path: str
+    uri: str
+    entries: Sequence[Entry]
+    steps: Steps
+    clock: _Clock = field(default_factory=_Clock)
+    known: dict[str, Any] = field(default_factory=dict)
+    note: tuple[str | None, str | None] = (None, None)
+    ranges: Sequence[Range] = ()
+    passes: list[_Shots] = field(default_factory=list)
+
+
+class _ClipMaker:
+    """Holds the scorers that share a source's decode."""
+
+    def __init__(self, settings: SourceSettings) -> None:
+        self.settings, self._scorers = settings, _SharedFrameScorers(settings)
+
+    def frames_of(self, info: VideoInfo) -> FilmFrames:
+        return FilmFrames(
+            info,
+            small_short_side_px=SMALL_SHORT_SIDE_PX,
+            preview_short_side_px=None if self.settings.decodes_key_frames else THUMBNAIL_SHORT_SIDE_PX,
+            cache_bytes=_SMALL_CACHE_BYTES if info.duration_s <= KEPT_UP_TO_S else _SMALL_CACHE_BYTES // 4,
+        )
+
+    def segments(
+        self, source: _Source, shots: _Shots, part: Range, spans: Sequence[ClipSpan], index: int
+    ) -> Generator[Segment, None, _Made]:
+        """The clips that start in a range, in segments from this index on."""
+        chosen, info, clock, source_id = self.settings, shots.info, source.clock, source.known["source_id"]
+        with clock("scores_s"):
+            needed = Range(part.first, max((clip.end_frame for clip in spans), default=0))
+            (frames, overview), layout = shots.frames(needed), shots.layout
+        shots.release(part.stop)
+        made, held, candidates = _Made(), list[FinishedClip](), shots.found.candidates
+
+        def closed() -> Segment:
+            made.segments.append(index + len(made.segments))
+            return Segment(source_id, made.segments[-1], held)
+
+        for batch in _batches(clock, info, spans, chosen.mode, made.failures):
+            if (here := info.at_frame(batch[0].span.start_frame)) is not frames.info:
+                damaged, frames = frames.damaged, self.frames_of(here)
+                frames.damaged = damaged
+            with clock("scores_s"):
+                finished = self._score(
+                    source.uri, here, frames, source_id, shots.spans, batch, candidates, overview, layout
+                )
+            for cut, clip in zip(batch, finished, strict=True):
+                unfit = failure_of(cut, frames, chosen.min_s, chosen.max_s)
+                if failure := damage_in(here, frames, cut.span) or unfit:
+                    made.failures.append(failure)
+                    continue
+                made.add(clip.row)
+                held.append(clip)
+                if sum(each.nbytes for each in held) >= chosen.segment_bytes or len(held) >= chosen.segment_clips:
+                    yield closed()
+                    held = []
+        if held:
+            yield closed()
+        # The path may be that of a temporary copy, which neither the user nor the next worker knows.
+        made.failures = [replace(each, message=each.message.replace(source.path, source.uri)) for each in made.failures]
+        return made
+
+    def _score(
+        self,
+        uri: str,
+        info: VideoInfo,
+        frames: FilmFrames,
+        source: str,
+        spans: Spans,
+        clips: Sequence[Clip],
+        candidates: Sequence[Cut] | None,
+        overview: SourceLuma,
+        layout: SourceLayout | None,
+    ) -> list[FinishedClip]:
+        """Rows, thumbnails and frames of a few consecutive clips, from one more pass if shot detection left any out."""
+        chosen, exact = self.settings, self.settings.decodes_key_frames
+        grids = [frames.grid(MOTION_FPS, clip.span.start_pts, clip.span.end_pts) for clip in clips]
+        wanted = [_key_pts(info, clip) if exact else [] for clip in clips]
+        motion_pts = np.unique(np.concatenate(grids)) if self._scorers.need_frames and grids else np.zeros(0, np.int64)
+        short_side = KEY_SHORT_SIDE_PX if exact else THUMBNAIL_SHORT_SIDE_PX
+        broken: CannotDecode | None = None
+        pictures: dict[int, np.ndarray] = {}
+        previews: list[bytes | None] = [None] * len(clips)
+        lumas = [ClipLuma(info, _shown(info, clip), grid, overview) for clip, grid in zip(clips, grids, strict=True)]
+        try:
+            with collecting(frames, lumas if chosen.motion else []):
+                frames.prefetch(motion_pts, _flat(wanted), short_side, loop_filter=exact or chosen.motion)
+            previews = [frames.preview(clip.span.start_pts, clip.span.end_pts) for clip in clips]
+            middles = zip(previews, (_middle_pts(info, clip) for clip in clips), strict=True)
+            full_pts = _flat([*wanted, [middle for preview, middle in middles if preview is None]])
+            frames.prefetch(np.zeros(0, np.int64), full_pts, short_side, loop_filter=exact)
+            pictures = dict(frames.full(full_pts, short_side_px=short_side))
+        except CannotDecode as error:
+            broken = error
+        finished = []
+        for clip, grid, keys, preview, luma in zip(clips, grids, wanted, previews, lumas, strict=True):
+            row = _clip_row(uri, info, source, chosen.mode, clip) | spans.row(clip.span)
+            shown = [pictures[pts] for pts in keys if pts in pictures]
+            if chosen.key_frames and not exact:
+                shown = luma.key_frames()
+            middle = pictures.get(_middle_pts(info, clip))
+            thumbnail = preview or (b"" if middle is None else _thumbnail(middle))
+            scored = FinishedClip(row, clip.data, thumbnail, shown if len(shown) >= len(keys) else [])
+            scored.luma, scored.source = LumaFrames(*luma.frames()), {"layout": layout}
+            if candidates is not None:
+                scored.source["continuity"] = continuity(candidates, clip.span.start_frame, clip.span.end_frame)
+            self._scorers.score(scored, info, frames, grid, clip.span.start_pts, broken)
+            finished.append(scored)
+        return finished
+
+
+class _SharedFrameScorers:
+    """The scorers and gates that run where a clip's frames are decoded, from its source or from its own file."""
+
+    def __init__(self, settings: SourceSettings) -> None:
+        self._settings = settings
+        scorers = [each for each in SCORERS if settings.motion and each.stage == SOURCE]
+        tasks = [
+            Task(each, tuple(each.columns), {}) for each in scorers if settings.overlays or not each.only_with_role
+        ]
+        tasks = tasks if settings.columns is None else only(tasks, settings.columns)
+        runners = [in_this_process(task, Context(), {}) for task in tasks]
+        self._before_crop = [runner for runner in runners if not runner.sees_crop]
+        self._after_crop = [runner for runner in runners if runner.sees_crop]
+        self.need_frames = settings.small_frames or any(task.frames or task.scorer.needs_luma for task in tasks)
+
+    def score(
+        self,
+        clip: FinishedClip,
+        info: VideoInfo,
+        frames: FilmFrames,
+        grid: np.ndarray,
+        start_pts: int,
+        broken: CannotDecode | None = None,
+    ) -> None:
+        """`grid`: the pts of its 2 fps frames. `broken`: why there are none, where that is known."""
+        try:
+            if broken is not None:
+                raise broken
+            if self.need_frames:
+                used, small = frames.small(grid)
+                clip.small = small, (used - start_pts) * float(info.time_base)
+            for runner in self._before_crop:
+                runner.run([clip])
+            self._crop(clip)
+            for runner in self._after_crop:
+                runner.run([clip])
+        except CannotDecode as error:
+            self.fail(clip, error.reason)
+        clip.luma, clip.source = None, {}
+        apply_gates(clip, self._settings.gates)
+        clip.keep_frames(key_frames=True, small_frames=self._settings.small_frames)
+
+    def fail(self, clip: FinishedClip, reason: str) -> None:
+        for runner in (*self._before_crop, *self._after_crop):
+            runner.fail(clip, reason)
+
+    def _crop(self, clip: FinishedClip) -> None:
+        delivery = plan_delivery(clip.row, self._settings.crop_limit)
+        if delivery.is_cropped:
+            clip.cropped = cropped_frames(clip, delivery.box, key_frames=self._settings.cropped_key_frames)
+
+
+def damage_in(info: VideoInfo, frames: FilmFrames, span: ClipSpan) -> ClipFailure | None:
+    """What becomes of a clip where the decoder had to make up a frame in part. Not all frames were decoded."""
+    damaged = [number for number in frames.damaged if span.start_frame <= number < span.end_frame]
+    if not damaged:
+        return None
+    at_s = float(info.times_s[min(damaged)])
+    return ClipFailure(span, "damaged_frames", f"{info.path}: damaged at {at_s:.1f} s")
+
+
+def _batches(
+    clock: _Clock, info: VideoInfo, spans: Sequence[ClipSpan], mode: Mode, failures: list[ClipFailure]
+) -> Iterator[list[Clip]]:
+    """Clips as they are cut, a few of one format at a time; those that fail go to `failures`."""
+    clips = (clip for some in disjoint(spans) for clip in cut_clips(info, some, mode=mode))
+    batch: list[Clip] = []
+    held = 0
+    while True:
+        try:
+            with clock("clips_s"):
+                each = next(clips, None)
+        except CannotDecode as error:  # nothing more can be had from this film; what came before stands
+            failures.append(ClipFailure(span=spans[-1], reason=error.reason, message=str(error)))
+            each = None
+        if each is None:
+            break
+        if isinstance(each, ClipFailure):
+            failures.append(each)
+            continue
+        if batch and info.at_frame(each.span.start_frame) is not info.at_frame(batch[0].span.start_frame):
+            yield batch
+            batch, held = [], 0
+        batch.append(each)
+        held += len(each.data)
+        if len(batch) == _CLIPS_AT_ONCE or held >= _BYTES_AT_ONCE:
+            yield batch
+            batch, held = [], 0
+    if batch:
+        yield batch
+
+
+def _shown(info: VideoInfo, clip: Clip) -> np.ndarray:
+    """Numbers of the film's frames that the clip shows, in order."""
+    span, found = clip.span, cadence(info) if clip.scan == "detelecined" else None
+    numbers = np.arange(span.start_frame, span.end_frame)
+    return numbers if found is None else numbers[found.new[numbers]]
+
+
+def _middle_pts(info: VideoInfo, clip: Clip) -> int:
+    shown = _shown(info, clip)
+    return int(info.pts[shown[(len(shown) - 1) // 2]])
+
+
+def _key_pts(info: VideoInfo, clip: Clip) -> list[int]:
+    """First, middle and last frame."""
+    shown = _shown(info, clip)
+    return [int(info.pts[shown[0]]), _middle_pts(info, clip), int(info.pts[shown[-1]])]
+
+
+def _flat(lists: Sequence[Sequence[int]]) -> list[int]:
+    return sorted({each for part in lists for each in part})
+
+
+def _thumbnail(picture: np.ndarray) -> bytes:
+    """JPEG of an RGB picture at the thumbnail's size."""
+    height, width = picture.shape[:2]
+    scale = THUMBNAIL_SHORT_SIDE_PX / min(height, width)
+    if scale < 1:
+        size = (round(width * scale), round(height * scale))
+        picture = cv2.resize(picture, size, interpolation=cv2.INTER_AREA)
+    return jpeg(picture)
