@@ -4,9 +4,12 @@ With `content`, each clip has the weight 1/sqrt(size of its cluster), so a clust
 square root of its size. Nothing is random: the i-th best clip of a cluster has the turn (i + 1/2) / sqrt(size), and
 clips are taken in turn until the next one would exceed the budget. A larger budget therefore only adds clips.
 Clips that are kept manually come first, and count towards both limits.
+
+Parts give a few numbers for each passing clip, and DuckDB sorts these, on disk where they are many.
 """
 
 import math
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
@@ -14,9 +17,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.decisions.by_part import ClipSet, Scores, clip_numbers, most_first, reusable, value_counts
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance
 from curation.decisions.score_table import ScoreTable, low_column
+from curation.decisions.videos import runs_of
 from curation.scorers.duplicates import clusters as _clusters
 from curation.scorers.duplicates.groups import clip_vectors
 
@@ -24,29 +29,17 @@ QUALITY = ("aesthetic", "niqe", "sharpness")
 """What `best` is by default: the first of these that the dataset has."""
 NO_EMBEDDING = -1
 _DEFAULT_MOST = 256
-ODD = np.uint64(0x9E3779B97F4A7C15)  # 2^64 over the golden ratio: spreads the bits of what it multiplies
+_MANUAL, _PRUNED = -1, 1  # of `tier`
+_BEST_FIRST = "tier, value, number, place"
+_TURN = f"""CASE WHEN tier = {_MANUAL} THEN 0 ELSE
+    (row_number() OVER (PARTITION BY cluster ORDER BY {_BEST_FIRST}) - 0.5::DOUBLE) / sqrt(size) END"""
 
 
-def clip_numbers(scores: ScoreTable) -> np.ndarray:
-    """Half of each clip's id as a number: (clips,) uint64."""
-
-    def read() -> np.ndarray:
-        numbers = np.empty(scores.clips, np.uint64)
-        for rows, table in scores.stream(["clip_id"]):
-            halves = pc.binary_slice(pc.ascii_rpad(table["clip_id"], 16).cast(pa.binary()), 0, 16)
-            halves = halves.combine_chunks().cast(pa.binary(16))
-            words = np.frombuffer(halves.buffers()[1], np.uint64).reshape(-1, 2)[halves.offset :][: len(halves)]
-            numbers[rows] = words[:, 0] ^ words[:, 1] * ODD
-        return numbers
-
-    return np.asarray(scores.once("clip numbers", read))
-
-
-def resolved(scores: ScoreTable, balance: Balance) -> dict[str, Any]:
+def resolved(scores: Scores, balance: Balance) -> dict[str, Any]:
     """What the rule leaves to the dataset. Raises RulesError for what the dataset lacks."""
     found: dict[str, Any] = {"best": _best(scores, balance.best) or "clip_id"}
     if balance.content and scores.ungated:
-        if not (embedded := int(_embedded(scores)[1].sum())):
+        if not (embedded := _embedded(scores)[1]):
             raise RulesError(
                 f"rules.{BALANCE}.content: no clip has an embedding; add them with "
                 "`clipmill score DATASET --set models.profile=offline`"
@@ -55,7 +48,7 @@ def resolved(scores: ScoreTable, balance: Balance) -> dict[str, Any]:
     return found
 
 
-def _best(scores: ScoreTable, asked: str | None) -> str | None:
+def _best(scores: Scores, asked: str | None) -> str | None:
     """`NAME:high` or `NAME:low`."""
     for name, _, end in (each.partition(":") for each in ([asked] if asked else QUALITY)):
         known = any(each.name == name and each.kind != "label" for each in scores.filterable)
@@ -68,32 +61,49 @@ def _best(scores: ScoreTable, asked: str | None) -> str | None:
     return None
 
 
+def _best_column(scores: Scores, balance: Balance) -> tuple[str | None, int]:
+    """The value column that says which clips are best, and the sign that makes those the lowest."""
+    name, _, end = (_best(scores, balance.best) or "").partition(":")
+    return low_column(scores.score(name), "mean") if name else None, -1 if end == "high" else 1
+
+
+def _values(part: ScoreTable, column: str | None, sign: int) -> np.ndarray:
+    return np.zeros(part.clips, np.float32) if column is None else sign * part.column(column) + 0.0
+
+
 def best_first(scores: ScoreTable, balance: Balance) -> np.ndarray:
     """All places, the best clip first; clips without the score come last. Ids break ties, as a shuffle would."""
-    best = _best(scores, balance.best)
-
-    def order() -> np.ndarray:
-        if best is None:
-            return np.argsort(clip_numbers(scores))
-        name, _, end = best.partition(":")
-        values = scores.column(low_column(scores.score(name), "mean"))
-        return np.lexsort((clip_numbers(scores), -values if end == "high" else values))
-
-    return np.asarray(scores.once(("best first", best), order))
+    best = _best_column(scores, balance)
+    return np.asarray(
+        scores.once(("best first", best), lambda: np.lexsort((clip_numbers(scores), _values(scores, *best))))
+    )
 
 
-def _embedded(scores: ScoreTable) -> tuple[str, np.ndarray]:
-    """The model of most embeddings, and which clips have one of it: those of two models cannot be compared."""
+def _embedded(scores: Scores) -> tuple[str, int]:
+    """The model of most embeddings, and how many clips have one of it: those of two models cannot be compared."""
 
-    def find() -> tuple[str, np.ndarray]:
-        models = pa.concat_tables(table for _, table in scores.stream(["embedding_model", "embedding_error"]))
-        names = pc.if_else(models["embedding_error"].is_null(), models["embedding_model"].cast(pa.string()), None)
-        counts = {each["values"]: each["counts"] for each in pc.value_counts(names.drop_null()).to_pylist()}
-        model = min(counts, key=lambda name: (-counts[name], name), default="")
-        return model, np.asarray(pc.equal(names, model).fill_null(False), bool)
+    def find() -> tuple[str, int]:
+        counts = Counter[str]()
+        for some in scores.map(_count_models, step="counting embeddings"):
+            counts.update(some)
+        return next(iter(most_first(counts).items()), ("", 0))
 
-    found: tuple[str, np.ndarray] = scores.once("embedded", find)
+    found: tuple[str, int] = scores.once("embedded", find)
     return found
+
+
+@reusable
+def _count_models(part: ScoreTable) -> dict[str, int]:
+    return value_counts(_models(part))
+
+
+def _models(part: ScoreTable) -> pa.ChunkedArray:
+    clips = part.stored(["embedding_model", "embedding_error"])
+    return pc.if_else(clips["embedding_error"].is_null(), clips["embedding_model"], None)
+
+
+def _has_model(part: ScoreTable, model: str) -> np.ndarray:
+    return np.asarray(pc.equal(_models(part), model).fill_null(False), bool)
 
 
 def _vectors(scores: ScoreTable, wanted: np.ndarray) -> Iterator[tuple[np.ndarray, np.ndarray]]:
@@ -105,65 +115,112 @@ def _vectors(scores: ScoreTable, wanted: np.ndarray) -> Iterator[tuple[np.ndarra
             yield some + rows.start, np.nan_to_num(clip_vectors(values.reshape(len(some), 3, -1)))
 
 
-def clusters_of(scores: ScoreTable, balance: Balance) -> np.ndarray:
-    """The cluster of every clip, or NO_EMBEDDING: (clips,). They are fitted to all clips, so no filter moves them."""
+Fitted = tuple[str, np.ndarray]
+"""A model of embeddings, and the centroids of its clusters."""
+
+
+def _fitted(scores: Scores, balance: Balance) -> Fitted | None:
+    """The clusters are fitted to a sample of all clips, so no filter moves them."""
     count = resolved(scores, balance).get("clusters", 0)
 
-    def cluster() -> np.ndarray:
-        found, embedded, numbers = (
-            np.full(scores.clips, NO_EMBEDDING, np.int32),
-            _embedded(scores)[1],
-            clip_numbers(scores),
-        )
-        if not count:
-            return found
-        last = np.sort(numbers[embedded])[: _clusters.sample_size(count)][-1]
-        places, vectors = map(np.concatenate, zip(*_vectors(scores, embedded & (numbers <= last)), strict=True))
-        centroids = _clusters.train(vectors[np.argsort(numbers[places])], count)
-        for places, vectors in _vectors(scores, embedded):
-            found[places] = _clusters.assign(vectors, centroids)
+    def fit() -> Fitted:
+        model, size, smallest = _embedded(scores)[0], _clusters.sample_size(count), np.empty(0, np.uint64)
+        for some in scores.map(_smallest_numbers, model, size, step="sampling embeddings"):
+            smallest = np.sort(np.concatenate([smallest, some]))[:size]
+        sample = [each for some in scores.map(_sample, model, smallest[-1], step="reading embeddings") for each in some]
+        numbers, vectors = map(np.concatenate, zip(*sample, strict=True))
+        return model, _clusters.train(vectors[np.argsort(numbers)], count)
+
+    found: Fitted | None = scores.once(("centroids", count), fit) if count else None
+    return found
+
+
+def _smallest_numbers(part: ScoreTable, model: str, size: int) -> np.ndarray:
+    return np.sort(clip_numbers(part)[_has_model(part, model)])[:size]
+
+
+def _sample(part: ScoreTable, model: str, last: np.uint64) -> list[tuple[np.ndarray, np.ndarray]]:
+    numbers = clip_numbers(part)
+    wanted = _has_model(part, model) & (numbers <= last)
+    return [(numbers[places], vectors) for places, vectors in _vectors(part, wanted)]
+
+
+def clusters_of(scores: ScoreTable, balance: Balance) -> np.ndarray:
+    """The cluster of every clip, or NO_EMBEDDING: (clips,)."""
+    return _clusters_in(scores, _fitted(scores, balance))
+
+
+def _clusters_in(part: ScoreTable, fitted: Fitted | None) -> np.ndarray:
+    def assign() -> np.ndarray:
+        found = np.full(part.clips, NO_EMBEDDING, np.int32)
+        if fitted is not None:
+            for places, vectors in _vectors(part, _has_model(part, fitted[0])):
+                found[places] = _clusters.assign(vectors, fitted[1])
         return found
 
-    return np.asarray(scores.once(("clusters", count), cluster))
+    return np.asarray(part.once(("clusters", fitted and fitted[1].tobytes()), assign))
 
 
-def _ranks(groups: np.ndarray) -> np.ndarray:
-    """For each element, how many of its group come before it."""
-    order = np.argsort(groups, kind="stable")
-    ordered, ranks = groups[order], np.empty(len(groups), np.int64)
-    starts = np.flatnonzero(np.concatenate([[True], ordered[1:] != ordered[:-1]]))
-    ranks[order] = np.arange(len(groups)) - np.repeat(starts, np.diff(np.append(starts, len(groups))))
-    return ranks
-
-
-def dropped(
-    scores: ScoreTable, balance: Balance, passing: np.ndarray, manual: np.ndarray, pruned: np.ndarray
-) -> dict[str, np.ndarray]:
-    """By key of the rule, which of the passing clips it drops: bool (clips,). `manual` ones stay.
+def dropped(scores: Scores, balance: Balance, passing: ClipSet, manual: ClipSet, pruned: ClipSet) -> dict[str, ClipSet]:
+    """By key of the rule, which of the passing clips it drops. `manual` ones stay.
 
     `pruned` ones are never drawn, but count in percentages and cluster sizes: pruning must not shrink its own decision.
     """
-    order = best_first(scores, balance)
-    order = order[passing[order]]
-    order = order[np.argsort(pruned[order].view(np.int8) - manual[order].view(np.int8), kind="stable")]
-    clips, us = balance.limit(len(order))
-    found: dict[str, np.ndarray] = {}
-
-    def keep(key: str, stays: np.ndarray) -> np.ndarray:
-        stays |= manual[order]
-        found[key] = np.zeros(scores.clips, bool)
-        found[key][order[~stays]] = True
-        return np.asarray(order[stays])
-
+    column, sign = _best_column(scores, balance)
+    columns = [] if column is None else [column]
+    clips, us = balance.limit(len(passing))
+    found: dict[str, ClipSet] = {}
     if balance.per_source is not None:
-        order = keep("per_source", _ranks(scores.source[order]) < balance.per_source)
-    if balance.content:
-        cluster = clusters_of(scores, balance)[order] - NO_EMBEDDING
-        turns = (_ranks(cluster) + 0.5) / np.sqrt(np.bincount(cluster)[cluster])
-        order = order[np.argsort(np.where(manual[order], 0, turns), kind="stable")]
-    usable = ~pruned[order]
-    if clips is not None:
-        keep("budget", usable & (np.cumsum(usable) <= clips))
-    elif us is not None:
-        keep("budget", usable & (np.cumsum(scores.columns.us[order] * usable) <= us))
+        given = (passing, manual, pruned, column, sign)
+        with scores.gathered("drawn", _with_source, *given, step="limiting each video", columns=columns):
+            found["per_source"] = ClipSet.at(scores.clips, _over_limit(scores, balance.per_source)) - manual
+        passing -= found["per_source"]
+    if clips is not None or us is not None:
+        fitted = _fitted(scores, balance) if balance.content else None
+        given = (passing, manual, pruned, column, sign)
+        with scores.gathered("drawn", _with_cluster, fitted, *given, step="drawing the budget", columns=columns):
+            found["budget"] = ClipSet.at(scores.clips, _over_budget(scores, balance.content, clips, us)) - manual
     return found
+
+
+def _drawn(
+    part: ScoreTable, passing: ClipSet, manual: ClipSet, pruned: ClipSet, column: str | None, sign: int
+) -> dict[str, np.ndarray]:
+    """The columns of `_BEST_FIRST`, and `us`, for the passing clips. DuckDB sorts NaN last."""
+    rows = np.flatnonzero(passing.where)
+    return {
+        "tier": pruned.where[rows].view(np.int8) - manual.where[rows].view(np.int8),
+        "value": _values(part, column, sign)[rows],
+        "number": clip_numbers(part)[rows],
+        "place": part.start + rows,
+        "us": part.columns.us[rows].astype(np.int64),
+    }
+
+
+def _with_source(part: ScoreTable, passing: ClipSet, *others: Any) -> pa.Table:
+    ids, edges = runs_of(part)
+    sources = ids.take(np.repeat(np.arange(len(ids)), np.diff(edges))[passing.where])
+    return pa.table(_drawn(part, passing, *others) | {"source_id": sources})
+
+
+def _with_cluster(part: ScoreTable, fitted: Fitted | None, passing: ClipSet, *others: Any) -> pa.Table:
+    return pa.table(_drawn(part, passing, *others) | {"cluster": _clusters_in(part, fitted)[passing.where]})
+
+
+def _over_limit(scores: Scores, most: int) -> Iterator[np.ndarray]:
+    rank = f"row_number() OVER (PARTITION BY hash(source_id) ORDER BY {_BEST_FIRST})"
+    for batch in scores.con.sql(f"SELECT place FROM drawn QUALIFY {rank} > {most}").to_arrow_reader():
+        yield batch["place"].to_numpy()
+
+
+def _over_budget(scores: Scores, content: bool, clips: int | None, us: int | None) -> Iterator[np.ndarray]:
+    sql = f"SELECT place, tier, us FROM drawn ORDER BY {_BEST_FIRST}"
+    if content:
+        sized = "drawn JOIN (SELECT cluster, count(*) AS size FROM drawn GROUP BY 1) USING (cluster)"
+        sql = f"SELECT place, tier, us FROM {sized} ORDER BY {_TURN}, {_BEST_FIRST}"
+    budget, spent = us if clips is None else clips, 0
+    for batch in scores.con.sql(sql).to_arrow_reader():
+        usable = batch["tier"].to_numpy() != _PRUNED
+        costs = usable * (batch["us"].to_numpy() if clips is None else 1)
+        yield batch["place"].to_numpy()[~usable | (spent + np.cumsum(costs) > budget)]
+        spent += int(costs.sum())

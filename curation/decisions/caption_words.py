@@ -6,14 +6,18 @@ a random choice of sources. How many clips have a caption is counted over all.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import duckdb
+import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import schema
-from curation.decisions.score_table import quote
+from curation.decisions.by_part import ClipSet, Scores, most_first, reusable, stored_rows, tallies
+from curation.decisions.score_table import ScoreTable, quote
 
 READ = 30_000
 
@@ -89,26 +93,64 @@ def captions(
     return found
 
 
+def caption_statistics(scores: Scores) -> dict[str, Any]:
+    """`captions` of every kind, part by part."""
+    columns, found = caption_columns(), {}
+    parts = list(scores.map(_captioned, step="counting captions"))
+    for column in columns:
+        captioned = ClipSet.joined(scores.part_starts, (some[column] for some in parts))
+        empty = pa.table({column: pa.array([], pa.string())})
+        first = [table.select([column]) for table in stored_rows(scores, _first(captioned), [column])]
+        scores.con.register("first_captions", pa.concat_tables([empty, *first]))
+        found[column] = captions(scores.con, [column], "first_captions")[column] | {"clips": len(captioned)}
+    scores.con.unregister("first_captions")
+    return found
+
+
+@reusable
+def _captioned(part: ScoreTable) -> dict[str, np.ndarray]:
+    columns = caption_columns()
+    pieces = [[np.asarray(each.is_valid(), bool) for each in table.columns] for _, table in part.stream(columns)]
+    return {column: np.packbits(np.concatenate(some)) for column, *some in zip(columns, *pieces, strict=True)}
+
+
+def _first(clips: ClipSet) -> ClipSet:
+    """The first READ clips, and up to seven more."""
+    bits, left = np.zeros_like(clips.bits), READ
+    for start in range(0, len(bits), READ):
+        some = clips.bits[start : start + READ]
+        counts = np.bitwise_count(some).astype(np.int64)
+        bits[start : start + READ] = some * (np.cumsum(counts) - counts < left)
+        if (left := left - int(counts.sum())) <= 0:
+            break
+    return ClipSet(clips.clips, bits)
+
+
 def origins(con: duckdb.DuckDBPyConnection, columns: Sequence[str]) -> dict[str, Any]:
     """Per column of captions that a model was asked for: `models` {model: clips}, `errors`, and `fallbacks` {reason:
     clips}, merged captions in whose place one of the two stands; most first."""
-    asked = [f"count({quote(f'{name}_model')})" for name in columns]
-    counts = _rows(con, f"SELECT {', '.join(asked)} FROM clips")[0]
+    sql = "SELECT {0}, count(*) FROM clips WHERE {0} IS NOT NULL GROUP BY 1"
+    counts = {name: Counter(dict(_rows(con, sql.format(quote(name))))) for name in _origin_columns(columns)}
+    return _origins(counts, columns)
+
+
+def caption_origins(scores: Scores) -> dict[str, Any]:
+    """`origins` of every kind, part by part."""
+    return _origins(tallies(scores, _origin_columns(caption_columns())), caption_columns())
+
+
+def _origin_columns(columns: Sequence[str]) -> list[str]:
+    return ["merge_fallback", *(f"{column}{end}" for column in columns for end in ("_model", "_error"))]
+
+
+def _origins(counts: Mapping[str, Counter[str]], columns: Sequence[str]) -> dict[str, Any]:
     found = {}
-    for column in [name for name, count in zip(columns, counts, strict=True) if count]:
-        model, error = quote(f"{column}_model"), quote(f"{column}_error")
-        models = _rows(
-            con, f"SELECT {model}, count(*) FROM clips WHERE {model} IS NOT NULL GROUP BY 1 ORDER BY 2 DESC, 1"
-        )
-        errors = _rows(
-            con,
-            f"SELECT split_part({error}, ':', 1), count(*), min({error}) FROM clips WHERE {error} IS NOT NULL "
-            "GROUP BY 1 ORDER BY 2 DESC, 1",
-        )
-        told = [{"reason": reason, "clips": clips, "example": example} for reason, clips, example in errors]
-        sql = (
-            "SELECT merge_fallback, count(*) FROM clips WHERE merge_fallback IS NOT NULL GROUP BY 1 ORDER BY 2 DESC, 1"
-        )
-        fallbacks = _rows(con, sql) if column == "caption_merged" else []
-        found[column] = {"models": dict(models), "errors": told, "fallbacks": dict(fallbacks)}
+    for column in (column for column in columns if counts[f"{column}_model"]):
+        errors, examples = Counter[str](), dict[str, str]()
+        for message, clips in sorted(counts[f"{column}_error"].items()):
+            errors[reason := message.partition(":")[0]] += clips
+            examples.setdefault(reason, message)
+        told = [{"reason": key, "clips": clips, "example": examples[key]} for key, clips in most_first(errors).items()]
+        fallbacks = most_first(counts["merge_fallback"]) if column == "caption_merged" else {}
+        found[column] = {"models": most_first(counts[f"{column}_model"]), "errors": told, "fallbacks": fallbacks}
     return found

@@ -5,9 +5,15 @@
 both in the image and in how it changes.
 """
 
+import json
+import tempfile
+
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
+from curation.decisions.by_part import ClipSet, Scores, clips_where, stored_rows, with_ids
+from curation.decisions.links import links
 from curation.decisions.score_table import ScoreTable
 from curation.scorers.duplicates.fingerprint_format import COPY, SIZE, STILL
 
@@ -16,108 +22,135 @@ _SAME_CHANGE = 0.9
 """Cosines of the whole fingerprints, and of their parts for change. Chosen on training videos, between their rescaled
 copies and their other stretches: with a fixed camera, those reach 1.0 in the first cosine and 0.78 in the second."""
 _SAME_LENGTH_S = 0.2  # a copy at another frame rate is cut a frame or two apart
+_PAIRS_AT_ONCE = 1 << 16
 
 
-def was_compared(scores: ScoreTable) -> bool:
+def was_compared(scores: Scores) -> bool:
     """Whether deduplication has looked at any clip."""
     measured = scores.measured[scores.score("near_duplicate").name]
     return bool(measured.scored or measured.failed)
 
 
-def worse_copies(scores: ScoreTable, competing: np.ndarray, crop: bool) -> np.ndarray:
-    """Which of the competing clips, bool (clips,), have a better copy among these: more pixels, then more bytes.
+def worse_copies(scores: Scores, competing: ClipSet, crop: bool) -> ClipSet:
+    """Which of the competing clips have a better copy among these: more pixels, then more bytes.
 
     A clip that a person has corrected is better than any other, and stays.
     """
     places, groups = scores.once("copies", lambda: _groups(scores))
-    places, groups = places[competing[places]], groups[competing[places]]
-    worse = np.zeros(scores.clips, bool)
-    if len(places):
-        sides = ("width.cropped", "height.cropped") if crop else ("width", "height")
-        width, height, size = (scores.column(scores.score(name).name)[places] for name in (*sides, "media_size"))
-        is_plain = ~np.isin(places, scores.once("corrected", lambda: _corrected(scores)))
-        order = np.lexsort((places, -size, -width * height, is_plain, groups))
+    worse = []
+    if (competes := competing.has(places)).any():
+        pixels, size, is_plain = scores.once(("quality of copies", crop), lambda: _quality(scores, places, crop))
+        order = np.lexsort((places, -size, -pixels, is_plain, groups))
+        order = order[competes[order]]
         is_best = np.append(True, np.diff(groups[order]) != 0)
-        worse[places[order[~is_best & is_plain[order]]]] = True
+        worse.append(places[order[~is_best & (is_plain[order] != 0)]])
     copy, joined = scores.once("copies of joined parts", lambda: _copies_of_joined_parts(scores))
-    worse[copy[competing[copy] & competing[joined]]] = True
-    return worse
+    return ClipSet.at(scores.clips, [*worse, copy[competing.has(copy) & competing.has(joined)]])
 
 
-def copies_of(scores: ScoreTable, clip_ids: list[str]) -> list[str]:
+def _quality(scores: Scores, places: np.ndarray, crop: bool) -> np.ndarray:
+    """(3, N): pixels, bytes, and 1 for a clip without a correction."""
+    wanted = ClipSet.at(scores.clips, [places])
+    return np.concatenate(list(scores.map(_quality_in, wanted, crop, step="comparing copies", only=wanted)), axis=1)
+
+
+def _quality_in(part: ScoreTable, wanted: ClipSet, crop: bool) -> np.ndarray:
+    sides = ("width.cropped", "height.cropped") if crop else ("width", "height")
+    width, height, size = (part.column(part.score(name).name)[wanted.where] for name in (*sides, "media_size"))
+    is_plain = part.once("uncorrected", lambda: np.asarray(part.stored(["correction"])["correction"].is_null(), bool))
+    return np.array([width * height, size, is_plain[wanted.where]], np.float64)
+
+
+def copies_of(scores: Scores, clip_ids: list[str]) -> list[str]:
     """The clips for which `worse_copies` depends on these."""
-    found = scores.con.execute("SELECT place FROM clips WHERE clip_id IN (SELECT unnest(?))", [clip_ids])
-    own = found.fetchnumpy()["place"]
+    own = with_ids(scores, clip_ids)
     places, groups = scores.once("copies", lambda: _groups(scores))
     copy, joined = scores.once("copies of joined parts", lambda: _copies_of_joined_parts(scores))
-    in_same_group = np.isin(groups, groups[np.isin(places, own)])
-    related = [*places[in_same_group].tolist(), *copy[np.isin(joined, own)].tolist()]
-    found = scores.con.execute("SELECT clip_id FROM clips WHERE place IN (SELECT unnest(?::BIGINT[]))", [related])
-    return [clip_id for (clip_id,) in found.fetchall()]
+    related = ClipSet.at(scores.clips, [places[np.isin(groups, groups[own.has(places)])], copy[own.has(joined)]])
+    return [each for table in stored_rows(scores, related, ["clip_id"]) for each in table["clip_id"].to_pylist()]
 
 
-def _copies_of_joined_parts(scores: ScoreTable) -> np.ndarray:
+def _copies_of_joined_parts(scores: Scores) -> np.ndarray:
     """Places (2, N) of uncorrected clips and of the joined clips that have their footage in a later part."""
+    parts = [(clip_id, part) for clip_id, part in scores.joined_parts if part["fingerprint"]]
+    if not parts:
+        return np.empty((2, 0), np.int64)
+    near = with_ids(scores, [each for clip_id, part in parts for each in (clip_id, part["nearest_clip"]) if each])
+    near |= clips_where(scores, _is_nearest_to, [part["clip_id"] for _, part in parts], step="comparing copies")
+    names = ["clip_id", "source_id", "nearest_clip", "correction", "fingerprint", "fingerprint_model"]
+    rows = {row["clip_id"]: row for table in stored_rows(scores, near, names) for row in table.to_pylist()}
+    plain = [row for row in rows.values() if row["correction"] is None and row["fingerprint"] is not None]
     pairs: list[tuple[int, int]] = []
-    for clip_id, part in scores.joined_parts:
-        found = scores.con.execute(
-            """SELECT a.place, b.place, a.fingerprint FROM clips a, clips b
-            WHERE b.clip_id = ? AND (a.nearest_clip = ? OR a.clip_id = ?) AND a.fingerprint_model = ?
-            AND a.source_id != b.source_id AND a.correction IS NULL AND a.fingerprint IS NOT NULL""",
-            [clip_id, part["clip_id"], part["nearest_clip"], part["fingerprint_model"]],
-        ).fetchall()
-        for copy, joined, fingerprint in found if part["fingerprint"] else ():
-            both = np.array([fingerprint, part["fingerprint"]], np.float32)
-            if _are_certain(both, np.array([0]), np.array([1])).all():
-                pairs.append((copy, joined))
+    for joined, part in ((rows[clip_id], part) for clip_id, part in parts if clip_id in rows):
+        for row in plain:
+            is_near = row["nearest_clip"] == part["clip_id"] or row["clip_id"] == part["nearest_clip"]
+            is_comparable = row["fingerprint_model"] == part["fingerprint_model"] is not None
+            if is_near and is_comparable and row["source_id"] != joined["source_id"]:
+                both = np.array([row["fingerprint"], part["fingerprint"]], np.float32)
+                if _are_certain(both, np.array([0]), np.array([1])).all():
+                    pairs.append((row["place"], joined["place"]))
     return np.array(pairs, np.int64).reshape(-1, 2).T
 
 
-def _corrected(scores: ScoreTable) -> np.ndarray:
-    return np.asarray(scores.con.execute("SELECT place FROM clips WHERE correction IS NOT NULL").fetchnumpy()["place"])
+def _is_nearest_to(part: ScoreTable, clip_ids: list[str]) -> np.ndarray:
+    return np.asarray(pc.is_in(part.stored(["nearest_clip"])["nearest_clip"], pa.array(clip_ids)), bool)
 
 
-def _groups(scores: ScoreTable) -> tuple[np.ndarray, np.ndarray]:
+def _groups(scores: Scores) -> tuple[np.ndarray, np.ndarray]:
     """The places of the clips that have a copy, and for each a number that its copies have too."""
     pairs = _candidates(scores)
     places = np.unique(pairs)
-    first, second = np.searchsorted(places, pairs)
-    certain = _are_certain(_fingerprints(scores, places), first, second)
     groups = np.arange(len(places))
-    groups[first[certain]] = second[certain]
+    if not len(places):
+        return places, groups
+    fingerprints = _fingerprints(scores, places)
+    for start in range(0, pairs.shape[1], _PAIRS_AT_ONCE):
+        first, second = some = np.searchsorted(places, pairs[:, start : start + _PAIRS_AT_ONCE])
+        certain = _are_certain(fingerprints[some.ravel()], *np.arange(some.size).reshape(2, -1))
+        groups[first[certain]] = second[certain]
     for _ in range(len(places).bit_length()):  # the nearest clip may have a nearest one itself
         groups = groups[groups]
     return places, groups
 
 
-def _candidates(scores: ScoreTable) -> np.ndarray:
+def _candidates(scores: Scores) -> np.ndarray:
     """Places (2, N) of clips and of their nearest ones, which are as long as they are stored.
 
     A joined clip has the fingerprint of its first part, so its length says nothing.
     """
-    found = scores.con.execute(
-        f"""WITH stored AS (
-            SELECT place, clip_id, source_id, nearest_clip, near_duplicate, fingerprint_model,
-            coalesce((correction ->> 'stored_s')::DOUBLE, duration_s) AS stored_s,
-            coalesce(json_array_length(correction, 'parts') > 1, false) AS is_joined FROM clips
-        )
-        SELECT a.place AS copy, b.place AS nearest FROM stored a JOIN stored b ON a.nearest_clip = b.clip_id
-        WHERE a.near_duplicate >= {COPY}::FLOAT AND a.source_id != b.source_id
-        AND a.fingerprint_model = b.fingerprint_model
-        AND (abs(a.stored_s - b.stored_s) <= {_SAME_LENGTH_S} OR a.is_joined OR b.is_joined)"""
-    ).fetchnumpy()
-    return np.array([found["copy"], found["nearest"]], np.int64)
+    pairs = links(scores, clips_where(scores, _may_be_copy, step="finding copies"), "nearest_clip")
+    if not pairs.size:
+        return pairs
+    names = ["source_id", "fingerprint_model", "duration_s", "correction"]
+    clips = pa.concat_tables(stored_rows(scores, ClipSet.at(scores.clips, pairs), names))
+    first, second = np.searchsorted(clips["place"].to_numpy(), pairs)
+    stored_s, is_joined = np.array(clips["duration_s"]), np.zeros(len(clips), bool)
+    for row in np.flatnonzero(clips["correction"].is_valid()).tolist():
+        correction = json.loads(clips["correction"][row].as_py())
+        stored_s[row], is_joined[row] = correction["stored_s"], len(correction["parts"]) > 1
+    sources, models = (_codes(clips[name]) for name in ("source_id", "fingerprint_model"))
+    is_comparable = (sources[first] != sources[second]) & (models[first] == models[second]) & (models[first] >= 0)
+    is_as_long = (np.abs(stored_s[first] - stored_s[second]) <= _SAME_LENGTH_S) | is_joined[first] | is_joined[second]
+    return pairs[:, is_comparable & is_as_long]
 
 
-def _fingerprints(scores: ScoreTable, places: np.ndarray) -> np.ndarray:
-    """(N, SIZE) of clips in ascending places; zeros, which match nothing, where a clip has none."""
-    found = np.zeros((len(places), SIZE), np.float32)
-    edges = np.searchsorted(places, scores.starts)
-    for number in np.flatnonzero(np.diff(edges)).tolist():
-        rows = np.arange(edges[number], edges[number + 1])
-        column = scores.part(number, ["fingerprint"])["fingerprint"].take(places[rows] - scores.starts[number])
-        values = column.combine_chunks().flatten().cast(pa.float32())
-        found[rows[np.asarray(column.is_valid())]] = np.asarray(values).reshape(-1, SIZE)
+def _may_be_copy(part: ScoreTable) -> np.ndarray:
+    clips = part.stored(["near_duplicate", "nearest_clip"])
+    return np.asarray(clips["nearest_clip"].is_valid(), bool) & (np.asarray(clips["near_duplicate"]) >= np.float32(COPY))
+
+
+def _codes(texts: pa.ChunkedArray) -> np.ndarray:
+    """Equal for equal texts, and -1 for null."""
+    return np.asarray(pc.index_in(texts, pc.unique(texts).drop_null()).fill_null(-1))
+
+
+def _fingerprints(scores: Scores, places: np.ndarray) -> np.ndarray:
+    """(N, SIZE) of clips in ascending places, in a temporary file; zeros, which match nothing, where a clip has none."""
+    with tempfile.TemporaryFile() as file:
+        found = np.memmap(file, np.float32, "w+", shape=(len(places), SIZE))
+    for table in stored_rows(scores, ClipSet.at(scores.clips, [places]), ["fingerprint"]):
+        rows = np.searchsorted(places, table["place"].filter(table["fingerprint"].is_valid()).to_numpy())
+        found[rows] = np.asarray(pc.list_flatten(table["fingerprint"]).cast(pa.float32())).reshape(-1, SIZE)
     return found
 
 

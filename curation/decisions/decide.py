@@ -11,9 +11,11 @@ with ties fewer. `drop_highest` mirrors it. So every rule resolves to inclusive 
 Scores are stored as float32, so bounds are compared as float32 too: a stored 0.07 satisfies `max: 0.07`.
 """
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Any
 
 import numpy as np
@@ -23,10 +25,11 @@ import pyarrow.compute as pc
 from curation.dataset import schema
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
+from curation.decisions.by_part import ODD, ClipSet, Scores, Sorted, clip_numbers, reusable
 from curation.decisions.columns import Column, precision
 from curation.decisions.copies import was_compared
-from curation.decisions.reasons import Bound, Reason, judged_score, masks, reasons
-from curation.decisions.rules import Rules, RulesError
+from curation.decisions.reasons import Bound, Reason, columns_read, judged_score, keeps_of, masks, read_for, reasons
+from curation.decisions.rules import Rule, Rules, RulesError
 from curation.decisions.sampling_rules import COPIES
 from curation.decisions.score_columns import Ranked, over_blocks
 from curation.decisions.score_table import ScoreTable, high_column, low_column
@@ -41,15 +44,25 @@ TABLE: pa.Schema = pa.schema(
 )
 
 
-def resolve(scores: ScoreTable, rules: Rules, *, within: np.ndarray | None = None) -> list[Bound]:
+def resolve(scores: Scores, rules: Rules, *, within: np.ndarray | None = None) -> list[Bound]:
     """Absolute bounds for every rule. Raises RulesError for a score that this dataset does not have.
 
-    `within`: places of the clips that percentages and `balance` refer to; by default all.
+    `within`: places of the clips that percentages and `balance` refer to, for a `ScoreTable`; by default all.
     """
 
-    def ranked(column: str) -> Ranked:
-        return scores.ranked(column) if within is None else Ranked(scores.column(column)[within], ())
+    @cache
+    def ranked(column: str) -> Sorted:
+        if within is None:
+            return scores.ranked(column)
+        assert isinstance(scores, ScoreTable)
+        return Ranked(scores.column(column)[within], ())
 
+    read_for(scores, [rule.score for rule in rules.rules], rules.crop)
+    scores.find_ranks(
+        (column, place)
+        for rule in rules.rules
+        for _, column, place in _percentiles(rule, judged_score(scores, rule.score, rules.crop), scores.ranked)
+    )
     bounds = []
     for rule in rules.rules:
         score = judged_score(scores, rule.score, rules.crop)
@@ -64,18 +77,19 @@ def resolve(scores: ScoreTable, rules: Rules, *, within: np.ndarray | None = Non
             if isinstance(score, Column):
                 raise RulesError(f"rules.{rule.score}: no clip of this dataset has a value in this column")
             have = [s.name for s in scores.filterable if not isinstance(s, Column)]
+            scores.read(have)
             have = [name for name in have if scores.measured[scores.score(name).name].scored]
             raise RulesError(
                 f"rules.{rule.score}: no clip of this dataset was measured for it (its stage was off); "
                 f"measured: {', '.join(have) or 'nothing'}"
             )
         low, high = rule.min, rule.max
-        if rule.drop_lowest is not None and (values := ranked(low_column(score, rule.frames))).count:
-            cut = values.at(int(rule.drop_lowest * values.count))
-            low = cut if low is None else max(low, cut)
-        if rule.drop_highest is not None and (values := ranked(high_column(score, rule.frames))).count:
-            cut = values.at(values.count - 1 - int(rule.drop_highest * values.count))
-            high = cut if high is None else min(high, cut)
+        for is_lowest, column, place in _percentiles(rule, score, ranked):
+            cut = ranked(column).at(place)
+            if is_lowest:
+                low = cut if low is None else max(low, cut)
+            else:
+                high = cut if high is None else min(high, cut)
         if precision(score) is np.float32:
             low, high = as_compared(low), as_compared(high)
         if rule.balance:
@@ -84,24 +98,32 @@ def resolve(scores: ScoreTable, rules: Rules, *, within: np.ndarray | None = Non
     return [_with_fraction(scores, bound, bounds) for bound in bounds]
 
 
-def _with_fraction(scores: ScoreTable, bound: Bound, bounds: Sequence[Bound]) -> Bound:
+def _percentiles(rule: Rule, score: schema.Score, ranked: Callable[[str], Sorted]) -> Iterator[tuple[bool, str, int]]:
+    """For each percentage of a rule: whether it is `drop_lowest`, its column, and the rank of its threshold."""
+    if rule.drop_lowest is not None and (count := ranked(column := low_column(score, rule.frames)).count):
+        yield True, column, int(rule.drop_lowest * count)
+    if rule.drop_highest is not None and (count := ranked(column := high_column(score, rule.frames)).count):
+        yield False, column, count - 1 - int(rule.drop_highest * count)
+
+
+def _with_fraction(scores: Scores, bound: Bound, bounds: Sequence[Bound]) -> Bound:
     """A number of validation videos becomes the fraction that holds out as many of those that the other rules keep."""
     if bound.rule.videos is None:
         return bound
-    with marked(scores, bounds) as marks:
-        keeps = marks.keeps if bound.within is None else marks.keeps & np.isin(scores.column("place"), bound.within)
+    keeps = judge(scores, bounds).kept
+    if bound.within is not None:
+        keeps &= ClipSet.at(scores.clips, [bound.within])
     fraction = _split.fraction_for(scores, bound.rule.videos, keeps)
     return replace(bound, rule=replace(bound.rule, videos=None, fraction=fraction))
 
 
-def _was_asked(scores: ScoreTable, score: schema.Score) -> bool:
+def _was_asked(scores: Scores, score: schema.Score) -> bool:
     """Whether a clip has an error for this score, or for the one that the column is derived from."""
     origin = score.reads[0] if isinstance(score, Column) else score.name
     if origin not in (each.name for each in scores.filterable):
         return False
-    name = scores.score(origin).name
-    told = scores.columns.provenance.get(name)
-    return bool(scores.measured[name].failed or (told and told.without_audio))
+    read = scores.score(origin)
+    return bool(scores.measured[read.name].failed or scores.provenance(read).without_audio)
 
 
 def as_compared(bound: float | None) -> float | None:
@@ -170,13 +192,7 @@ def marked(scores: ScoreTable, bounds: Sequence[Bound]) -> Iterator[Marked]:
     """Compute the mask of every clip once, for as long as several questions are asked about the same bounds."""
     found = reasons(scores, bounds)
     made = masks(scores, found)
-    dropping = made.dtype.type(sum({1 << reason.bit for reason in found if reason.drops}))
-    keeps = np.empty(scores.clips, bool)
-
-    def keep(block: slice) -> None:
-        np.equal(made[block] & dropping, 0, out=keeps[block])
-
-    over_blocks(scores.clips, keep)
+    keeps = keeps_of(found, made)
     scores.with_columns("marked_scores", **({} if made.dtype.hasobject else {"mask": made}), keep=keeps.view(np.uint8))
     try:
         yield Marked(tuple(found), made, keeps, "marked_scores")
@@ -185,6 +201,7 @@ def marked(scores: ScoreTable, bounds: Sequence[Bound]) -> Iterator[Marked]:
 
 
 _DENSE_BITS = 16  # up to here every combination of reasons has a place in a table
+_MASK_BITS = 64  # beyond, masks are Python's integers
 
 
 def outcome(scores: ScoreTable, bounds: Sequence[Bound]) -> Outcome:
@@ -213,17 +230,51 @@ def outcome_of(scores: ScoreTable, found: Sequence[Reason], made: np.ndarray) ->
     if made.dtype.hasobject:
         there, which = np.unique(made, return_inverse=True)
         return Outcome(tuple(found), there, np.bincount(which), np.bincount(which, scores.columns.us).astype(np.int64))
-    scores.con.register("made", pa.table({"mask": pa.array(made), "us": pa.array(scores.columns.us)}))
-    rows = scores.con.execute(
-        "SELECT mask, count(*) AS clips, sum(us)::BIGINT AS us FROM made GROUP BY mask ORDER BY mask"
-    ).fetchnumpy()
-    scores.con.unregister("made")
-    return Outcome(
-        tuple(found),
-        np.asarray(rows["mask"], np.uint64),
-        np.asarray(rows["clips"], np.int64),
-        np.asarray(rows["us"], np.int64),
-    )
+    grouped = pa.table({"mask": made, "us": scores.columns.us}).group_by("mask", use_threads=False)
+    rows = grouped.aggregate([([], "count_all"), ("us", "sum")]).sort_by("mask")
+    there, clips, us = (rows[name].to_numpy() for name in ("mask", "count_all", "us_sum"))
+    return Outcome(tuple(found), there.astype(np.uint64), clips, us.astype(np.int64))
+
+
+@dataclass(frozen=True)
+class Judged:
+    """What bounds say of all clips, added up over the parts."""
+
+    outcome: Outcome
+    kept: ClipSet
+    digest: str
+
+
+def judge(scores: Scores, bounds: Sequence[Bound]) -> Judged:
+    """Apply bounds part by part."""
+    found = reasons(scores, bounds)
+    clips, us, total, bits = Counter[int](), Counter[int](), 0, []
+    for some in scores.map(judge_part, found, step="counting", columns=columns_read(found)):
+        clips.update(dict(zip(some["masks"], some["clips"], strict=True)))
+        us.update(dict(zip(some["masks"], some["us"], strict=True)))
+        total += some["digest"]
+        bits.append(some["kept"])
+    there = sorted(clips)
+    sums = (np.array([counts[mask] for mask in there], np.int64) for counts in (clips, us))
+    result = Outcome(tuple(found), np.array(there, object if len(found) > _MASK_BITS else np.uint64), *sums)
+    return Judged(result, ClipSet.joined(scores.part_starts, bits), f"{total % (1 << 64):016x}")
+
+
+@reusable
+def judge_part(part: ScoreTable, found: Sequence[Reason]) -> dict[str, Any]:
+    """One part's contribution to `judge`."""
+    made = masks(part, found)
+    result = outcome_of(part, found, made)
+    counts = {"masks": result.masks.tolist(), "clips": result.clips.tolist(), "us": result.us.tolist()}
+    return counts | {"digest": checksum(clip_numbers(part), made), "kept": np.packbits(keeps_of(found, made))}
+
+
+def reason_columns(found: Sequence[Reason], made: np.ndarray) -> list[pa.Array]:
+    """The columns `keep` and `reasons` of TABLE for these masks."""
+    occurring, which = np.unique(made, return_inverse=True)  # each list is made once, and taken as often as needed
+    names = [[r.text for r in found if r.drops and mask >> r.bit & 1] for mask in occurring.tolist()]
+    given = pa.array(names, pa.list_(pa.string())).take(which)
+    return [pc.equal(pc.list_value_length(given), 0), given]
 
 
 def decided(
@@ -232,24 +283,18 @@ def decided(
     """The rows of decisions/NAME.parquet (schema TABLE), in order of clip_id; `extra` columns of clips/ behind them."""
     found = reasons(scores, bounds)
     made = masks(scores, found)
-    occurring = outcome_of(scores, found, made).masks
-    names = [[r.text for r in found if r.drops and mask >> r.bit & 1] for mask in occurring.tolist()]
     schema_ = pa.schema([*TABLE, *[scores.clip_schema.field(name) for name in extra]], TABLE.metadata)
-    narrow = pa.schema([schema.CLIPS.field("clip_id"), *list(schema_)[3:], pa.field("_mask", pa.uint64())])
+    narrow = pa.schema([schema.CLIPS.field("clip_id"), *list(schema_)[3:], pa.field("_place", pa.int64())])
 
     def pieces() -> Iterator[pa.RecordBatch]:
         for rows, table in scores.stream(["clip_id", *extra]):
-            mask = pa.array(np.searchsorted(occurring, made[rows]))
-            yield from table.append_column("_mask", mask).cast(narrow).to_batches()
+            places = pa.array(np.arange(rows.start, rows.stop))
+            yield from table.append_column("_place", places).cast(narrow).to_batches()
 
     scores.con.register("decided", pa.RecordBatchReader.from_batches(narrow, pieces()))
     try:
         for batch in scores.con.sql("SELECT * FROM decided ORDER BY clip_id").to_arrow_reader(batch_rows):
-            # A clip's reasons are those of its mask: each list is made once for a batch, and taken as often as needed.
-            encoded = batch["_mask"].dictionary_encode()
-            lists = pa.array([names[mask] for mask in encoded.dictionary.to_pylist()], pa.list_(pa.string()))
-            given = lists.take(encoded.indices)
-            columns = [batch["clip_id"], pc.equal(pc.list_value_length(given), 0), given]
+            columns = [batch["clip_id"], *reason_columns(found, made[batch["_place"].to_numpy()])]
             columns += [batch[name] for name in extra]
             cast = [column.cast(field.type) for column, field in zip(columns, schema_, strict=True)]
             yield pa.RecordBatch.from_arrays(cast, schema=schema_)
@@ -257,11 +302,10 @@ def decided(
         scores.con.unregister("decided")
 
 
-def summary(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
+def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
     """decisions/NAME.yaml without its name: the rules as given, their resolved values, and counts."""
-    found = reasons(scores, bounds)
-    made = masks(scores, found)
-    result = outcome_of(scores, found, made)
+    judged = judge(scores, bounds)
+    result = judged.outcome
     kept, everything = result.kept, result.all
     rules: dict[str, Any] = {}
     for bound in bounds:
@@ -277,13 +321,12 @@ def summary(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
         if bound.rule.balance:
             rules[name]["resolved"] = _balance.resolved(scores, bound.rule.balance)
         if bound.rule.fraction is not None:
-            with marked(scores, bounds) as marks:
-                rules[name]["splits"] = _split.counts(scores, bound.rule.fraction, marks.keeps)
+            rules[name]["splits"] = _split.counts(scores, bound.rule.fraction, judged.kept)
         if name == schema.BY_HAND.name:
             stays, chosen = result.total(result.has([r for r in of if not r.drops])), bound.rule.keep + bound.rule.drop
             rules[name]["clips"] |= {"kept": stays[0], "missing": len(chosen) - stays[0] - alone[0]}
             rules[name]["seconds"] |= {"kept": stays[1]}
-    return {
+    record = {
         "schema": schema.VERSION,
         "clips": {"candidates": everything[0], "kept": kept[0], "dropped": everything[0] - kept[0]},
         "seconds": {
@@ -291,13 +334,16 @@ def summary(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
             "kept": kept[1],
             "dropped": round(everything[1] - kept[1], 6),
         },
-        "digest": _digest(scores, made),
+        "digest": judged.digest,
         "gates": {
             name: result.total(result.has([r for r in result.reasons if r.text == f"gate:{name}"]))[0]
             for name in scores.gates
         },
         "rules": rules,
-    } | ({"crop": "auto", "repaired": _repaired(scores, bounds)} if any(bound.crop for bound in bounds) else {})
+    }
+    if any(bound.crop for bound in bounds):
+        record |= {"crop": "auto", "repaired": {kind: len(of) for kind, of in repaired(scores, judged.kept).items()}}
+    return record
 
 
 def repairs(scores: ScoreTable) -> dict[str, np.ndarray]:
@@ -310,27 +356,33 @@ def repairs(scores: ScoreTable) -> dict[str, np.ndarray]:
     return {"cropped": shrinks("width") | shrinks("height"), "retimed": shrinks("rate_fps")}
 
 
-def _repaired(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, int]:
-    with marked(scores, bounds) as marks:
-        return {kind: int(np.count_nonzero(where & marks.keeps)) for kind, where in repairs(scores).items()}
+def repaired(scores: Scores, kept: ClipSet) -> dict[str, ClipSet]:
+    """`repairs` of the kept clips."""
+    found = list(scores.map(_repair_bits, step="counting repairs"))
+    return {kind: ClipSet.joined(scores.part_starts, (some[kind] for some in found)) & kept for kind in found[0]}
 
 
-def digest(scores: ScoreTable, bounds: Sequence[Bound]) -> str:
+@reusable
+def _repair_bits(part: ScoreTable) -> dict[str, np.ndarray]:
+    return {kind: np.packbits(where) for kind, where in repairs(part).items()}
+
+
+def digest(scores: Scores, bounds: Sequence[Bound]) -> str:
     """What bounds say of every clip, in 16 digits: others once clips came, went, or were scored anew with another
     outcome; the same in whatever order and files the rows are."""
-    return _digest(scores, masks(scores, reasons(scores, bounds)))
+    return judge(scores, bounds).digest
 
 
-def _digest(scores: ScoreTable, made: np.ndarray) -> str:
-    numbers = _balance.clip_numbers(scores)
+def checksum(numbers: np.ndarray, made: np.ndarray) -> int:
+    """Of pairs of a clip's number and a mask, in any order. Checksums add up, modulo 2**64."""
     if made.dtype.hasobject:
         made = made % (2**64 - 59)  # a prime, so that every bit counts
 
     def said(block: slice) -> int:
-        mixed = numbers[block] + made[block].astype(np.uint64) * _balance.ODD
+        mixed = numbers[block] + made[block].astype(np.uint64) * ODD
         mixed ^= mixed >> np.uint64(32)
-        mixed *= _balance.ODD
+        mixed *= ODD
         mixed ^= mixed >> np.uint64(29)
         return int(mixed.sum(dtype=np.uint64))
 
-    return f"{sum(over_blocks(scores.clips, said)) % (1 << 64):016x}"
+    return int(sum(over_blocks(len(numbers), said)))

@@ -1,15 +1,16 @@
 """What each score looks like, before and after a decision: quantiles, histograms, and how scores go together."""
 
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from curation.dataset import schema
+from curation.decisions.by_part import ClipSet, Scores, Sorted
 from curation.decisions.columns import WITHOUT_COLUMN
 from curation.decisions.decide import Marked
-from curation.decisions.reasons import Bound, judged_score
-from curation.decisions.score_columns import Ranked, over_blocks
+from curation.decisions.reasons import Bound, judged_score, read_for
+from curation.decisions.score_columns import over_blocks
 from curation.decisions.score_table import QUANTILES, TOP, ScoreTable, high_column, low_column
 
 BINS = 48
@@ -21,9 +22,10 @@ def _bound(bounds: Sequence[Bound], name: str) -> Bound | None:
     return next((bound for bound in bounds if bound.rule.score == name), None)
 
 
-def described_scores(scores: ScoreTable, bounds: Sequence[Bound], more: Sequence[str] = ()) -> list[schema.Score]:
+def described_scores(scores: Scores, bounds: Sequence[Bound], more: Sequence[str] = ()) -> list[schema.Score]:
     """What statistics and pages describe: every score, and the plain columns that have a rule or are in `more`."""
     names = dict.fromkeys([*(score.name for score in scores.known), *(bound.rule.score for bound in bounds), *more])
+    read_for(scores, list(names), any(bound.crop for bound in bounds))
     return [scores.score(name) for name in names if name not in WITHOUT_COLUMN]
 
 
@@ -43,11 +45,42 @@ def score_summary(
 
     `fixed_axis`: the histogram's axis follows from the values alone, so that it stays while a bound moves.
     """
-    bound = _bound(bounds, score.name)
-    score = judged_score(scores, score.name, any(each.crop for each in bounds))
+    return score_summaries(scores, [score], bounds, ClipSet.of(marks.keeps), fixed_axis=fixed_axis)[score.name]
+
+
+def score_summaries(
+    scores: Scores,
+    described: Sequence[schema.Score],
+    bounds: Sequence[Bound],
+    kept: ClipSet,
+    *,
+    fixed_axis: bool = False,
+) -> dict[str, dict[str, Any]]:
+    """`score_summary` of several scores, by name, in the same passes over the parts."""
+    judged = {each.name: judged_score(scores, each.name, any(bound.crop for bound in bounds)) for each in described}
+    found = {name: _provenance(scores, score) for name, score in judged.items()}
+    shown = {name: shown_column(score, _bound(bounds, name)) for name, score in judged.items() if found[name]["scored"]}
+    numeric = {name: column for name, column in shown.items() if judged[name].kind != "label"}
+    scores.find_ranks((each, _rank(scores.ranked(each), q)) for each in numeric.values() for q in (*QUANTILES, TOP))
+    axes = [
+        _axis(scores, column, None if fixed_axis else _bound(bounds, name))
+        if name in numeric
+        else _Axis(column, len(scores.labels[column]) + 1)
+        for name, column in shown.items()
+    ]
+    for name, axis, counts in zip(shown, axes, _counts(scores, kept, axes), strict=True):
+        if name in numeric:
+            found[name] |= {"shown": axis.column, "quantiles": quantiles(scores.ranked(axis.column))}
+            found[name]["histogram"] = _histogram(axis, counts)
+        else:
+            found[name]["labels"] = _labels(scores.labels[axis.column], counts)
+    return found
+
+
+def _provenance(scores: Scores, score: schema.Score) -> dict[str, Any]:
     measured = scores.measured[score.name]
     told = scores.provenance(score)
-    data: dict[str, Any] = {
+    return {
         "kind": score.kind,
         "unit": score.unit,
         "doc": score.doc,
@@ -60,52 +93,84 @@ def score_summary(
             for reason, count in sorted(told.errors.items(), key=lambda item: (-item[1], item[0]))
         ],
     }
-    if not measured.scored:
-        return data
-    if score.kind == "label":
-        names = scores.labels[score.name]
-        clips, us, kept, kept_us = _counts(scores, marks, score.name, len(names) + 1, lambda codes: codes)
-        data["labels"] = {
-            name: {
-                "clips": int(clips[code]),
-                "seconds": int(us[code]) / 1e6,
-                "kept": {"clips": int(kept[code]), "seconds": int(kept_us[code]) / 1e6},
-            }
-            for code, name in enumerate(names, start=1)
-        }
-        return data
-    shown = shown_column(score, bound)
-    data["shown"] = shown
-    data["quantiles"] = quantiles(scores.ranked(shown))
-    data["histogram"] = histogram(scores, shown, marks, None if fixed_axis else bound)
-    return data
 
 
-def quantiles(values: Ranked) -> dict[str, float]:
+def _rank(values: Sorted, share: float) -> int:
+    return int(share * (values.count - 1))
+
+
+def quantiles(values: Sorted) -> dict[str, float]:
     """Exact quantiles: the value at position floor(q (n - 1)), so a value that occurs."""
-    return {f"{q:g}": float(str(values.kind(values.quantile(q)))) for q in QUANTILES}
+    return {f"{q:g}": float(str(values.kind(values.at(_rank(values, q))))) for q in QUANTILES}
 
 
-def _counts(
-    scores: ScoreTable, marks: Marked, column: str, bins: int, place: Callable[[np.ndarray], np.ndarray]
-) -> list[np.ndarray]:
-    """Clips and microseconds per bin, of all clips and of those kept: four int64 (bins,).
+class _Axis(NamedTuple):
+    """How a column is counted: by its codes, or in BINS equal bins over a span and one for the clips without a value."""
 
-    `place` gives the bin, below `bins`, for each value of a piece of the column.
-    """
+    column: str
+    bins: int
+    span: tuple[float, float] | None = None
 
-    def count(block: slice) -> tuple[np.ndarray, np.ndarray]:
-        both = place(scores.columns.values[column][block]).astype(np.intp)
-        both += np.where(marks.keeps[block], bins, 0)
-        us = scores.columns.us[block]
-        return np.bincount(both, minlength=2 * bins), np.bincount(both, weights=us, minlength=2 * bins)
+    def bin_of(self, values: np.ndarray) -> np.ndarray:
+        if self.span is None:
+            return values.astype(np.intp)
+        low, high = self.span
+        found = (values - np.float64(low)) / ((high - low) / BINS)
+        np.maximum(found, 0, out=found)
+        np.minimum(found, BINS - 1, out=found)
+        found[np.isnan(found)] = BINS
+        return np.asarray(found.astype(np.intp))
 
-    clips, us = np.zeros(2 * bins, np.int64), np.zeros(2 * bins)
-    for some, took in over_blocks(scores.clips, count):
+
+class _Counts(NamedTuple):
+    """Per bin, int64 (bins,), and the values above the span."""
+
+    clips: np.ndarray
+    us: np.ndarray
+    kept: np.ndarray
+    kept_us: np.ndarray
+    beyond: int
+
+
+def _counts(scores: Scores, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
+    totals = [[0] * len(_Counts._fields) for _ in axes]
+    columns = [axis.column for axis in axes]
+    for counted in scores.map(_count_part, kept, axes, step="counting histograms", columns=columns):
+        totals = [[a + b for a, b in zip(*pair, strict=True)] for pair in zip(totals, counted, strict=True)]
+    return [_Counts._make(each) for each in totals]
+
+
+def _count_part(part: ScoreTable, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
+    return [_count_axis(part, kept.where, axis) for axis in axes]
+
+
+def _count_axis(part: ScoreTable, keeps: np.ndarray, axis: _Axis) -> _Counts:
+    values, bins = part.column(axis.column), axis.bins
+
+    def count(block: slice) -> tuple[np.ndarray, np.ndarray, int]:
+        both = axis.bin_of(values[block])
+        both += np.where(keeps[block], bins, 0)
+        above = int(np.count_nonzero(values[block] > axis.span[1])) if axis.span else 0
+        return np.bincount(both, minlength=2 * bins), np.bincount(both, part.columns.us[block], 2 * bins), above
+
+    clips, us, beyond = np.zeros(2 * bins, np.int64), np.zeros(2 * bins), 0
+    for some, took, above in over_blocks(part.clips, count):
         clips += some
         us += took
+        beyond += above
     (dropped, kept), (dropped_us, kept_us) = clips.reshape(2, bins), us.astype(np.int64).reshape(2, bins)
-    return [dropped + kept, dropped_us + kept_us, kept, kept_us]
+    return _Counts(dropped + kept, dropped_us + kept_us, kept, kept_us, beyond)
+
+
+def _labels(names: Sequence[str], counts: _Counts) -> dict[str, Any]:
+    return {
+        name: {
+            "clips": int(counts.clips[code]),
+            "seconds": int(counts.us[code]) / 1e6,
+            "kept": {"clips": int(counts.kept[code]), "seconds": int(counts.kept_us[code]) / 1e6},
+        }
+        for code, name in enumerate(names, start=1)
+    }
 
 
 def histogram(scores: ScoreTable, column: str, marks: Marked, bound: Bound | None) -> dict[str, Any]:
@@ -114,10 +179,15 @@ def histogram(scores: ScoreTable, column: str, marks: Marked, bound: Bound | Non
     The last bin also holds whatever lies above it: `beyond` says how many clips those are. Of fewer than FEW clips one
     is half a percent already: there the axis ends at the highest value, unless that lies FAR times as far out.
     """
+    axis = _axis(scores, column, bound)
+    return _histogram(axis, _count_axis(scores, marks.keeps, axis))
+
+
+def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
     values = scores.ranked(column)
-    low, high = values.quantile(0.0), values.quantile(TOP)
-    if scores.clips < FEW and values.quantile(1.0) - low <= FAR * (high - low):
-        high = values.quantile(1.0)
+    low, high, highest = (values.at(_rank(values, share)) for share in (0.0, TOP, 1.0))
+    if scores.clips < FEW and highest - low <= FAR * (high - low):
+        high = highest
     if bound is not None:
         low = min([low, *(b for b in (bound.low, bound.high) if b is not None)])
         high = max([high, *(b for b in (bound.low, bound.high) if b is not None)])
@@ -125,28 +195,20 @@ def histogram(scores: ScoreTable, column: str, marks: Marked, bound: Bound | Non
         low = 0.0
     if not high > low:
         high = low + (abs(low) * 0.01 or 1.0)
-    width = (high - low) / BINS
+    return _Axis(column, BINS + 1, (low, high))
 
-    def place(piece: np.ndarray) -> np.ndarray:
-        found = (piece - np.float64(low)) / width
-        np.maximum(found, 0, out=found)
-        np.minimum(found, BINS - 1, out=found)
-        found[np.isnan(found)] = BINS  # one more bin, for the clips without a value
-        return found
 
-    clips, us, kept, kept_us = (each[:BINS] for each in _counts(scores, marks, column, BINS + 1, place))
-    return {
-        "low": low,
-        "high": high,
-        "clips": clips.tolist(),
-        "kept": kept.tolist(),
-        "seconds": (us / 1e6).tolist(),
-        "kept_seconds": (kept_us / 1e6).tolist(),
-        "beyond": values.above(high),
+def _histogram(axis: _Axis, counts: _Counts) -> dict[str, Any]:
+    return dict(zip(("low", "high"), axis.span or (), strict=True)) | {
+        "clips": counts.clips[:BINS].tolist(),
+        "kept": counts.kept[:BINS].tolist(),
+        "seconds": (counts.us[:BINS] / 1e6).tolist(),
+        "kept_seconds": (counts.kept_us[:BINS] / 1e6).tolist(),
+        "beyond": counts.beyond,
     }
 
 
-def correlations(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
+def correlations(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
     """Pearson correlation of every two numeric scores, over the clips that have both; null where it is undefined.
 
     Of more than CORRELATED clips, `read` evenly spaced ones are looked at: the error is below 0.005.
@@ -159,9 +221,14 @@ def correlations(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
     return scores.once(("correlations", *columns.values()), lambda: _correlations(scores, columns))  # type: ignore[no-any-return]
 
 
-def _correlations(scores: ScoreTable, columns: dict[str, str]) -> dict[str, Any]:
+def _every(part: ScoreTable, stride: int, columns: list[str]) -> np.ndarray:
+    return np.stack([part.column(column)[-part.start % stride :: stride] for column in columns] or [np.empty(0)])
+
+
+def _correlations(scores: Scores, columns: dict[str, str]) -> dict[str, Any]:
     stride = -(-scores.clips // CORRELATED) or 1
-    values = np.stack([scores.columns.values[column][::stride] for column in columns.values()] or [np.empty(0)])
+    names = list(columns.values())
+    values = np.concatenate(list(scores.map(_every, stride, names, step="sampling scores", columns=names)), axis=1)
     there = (~np.isnan(values)).astype(np.float64)
     n = there @ there.T  # clips that have both
     with np.errstate(invalid="ignore", divide="ignore"):

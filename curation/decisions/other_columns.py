@@ -8,7 +8,8 @@ from typing import Any
 import duckdb
 
 from curation.dataset import schema
-from curation.decisions.score_table import ScoreTable, quote
+from curation.decisions.by_part import Scores, most_first, tallies
+from curation.decisions.score_table import ScoreTable
 
 FLOW = ("flow_dx", "flow_dy", "flow_divergence", "flow_curl", "flow_residual")
 CROP = ("crop_left", "crop_top", "crop_right", "crop_bottom")
@@ -17,7 +18,7 @@ READ = 200_000  # clips that are looked at; evenly spaced ones where there are m
 CROPS = 12  # rectangles told one by one
 
 
-def other_columns(scores: ScoreTable) -> dict[str, Any]:
+def other_columns(scores: Scores) -> dict[str, Any]:
     """Distributions of columns that are no scores. The first two are of `read` evenly spaced clips at most.
 
     Returns:
@@ -26,8 +27,9 @@ def other_columns(scores: ScoreTable) -> dict[str, Any]:
         `embedding`: {models: {model: clips}, errors: [{reason, clips}]}.
     """
     stride = -(-scores.clips // READ) or 1
-    con, some = scores.con, f"(SELECT * FROM clips WHERE place % {stride} = 0)"
-    return {"read": -(-scores.clips // stride), "flow": _flow(con, some)} | _crops(con, some) | _embedding(con)
+    with scores.gathered("sampled", ScoreTable.every, stride, (*FLOW, *CROP), step="sampling columns"):
+        found = {"flow": _flow(scores.con, "sampled")} | _crops(scores.con, "sampled")
+    return {"read": -(-scores.clips // stride)} | found | _embedding(scores)
 
 
 def _flow(con: duckdb.DuckDBPyConnection, some: str) -> dict[str, Any]:
@@ -53,16 +55,7 @@ def _crops(con: duckdb.DuckDBPyConnection, some: str) -> dict[str, Any]:
     return {"crops": barred[:CROPS], "cropped": cropped, "measured": sum(row[4] for row in rows)}
 
 
-def _embedding(con: duckdb.DuckDBPyConnection) -> dict[str, Any]:
-    models, errors = (
-        con.execute(
-            f"SELECT {quote(name)}, count(*) FROM clips WHERE {quote(name)} IS NOT NULL GROUP BY 1 ORDER BY 2 DESC, 1"
-        ).fetchall()
-        for name in ("embedding_model", "embedding_error")
-    )
-    return {
-        "embedding": {
-            "models": dict(models),
-            "errors": [{"reason": reason, "clips": clips} for reason, clips in errors],
-        }
-    }
+def _embedding(scores: Scores) -> dict[str, Any]:
+    models, errors = map(most_first, tallies(scores, ["embedding_model", "embedding_error"]).values())
+    listed = [{"reason": reason, "clips": clips} for reason, clips in errors.items()]
+    return {"embedding": {"models": models, "errors": listed}}

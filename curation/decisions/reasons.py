@@ -9,24 +9,26 @@ Four kinds come last, and hold only for clips that nothing before them drops: `c
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial, reduce
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.dataset.schema import BY_HAND, FOUND, Score
 from curation.dataset.segment import PRUNED
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
+from curation.decisions.by_part import ClipSet, Scores, clips_where, with_ids
 from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, precision
 from curation.decisions.copies import worse_copies
 from curation.decisions.matching import refused
 from curation.decisions.rules import Rule
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.decisions.score_columns import _absent, over_blocks
-from curation.decisions.score_table import ScoreTable, high_column, low_column
+from curation.decisions.score_table import ScoreTable, high_column, listed_ids, low_column
 
 KEPT_BY_HAND, DROPPED_BY_HAND = "kept by hand", "dropped by hand"
 OCCASIONAL = (
@@ -58,7 +60,7 @@ class Bound:
         return data | {key: listed for key, listed in self.rule.as_data().items() if isinstance(listed, list)}
 
 
-def judged_score(scores: ScoreTable, name: str, crop: bool) -> Score:
+def judged_score(scores: Scores, name: str, crop: bool) -> Score:
     """What a rule on `name` reads: with `crop: auto` its value inside the clean rectangle, where that is measured."""
     plain, twin = scores.score(name), f"{name}.cropped"
     if crop and any(each.name == twin for each in scores.filterable):
@@ -66,6 +68,11 @@ def judged_score(scores: ScoreTable, name: str, crop: bool) -> Score:
         if scores.measured[twin].scored:
             return score
     return plain
+
+
+def read_for(scores: Scores, names: Sequence[str], crop: bool) -> None:
+    """Announce what rules on these names will ask `scores` for."""
+    scores.read([*names, *(f"{name}.cropped" for name in names if crop)])
 
 
 def crop_limit(bounds: Sequence[Bound]) -> float | None:
@@ -94,8 +101,17 @@ class Reason:
     column: str  # what `test` looks at: a value column, `gate` or `place`
     test: Callable[[np.ndarray], np.ndarray]  # which values of a piece of that column fail
 
+    def of_part(self, rows: slice) -> "Reason":
+        """The same reason for the part with these rows."""
+        return replace(self, test=self.test.of_part(rows)) if isinstance(self.test, ClipSet) else self
 
-def reasons(scores: ScoreTable, bounds: Sequence[Bound]) -> list[Reason]:
+
+def columns_read(found: Sequence[Reason]) -> list[str]:
+    """The value columns that `masks` reads."""
+    return [reason.column for reason in found if reason.column not in ("gate", "place")]
+
+
+def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
     """Every way in which a clip can fail these bounds: by hand, then gates, then the rules in their order."""
     found: list[Reason] = []
 
@@ -105,15 +121,15 @@ def reasons(scores: ScoreTable, bounds: Sequence[Bound]) -> list[Reason]:
     for rule in (bound.rule for bound in bounds if bound.rule.score == BY_HAND.name):
         for text, clip_ids, drops in ((DROPPED_BY_HAND, rule.drop, True), (KEPT_BY_HAND, rule.keep, False)):
             if clip_ids:
-                test = scores.among(clip_ids).__getitem__
+                test = with_ids(scores, clip_ids)
                 found.append(Reason(text, BY_HAND.name, False, drops, bit=len(found), column="place", test=test))
     for number, gate in enumerate(scores.gates, start=1):
         add(f"gate:{gate}", f"gate:{gate}", "gate", partial(np.equal, number))
     for bound in bounds:
         name, score = bound.rule.score, judged_score(scores, bound.rule.score, bound.crop)
         if score is FOUND:
-            outside = scores.outside(bound.rule.labels, bound.rule.not_labels)
-            add(f"{name} label", name, "place", outside.__getitem__)
+            listed = listed_ids(scores, bound.rule.labels), listed_ids(scores, bound.rule.not_labels)
+            add(f"{name} label", name, "place", clips_where(scores, ScoreTable.outside_of, *listed, step="reading sets"))
         if name in WITHOUT_COLUMN:
             continue
         for word, column, breaks in _tests(scores, score, bound.rule, bound.low, bound.high):
@@ -122,23 +138,28 @@ def reasons(scores: ScoreTable, bounds: Sequence[Bound]) -> list[Reason]:
             drops, low = bound.rule.on_error == "drop", low_column(score, bound.rule.frames)
             found.append(Reason(f"{name} unscored", name, True, drops, bit=len(found), column=low, test=_absent))
     for text, name, where in _last(scores, bounds, list(found)):
-        add(text, name, "place", where.__getitem__)
+        add(text, name, "place", where)
     return found
 
 
 def _tests(
-    scores: ScoreTable, score: Score, rule: Rule, low: float | None, high: float | None
+    scores: Scores, score: Score, rule: Rule, low: float | None, high: float | None
 ) -> Iterator[tuple[str, str, Callable[[np.ndarray], np.ndarray]]]:
     """Each way to break a rule with these bounds: its word, the column that it looks at, and which values break it."""
     if low is not None:
         yield "below", low_column(score, rule.frames), partial(np.greater, precision(score)(low))
     if high is not None:
         yield "above", high_column(score, rule.frames), partial(np.less, precision(score)(high))
-    if score.kind == "label":
-        column, table = _refused(scores, score, rule)
-        if listed := np.count_nonzero(table):
-            test = partial(_is_among, np.flatnonzero(table).tolist()) if listed <= 8 else partial(np.take, table)
-            yield "label", column, test
+    if score.kind != "label":
+        return
+    labels = scores.labels[score.name]
+    if isinstance(score, Column) and OTHER in labels:
+        scan = partial(clips_where, scores, _refused, score.name, rule, step=f"matching {score.name}")
+        if found := scores.once(rule, scan):
+            yield "label", "place", found
+    elif listed := np.count_nonzero(table := refused(rule, pa.array([None, *labels], pa.string()))):
+        test = partial(_is_among, np.flatnonzero(table).tolist()) if listed <= 8 else partial(np.take, table)
+        yield "label", score.name, test
 
 
 def passes_and_breaks(scores: ScoreTable, rule: Rule, crop: bool) -> tuple[np.ndarray, np.ndarray]:
@@ -153,38 +174,38 @@ def passes_and_breaks(scores: ScoreTable, rule: Rule, crop: bool) -> tuple[np.nd
     return ~broken & ~_absent(scores.column(low_column(score, rule.frames))), broken
 
 
-def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) -> list[tuple[str, str, np.ndarray]]:
+def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> list[tuple[str, str, ClipSet]]:
     """Text, filter and clips of the reasons that look at what `found` leaves."""
     of = {bound.rule.score: bound for bound in bounds}
-    sql = f"SELECT place FROM clips WHERE media_file = '{PRUNED}'"
-    pruned = scores.once(PRUNED, lambda: np.asarray(scores.con.execute(sql).fetchnumpy()["place"], np.int64))
-    if not (len(pruned) or of.keys() & {COPIES, BALANCE, SPLIT}):
+    pruned = scores.once(PRUNED, lambda: clips_where(scores, _is_pruned, step="finding pruned clips"))
+    if not (pruned or of.keys() & {COPIES, BALANCE, SPLIT}):
         return []
     memo = scores.once("last reasons", dict)  # one answer: a page asks several questions about the same bounds
     key = tuple(bounds)
-    within = bounds[0].within if bounds else None
+    within = None if not bounds or bounds[0].within is None else ClipSet.at(scores.clips, [bounds[0].within])
     reusable = within is None and FOUND.name not in of  # a set of clips can change under its name
     if reusable and key in memo:
         return list(memo[key])
     passing = _passing(scores, found)
-    manual = scores.among(of[BY_HAND.name].rule.keep if BY_HAND.name in of else ())
-    last: list[tuple[str, str, np.ndarray]] = []
+    manual = with_ids(scores, of[BY_HAND.name].rule.keep if BY_HAND.name in of else ())
+    last: list[tuple[str, str, ClipSet]] = []
 
-    def drop(text: str, name: str, where: np.ndarray) -> None:
-        if (hit := where & passing).any():
+    def drop(text: str, name: str, where: ClipSet) -> None:
+        nonlocal passing
+        if hit := where & passing:
             last.append((text, name, hit))
-            passing[hit] = False
+            passing -= hit
 
-    gone = _mask_of(scores, pruned) & ~manual
+    gone = pruned - manual
     if COPIES in of:
         # Without manual choices: to drop a clip manually must not bring its copy in.
-        competing = _passing(scores, [reason for reason in found if reason.filter != BY_HAND.name]) & ~gone
-        competing = competing if within is None else competing & _mask_of(scores, within)
-        drop(f"{COPIES} worse", COPIES, worse_copies(scores, competing, of[COPIES].crop) & ~manual)
+        competing = _passing(scores, [reason for reason in found if reason.filter != BY_HAND.name]) - gone
+        competing = competing if within is None else competing & within
+        drop(f"{COPIES} worse", COPIES, worse_copies(scores, competing, of[COPIES].crop) - manual)
     if SPLIT in of and (fraction := of[SPLIT].rule.fraction):
-        drop(f"{SPLIT} duplicate", SPLIT, _split.leaking(scores, fraction) & ~manual)
+        drop(f"{SPLIT} duplicate", SPLIT, _split.leaking(scores, fraction) - manual)
     if BALANCE in of and (balance := of[BALANCE].rule.balance):
-        drawn = passing if within is None else passing & _mask_of(scores, within)
+        drawn = passing if within is None else passing & within
         for limit, where in _balance.dropped(scores, balance, drawn, manual, gone).items():
             drop(f"{BALANCE} {limit}", BALANCE, where)
     drop(PRUNED, PRUNED, gone)
@@ -194,15 +215,21 @@ def _last(scores: ScoreTable, bounds: Sequence[Bound], found: Sequence[Reason]) 
     return last
 
 
-def _passing(scores: ScoreTable, found: Sequence[Reason]) -> np.ndarray:
-    made = masks(scores, found)
+def _is_pruned(part: ScoreTable) -> np.ndarray:
+    return np.asarray(pc.equal(part.stored(["media_file"])["media_file"], PRUNED).fill_null(False), bool)
+
+
+def _passing(scores: Scores, found: Sequence[Reason]) -> ClipSet:
+    return clips_where(scores, _passes, list(found), step="filtering", columns=columns_read(found))
+
+
+def _passes(part: ScoreTable, found: Sequence[Reason]) -> np.ndarray:
+    return keeps_of(found, masks(part, found))
+
+
+def keeps_of(found: Sequence[Reason], made: np.ndarray) -> np.ndarray:
+    """Which of these masks have no reason that drops a clip."""
     return np.asarray((made & made.dtype.type(sum(1 << reason.bit for reason in found if reason.drops))) == 0)
-
-
-def _mask_of(scores: ScoreTable, places: np.ndarray) -> np.ndarray:
-    where = np.zeros(scores.clips, bool)
-    where[places] = True
-    return where
 
 
 def _is_among(codes: list[int], values: np.ndarray) -> np.ndarray:
@@ -210,16 +237,8 @@ def _is_among(codes: list[int], values: np.ndarray) -> np.ndarray:
     return np.asarray(reduce(np.logical_or, (values == code for code in codes)))
 
 
-def _refused(scores: ScoreTable, score: Score, rule: Rule) -> tuple[str, np.ndarray]:
-    """A column of `scores`, and for each of its values whether a rule on labels drops the clip."""
-    labels = scores.labels[score.name]
-    if not (isinstance(score, Column) and OTHER in labels):
-        return score.name, refused(rule, pa.array([None, *labels], pa.string()))
-
-    def scan() -> np.ndarray:
-        return np.concatenate([refused(rule, table[score.name]) for _, table in scores.stream([score.name])])
-
-    return "place", scores.once(rule, scan)
+def _refused(part: ScoreTable, name: str, rule: Rule) -> np.ndarray:
+    return np.concatenate([refused(rule, table[name]) for _, table in part.stream([name])])
 
 
 def _rank(reason: Reason) -> int:

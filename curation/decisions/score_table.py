@@ -20,9 +20,11 @@ from __future__ import annotations
 
 import os
 import tempfile
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 import duckdb
 import numpy as np
@@ -32,6 +34,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.extra_columns import merged_schema
+from curation.decisions.by_part import ClipSet, Scores, most_first, value_counts
 from curation.decisions.columns import CROPPED, DERIVED, OTHER, WITHOUT_COLUMN, Column, filterable, precision
 from curation.decisions.rules import Frames, RulesError
 from curation.decisions.score_columns import (
@@ -46,7 +49,9 @@ from curation.decisions.score_columns import (
     read_table,
 )
 
+_T = TypeVar("_T")
 _FREQUENT = 12  # values of a text column that are counted one by one
+_TEXTS_READ = 200_000  # to find those; evenly spaced ones where there are more
 QUANTILES = (0.0, 0.01, 0.05, 0.1, 0.125, 0.25, 0.5, 0.75, 0.875, 0.9, 0.95, 0.99, 1.0)
 TOP = 0.995  # the quantile at which a histogram's axis ends
 
@@ -201,9 +206,27 @@ def _select(whole: pa.Schema, present: Sequence[str], source: str, place: str, *
     return f"SELECT {', '.join(columns)}, {place} AS place FROM {source}"
 
 
-class ScoreTable:
-    """The relations above, built once from Parquet files or an Arrow table."""
+def listed_ids(scores: Scores, sets: Sequence[str] | None) -> pa.Array | None:
+    """The clip ids of these sets. Raises RulesError."""
+    return None if sets is None else pa.concat_arrays(map(scores.sets, sets))
 
+
+def frequent_values(scores: Scores, name: str) -> list[str]:
+    """The values of a text column that get a code of their own, sorted."""
+    counts = Counter[str]()
+    for some in scores.map(_some_texts, name, -(-scores.clips // _TEXTS_READ) or 1, step=f"reading {name}"):
+        counts.update(some)
+    return sorted(label for label in list(most_first(counts))[:_FREQUENT] if label != OTHER)
+
+
+def _some_texts(part: ScoreTable, name: str, stride: int) -> dict[str, int]:
+    return value_counts(part.every(stride, [name])[name].cast(pa.string()))
+
+
+class ScoreTable:
+    """The relations above, built once from Parquet files or an Arrow table. As `Scores`, it is its own only part."""
+
+    start = 0  # the place of its first clip among all parts
     columns: Columns
     starts: np.ndarray  # the first row of each file, and the number of rows
 
@@ -218,7 +241,7 @@ class ScoreTable:
         scores and plain columns are read when `score` is first asked for them. Raises SchemaError."""
         self.con = con if con is not None else connect()
         self.clip_schema = _clip_schema(clips)
-        self.known = schema.scores_of(self.clip_schema) if scores is None else tuple(scores)
+        self.known: tuple[schema.Score, ...] = schema.scores_of(self.clip_schema) if scores is None else tuple(scores)
         self.filterable = filterable(self.clip_schema)
         """Every score and column that a rule can name."""
         self.files: list[str] = []
@@ -274,15 +297,21 @@ class ScoreTable:
     def _load(self, score: schema.Score) -> None:
         """Read one more score or column."""
         if isinstance(score, Column):
-            values = self._codes(score) if score.kind == "label" else self._numbers(score)
-            self.columns.values[score.name] = values
-            self.columns.provenance[score.name] = Provenance(int(np.count_nonzero(~_absent(values))))
+            self._add_column(self.columns, score)
         else:
             more = read_files(self.files, [score]) if self._table is None else from_table(self._table, [score])
             self.columns.values |= more.values
             self.columns.labels |= more.labels
             self.columns.provenance |= more.provenance
         self._count(score)
+
+    def _add_column(self, columns: Columns, column: Column) -> None:
+        values = self._codes(column) if column.kind == "label" else self._numbers(column)
+        columns.values[column.name] = values
+        columns.provenance[column.name] = Provenance(int(np.count_nonzero(~_absent(values))))
+
+    def _frequent(self, name: str) -> list[str]:
+        return frequent_values(self, name)
 
     def _numbers(self, column: Column) -> np.ndarray:
         values = np.empty(self.clips, precision(column))
@@ -292,12 +321,7 @@ class ScoreTable:
 
     def _codes(self, column: Column) -> np.ndarray:
         """A text column as codes of its most frequent values and OTHER: millions of captions are not held in memory."""
-        name, stride = quote(column.name), -(-self.clips // 200_000) or 1
-        frequent = self.con.execute(
-            f"SELECT {name}::VARCHAR FROM clips WHERE {name} IS NOT NULL AND place % {stride} = 0 "
-            f"GROUP BY 1 ORDER BY count(*) DESC, 1 LIMIT {_FREQUENT}"
-        ).fetchall()
-        labels = sorted(label for (label,) in frequent if label != OTHER)
+        labels = self._frequent(column.name)
         codes = np.empty(self.clips, np.uint8)
         for rows, table in self.stream(column.reads):
             texts = table[column.name].cast(pa.string())
@@ -336,10 +360,16 @@ class ScoreTable:
                 return candidate
         raise KeyError(f"no score is called {name!r}; known: {', '.join(s.name for s in self.known)}")
 
+    def read(self, names: Iterable[str]) -> None:
+        """Announce that `score` will be asked for these, so that many parts are read once. Unknown names are ignored."""
+
     def outside(self, within: Sequence[str] | None, without: Sequence[str] | None) -> np.ndarray:
         """Which clips are in none of the sets `within`, or in one of those `without`: bool (clips,). Raises
         RulesError."""
-        listed = [None if names is None else pa.concat_arrays(map(self.sets, names)) for names in (within, without)]
+        return self.outside_of(listed_ids(self, within), listed_ids(self, without))
+
+    def outside_of(self, *listed: pa.Array | None) -> np.ndarray:
+        """`outside`, given the clip ids of `within` and of `without`."""
         key = ("outside", *(None if ids is None else tuple(ids.to_pylist()) for ids in listed))
 
         def compare() -> np.ndarray:
@@ -356,8 +386,11 @@ class ScoreTable:
         """Which clips have one of these ids: bool (clips,)."""
         places: dict[str, int | None] = self.once("places", dict)
         if new := [each for each in clip_ids if each not in places]:
-            sql = "SELECT clip_id, place FROM clips WHERE clip_id IN (SELECT unnest(?::VARCHAR[]))"
-            places |= dict.fromkeys(new) | dict(self.con.execute(sql, [new]).fetchall())
+            looked_up: dict[str, int | None] = dict.fromkeys(new)
+            for rows, table in self.stream(["clip_id"]):
+                hits = np.flatnonzero(pc.is_in(table["clip_id"], pa.array(new, pa.string())))
+                looked_up |= zip(table["clip_id"].take(hits).to_pylist(), (rows.start + hits).tolist(), strict=True)
+            places |= looked_up
         found = np.zeros(self.clips, bool)
         found[[place for each in clip_ids if (place := places[each]) is not None]] = True
         return found
@@ -367,6 +400,9 @@ class ScoreTable:
         if column not in self._ranked:
             self._ranked[column] = Ranked(self.columns.values[column], (*QUANTILES, TOP))
         return self._ranked[column]
+
+    def find_ranks(self, places: Iterable[tuple[str, int]]) -> None:
+        """Announce that `ranked` columns will be asked for these places, so that many parts are read once."""
 
     def prepare(self) -> None:
         """Put every column in order now, so that the first question need not wait for it."""
@@ -384,6 +420,48 @@ class ScoreTable:
         if key not in self._answers:
             self._answers[key] = answer()
         return self._answers[key]
+
+    @property
+    def part_starts(self) -> list[int]:
+        return [0, self.clips]
+
+    def map(
+        self,
+        function: Callable[..., _T],
+        *arguments: Any,
+        step: str,
+        columns: Iterable[str] = (),
+        only: ClipSet | None = None,
+    ) -> Iterator[_T]:
+        """As `Scores.map`."""
+        yield function(self, *arguments)
+
+    @contextmanager
+    def gathered(
+        self, relation: str, function: Callable[..., pa.Table], *arguments: Any, step: str, columns: Iterable[str] = ()
+    ) -> Iterator[None]:
+        """As `Scores.gathered`."""
+        self.con.register(relation, function(self, *arguments))
+        try:
+            yield
+        finally:
+            self.con.unregister(relation)
+
+    def reused(self, function: Callable[..., _T], *arguments: Any) -> _T:
+        """The result of a `reusable` function. With the scores in memory, computing it is faster than storing it."""
+        return function(self, *arguments)
+
+    def stored(self, names: Sequence[str]) -> pa.Table:
+        """These columns of all clips. For large ones, use `stream`."""
+        return self.every(1, names)
+
+    def every(self, stride: int, names: Sequence[str]) -> pa.Table:
+        """These columns of the clips whose places among all parts are multiples of `stride`."""
+        types, pieces = pa.schema(map(self.clip_schema.field, names)), []
+        for rows, table in self.stream(names):
+            first = -(self.start + rows.start) % stride
+            pieces.append((table if stride == 1 else table.take(np.arange(first, len(table), stride))).cast(types))
+        return pa.concat_tables(pieces)
 
     def stream(self, names: Sequence[str]) -> Iterator[tuple[slice, pa.Table]]:
         """These columns of all clips, piece by piece in the order of `scores`, with the rows that a piece holds."""

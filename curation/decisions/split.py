@@ -6,51 +6,44 @@ intro would join a whole channel. So near-duplicates are kept on the training si
 """
 
 from fractions import Fraction
-from hashlib import blake2b
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.decisions.by_part import ClipSet, Scores, clips_where
+from curation.decisions.links import links
 from curation.decisions.score_table import ScoreTable
+from curation.decisions.videos import counted_runs, draws_of, run_draws, runs_of
 
 TRAIN, VALIDATION = SPLITS = ("train", "validation")
 COLUMN = pa.field("split", pa.string(), metadata={"doc": "train or validation: the side of the clip's video"})
 _COPY = 0.5  # of a video's clips; deduplication misses some shots of a re-encoded copy, and those must not leak
 
 
-def _draws(source_ids: pa.Array | pa.ChunkedArray) -> np.ndarray:
-    """For each row a number in [0, 1) that only its source decides. Changing this changes every user's split."""
-    unique = pc.unique(source_ids)
-    digests = b"".join(blake2b(str(each).encode(), digest_size=4).digest() for each in unique.to_pylist())
-    return np.asarray(np.frombuffer(digests, "<u4")[np.asarray(pc.index_in(source_ids, unique), np.int64)] / 2**32)
-
-
 def sides(source_ids: pa.Array, fraction: Fraction) -> pa.Array:
     """The column `split` for clips of these sources."""
-    return pc.if_else(pa.array(_draws(source_ids) < float(fraction)), VALIDATION, TRAIN)
+    return pc.if_else(pa.array(draws_of(source_ids) < float(fraction)), VALIDATION, TRAIN)
 
 
 def held_out(scores: ScoreTable, fraction: Fraction) -> np.ndarray:
     """Which clips are of validation videos: bool (clips,)."""
-    return np.asarray(_clip_draws(scores) < float(fraction))
+    return np.repeat(run_draws(scores) < float(fraction), np.diff(runs_of(scores)[1]))
 
 
-def _clip_draws(scores: ScoreTable) -> np.ndarray:
-    def draws() -> np.ndarray:
-        return np.concatenate([_draws(table["source_id"]) for _, table in scores.stream(["source_id"])])
-
-    return np.asarray(scores.once("split draws", draws))
+def _validation(scores: Scores, fraction: Fraction) -> ClipSet:
+    return clips_where(scores, held_out, fraction, step="splitting")
 
 
-def fraction_for(scores: ScoreTable, videos: int, keeps: np.ndarray) -> Fraction:
+def fraction_for(scores: Scores, videos: int, keeps: ClipSet) -> Fraction:
     """A short fraction that leaves validation so many of the videos with a kept clip, and training at least one."""
-    draws = np.unique(_clip_draws(scores)[keeps])
+    with counted_runs(scores, keeps, draws=True):
+        draws = scores.con.execute("SELECT DISTINCT draw FROM runs WHERE chosen > 0 ORDER BY 1").fetchnumpy()["draw"]
     fraction, number = Fraction(0), min(videos, len(draws) - 1)
     while 0 < number < len(draws):
         fraction = _shortest_between(draws[number - 1], draws[number])
-        held = keeps & held_out(scores, fraction) & ~leaking(scores, fraction)
-        lacking = videos - len(np.unique(scores.source[held]))  # copies of training videos are dropped
+        held = counts(scores, fraction, keeps - leaking(scores, fraction))[VALIDATION]
+        lacking = videos - int(held["sources"])  # copies of training videos are dropped
         if lacking <= 0:
             break
         number += lacking
@@ -65,36 +58,46 @@ def _shortest_between(low: float, high: float) -> Fraction:
     return found
 
 
-def leaking(scores: ScoreTable, fraction: Fraction) -> np.ndarray:
+def leaking(scores: Scores, fraction: Fraction) -> ClipSet:
     """Validation clips with a near-duplicate in a training video, and all clips of a video that is mostly such."""
+    found: ClipSet = scores.once(("leaking", fraction), lambda: _with_mostly_copied(scores, _leaks(scores, fraction)))
+    return found
 
+
+def _leaks(scores: Scores, fraction: Fraction) -> ClipSet:
     def originals() -> np.ndarray:
-        found = np.arange(scores.clips)
-        sql = "SELECT a.place AS copy, b.place AS original FROM clips a JOIN clips b ON a.duplicate_of = b.clip_id"
-        pairs = scores.con.execute(sql).fetchnumpy()
-        found[np.asarray(pairs["copy"], np.int64)] = pairs["original"]
-        return found
+        return links(scores, clips_where(scores, _is_duplicate, step="finding duplicates"), "duplicate_of")
 
-    def find() -> np.ndarray:
-        validation, group = held_out(scores, fraction), scores.once("originals", originals)
-        trained = np.zeros(scores.clips, bool)
-        trained[group[~validation]] = True
-        leaks = validation & trained[group]
-        _, video = np.unique(scores.source[validation], return_inverse=True)
-        leaks[validation] |= (np.bincount(video, leaks[validation]) >= _COPY * np.bincount(video))[video]
-        return np.asarray(leaks)
-
-    return np.asarray(scores.once(("leaking", fraction), find))
+    copies, their_originals = scores.once("originals", originals)
+    if not len(copies):
+        return ClipSet(scores.clips)
+    firsts = np.setdiff1d(their_originals, copies)
+    places, groups = np.concatenate([copies, firsts]), np.concatenate([their_originals, firsts])
+    is_validation = _validation(scores, fraction).has(places)
+    return ClipSet.at(scores.clips, [places[is_validation & np.isin(groups, groups[~is_validation])]])
 
 
-def counts(scores: ScoreTable, fraction: Fraction, keeps: np.ndarray) -> dict[str, dict[str, float]]:
+def _is_duplicate(part: ScoreTable) -> np.ndarray:
+    return np.asarray(part.stored(["duplicate_of"])["duplicate_of"].is_valid(), bool)
+
+
+def _with_mostly_copied(scores: Scores, leaks: ClipSet) -> ClipSet:
+    if not leaks:
+        return leaks
+    copied = f"SELECT hash(source_id) FROM runs GROUP BY 1 HAVING sum(chosen) >= {_COPY} * sum(clips)"
+    sql = f"SELECT unnest(range(start, start + clips)) AS place FROM runs WHERE hash(source_id) IN ({copied})"
+    with counted_runs(scores, leaks):
+        batches = scores.con.sql(sql).to_arrow_reader()
+        return leaks | ClipSet.at(scores.clips, (batch["place"].to_numpy() for batch in batches))
+
+
+def counts(scores: Scores, fraction: Fraction, keeps: ClipSet) -> dict[str, dict[str, float]]:
     """Clips, seconds and sources that a decision keeps on each side."""
-    validation = held_out(scores, fraction)
+    sums = "coalesce(sum(chosen), 0), coalesce(sum(chosen_us), 0), count(DISTINCT hash(source_id))"
+    sql = f"SELECT {sums} FROM runs WHERE chosen > 0 AND (draw < ?) = ?"
+    with counted_runs(scores, keeps, draws=True):
+        rows = [scores.con.execute(sql, [float(fraction), name == VALIDATION]).fetchall()[0] for name in SPLITS]
     return {
-        name: {
-            "clips": int(where.sum()),
-            "seconds": float(scores.columns.us[where].sum()) / 1e6,
-            "sources": len(np.unique(scores.source[where])),
-        }
-        for name, where in zip(SPLITS, (keeps & ~validation, keeps & validation), strict=True)
+        name: {"clips": clips, "seconds": us / 1e6, "sources": sources}
+        for name, (clips, us, sources) in zip(SPLITS, rows, strict=True)
     }

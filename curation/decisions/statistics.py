@@ -1,6 +1,6 @@
 """Statistics of a decision: what came in, what each stage and each filter took, and what every score looks like.
 
-Everything comes from the Parquet rows, clips through the arrays of `curation.decisions.score_columns` and the rest
+Everything comes from the Parquet rows, clips part by part (`curation.decisions.by_part`) and sources
 through DuckDB, and is plain data (JSON). Two rules hold throughout: seconds in equal seconds lost plus seconds kept
 (`funnel.unaccounted_s` says what is left of that sum), and clips that could not be scored are a line of their own,
 never part of a filter's drops.
@@ -17,11 +17,13 @@ from typing import Any
 import duckdb
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.dataset import schema
-from curation.decisions.caption_words import caption_columns, captions, origins
-from curation.decisions.decide import Marked, Outcome, marked, outcome_of
-from curation.decisions.distributions import correlations, described_scores, score_summary
+from curation.decisions.by_part import ClipSet, Scores, clips_where, reusable, stored_rows
+from curation.decisions.caption_words import caption_origins, caption_statistics
+from curation.decisions.decide import Marked, Outcome, judge
+from curation.decisions.distributions import correlations, described_scores, score_summaries
 from curation.decisions.other_columns import other_columns
 from curation.decisions.reasons import KEPT_BY_HAND, Bound
 from curation.decisions.score_table import (
@@ -31,6 +33,7 @@ from curation.decisions.score_table import (
     quote,
     text,
 )
+from curation.decisions.videos import PER_VIDEO, counted_runs
 
 LOSSES = {
     "lost_transition_s": "in gradual transitions",
@@ -79,30 +82,28 @@ def open_sources(con: duckdb.DuckDBPyConnection, sources: Sequence[str] | pa.Tab
     con.execute(f"CREATE OR REPLACE VIEW sources AS SELECT {', '.join(columns)} FROM {relation}")
 
 
-def statistics(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, Any]:
+def statistics(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
     """Every statistic of one decision. `open_sources` must have been called on the table's connection."""
-    with marked(scores, bounds) as marks:
-        result = outcome_of(scores, marks.reasons, marks.masks)
-        funnel_ = funnel(scores.once("intake", lambda: intake(scores.con)), result)
-        return {
-            "schema": schema.VERSION,
-            "sources": scores.once("sources", lambda: sources_summary(scores.con)),
-            "funnel": funnel_,
-            "yield": yields(funnel_),
-            "filters": filters(result, bounds),
-            "joint": joint(result),
-            "scores": {
-                each.name: score_summary(scores, each, bounds, marks) for each in described_scores(scores, bounds)
-            },
-            "correlations": correlations(scores, bounds),
-            "clips_per_source": clips_per_source(scores, marks),
-            "cuts": scores.once("cuts", lambda: _cuts(scores.con)),
-            "cost": scores.once("cost", lambda: cost(scores.con)),
-            "tokens": scores.once("tokens", lambda: tokens(scores.con)),
-            "captions": scores.once("captions", lambda: captions(scores.con, caption_columns(), files=scores.files)),
-            "caption_origins": scores.once("caption_origins", lambda: origins(scores.con, caption_columns())),
-            "other": scores.once("other", lambda: other_columns(scores)),
-        }
+    judged = judge(scores, bounds)
+    result = judged.outcome
+    funnel_ = funnel(scores.once("intake", lambda: _intake(scores.con, _trimmed_in_parts(scores))), result)
+    return {
+        "schema": schema.VERSION,
+        "sources": scores.once("sources", lambda: sources_summary(scores.con)),
+        "funnel": funnel_,
+        "yield": yields(funnel_),
+        "filters": filters(result, bounds),
+        "joint": joint(result),
+        "scores": score_summaries(scores, described_scores(scores, bounds), bounds, judged.kept),
+        "correlations": correlations(scores, bounds),
+        "clips_per_source": _clips_per_source(scores, judged.kept),
+        "cuts": scores.once("cuts", lambda: _cuts(scores.con)),
+        "cost": scores.once("cost", lambda: cost(scores.con)),
+        "tokens": scores.once("tokens", lambda: tokens(scores.con)),
+        "captions": scores.once("captions", lambda: caption_statistics(scores)),
+        "caption_origins": scores.once("caption_origins", lambda: caption_origins(scores)),
+        "other": scores.once("other", lambda: other_columns(scores)),
+    }
 
 
 def _rows(con: duckdb.DuckDBPyConnection, sql: str) -> list[tuple[Any, ...]]:
@@ -133,6 +134,10 @@ def intake(con: duckdb.DuckDBPyConnection) -> list[dict[str, Any]]:
 
     Of a film that failed after its length was known, all seconds came in and were lost.
     """
+    return _intake(con, _trimmed_s(con, "clips"))
+
+
+def _intake(con: duckdb.DuckDBPyConnection, trimmed_s: float) -> list[dict[str, Any]]:
     sums = ", ".join(f"coalesce(sum({name}), 0)" for name in ("duration_s", *LOSSES))
     with_video = "count(*) FILTER (WHERE status = 'ok' OR duration_s > 0)"
     count, seconds_in, *lost = _rows(con, f"SELECT {with_video}, {sums} FROM sources")[0]
@@ -144,17 +149,39 @@ def intake(con: duckdb.DuckDBPyConnection) -> list[dict[str, Any]]:
             {"step": name.removesuffix("_s"), "kind": "loss", "clips": None, "seconds": round(took, 6)}
             | {"doc": LOSSES[name]}
         )
-    if trimmed_s := _trimmed_s(con):
+    if trimmed_s:
         steps.append({"step": "trimmed", "kind": "loss", "clips": None, "seconds": trimmed_s, "doc": "trimmed away"})
     return steps
 
 
-def _trimmed_s(con: duckdb.DuckDBPyConnection) -> float:
+def _trimmed_s(con: duckdb.DuckDBPyConnection, clips: str) -> float:
     """Seconds of the stored clips that corrections leave out."""
-    corrected = "source_id IN (SELECT source_id FROM clips WHERE correction IS NOT NULL)"
+    corrected = f"source_id IN (SELECT source_id FROM {clips} WHERE correction IS NOT NULL)"
     stored = f"SELECT sum(kept_s) FROM sources WHERE status = 'ok' AND {corrected}"
-    ((seconds,),) = _rows(con, f"SELECT ({stored}) - (SELECT sum(duration_s) FROM clips WHERE {corrected})")
+    ((seconds,),) = _rows(con, f"SELECT ({stored}) - (SELECT sum(duration_s) FROM {clips} WHERE {corrected})")
     return round(float(seconds or 0), 6)
+
+
+def _trimmed_in_parts(scores: Scores) -> float:
+    if not (ids := sorted({each for some in scores.map(_corrected_videos, step="finding trims") for each in some})):
+        return 0.0
+    theirs = clips_where(scores, _is_of_videos, ids, step="finding trims")
+    rows = pa.concat_tables(stored_rows(scores, theirs, ["source_id", "duration_s", "correction"]))
+    scores.con.register("of_corrected_videos", rows)
+    return _trimmed_s(scores.con, "of_corrected_videos")
+
+
+@reusable
+def _corrected_videos(part: ScoreTable) -> list[str]:
+    is_corrected = part.stored(["correction"])["correction"].is_valid()
+    if not pc.any(is_corrected).as_py():
+        return []
+    found: list[str] = part.stored(["source_id"])["source_id"].filter(is_corrected).to_pylist()
+    return found
+
+
+def _is_of_videos(part: ScoreTable, source_ids: list[str]) -> np.ndarray:
+    return np.asarray(pc.is_in(part.stored(["source_id"])["source_id"], pa.array(source_ids)), bool)
 
 
 def funnel(taken_in: Sequence[dict[str, Any]], result: Outcome) -> dict[str, Any]:
@@ -232,7 +259,12 @@ def joint(result: Outcome) -> dict[str, Any]:
 
 def clips_per_source(scores: ScoreTable, marks: Marked) -> dict[str, Any]:
     """The paper's figure 2: how many sources have 0, 1, 2-3, 4-7, ... clips, before and after the decision."""
-    rows = _per_source_counts(scores, marks.keeps)
+    return _clips_per_source(scores, ClipSet.of(marks.keeps))
+
+
+def _clips_per_source(scores: Scores, kept: ClipSet) -> dict[str, Any]:
+    with counted_runs(scores, kept):
+        rows = _rows(scores.con, f"SELECT n, m, count(*) FROM {PER_VIDEO} GROUP BY 1, 2")
     sql = "SELECT count(*) FROM sources WHERE status = 'ok' AND coalesce(clips, 0) = 0"
     silent = scores.once("silent sources", lambda: _rows(scores.con, sql)[0][0])
     most = max((before for before, _, _ in rows), default=1)
@@ -256,25 +288,6 @@ def clips_per_source(scores: ScoreTable, marks: Marked) -> dict[str, Any]:
     }
 
 
-def _per_source_counts(scores: ScoreTable, keeps: np.ndarray) -> list[tuple[int, int, int]]:
-    """(clips, kept clips, sources with so many), for the sources that have clips."""
-    if not scores.clips:
-        return []
-    # The clips of a source follow one another in the files; where they do not, its runs are added up.
-    starts = np.flatnonzero(np.concatenate([[True], scores.source[1:] != scores.source[:-1]]))
-    before = np.diff(np.append(starts, scores.clips))
-    after = np.add.reduceat(keeps, starts, dtype=np.int64)
-    runs = scores.source[starts]
-    ordered = np.sort(runs)
-    if (ordered[1:] == ordered[:-1]).any():
-        _, run = np.unique(runs, return_inverse=True)
-        before = np.bincount(run, weights=before).astype(np.int64)
-        after = np.bincount(run, weights=after).astype(np.int64)
-    most = int(before.max()) + 1
-    pairs, number = np.unique(before * most + after, return_counts=True)
-    return [(*divmod(int(pair), most), int(n)) for pair, n in zip(pairs, number, strict=True)]
-
-
 PER_SOURCE: pa.Schema = pa.schema(
     [
         *[schema.SOURCES.field(name) for name in ("source_id", "source_uri", "status", "reason", "duration_s")],
@@ -288,16 +301,14 @@ PER_SOURCE: pa.Schema = pa.schema(
 )
 
 
-def per_source(scores: ScoreTable, bounds: Sequence[Bound], *, batch_rows: int = 65536) -> Iterator[pa.RecordBatch]:
+def per_source(scores: Scores, bounds: Sequence[Bound], *, batch_rows: int = 65536) -> Iterator[pa.RecordBatch]:
     """The funnel of each source (schema PER_SOURCE), in order of uri. A duplicate has no clips of its own."""
-    with marked(scores, bounds) as marks:
+    with counted_runs(scores, judge(scores, bounds).kept):
         reader = scores.con.sql(
             f"SELECT source_id, source_uri, status, reason, duration_s, {', '.join(LOSSES)}, coalesce(n, 0) AS clips, "
             "coalesce(all_us, 0) / 1e6 AS candidate_s, coalesce(m, 0) AS kept_clips, "
-            "coalesce(kept_us, 0) / 1e6 AS kept_s "
-            "FROM sources LEFT JOIN (SELECT source, count(*) AS n, sum(us)::BIGINT AS all_us, "
-            f"count(*) FILTER (WHERE keep = 1) AS m, sum(us) FILTER (WHERE keep = 1)::BIGINT AS kept_us "
-            f"FROM {marks.relation} GROUP BY source) ON status = 'ok' AND hash(source_id) = source ORDER BY source_uri"
+            f"coalesce(chosen_us, 0) / 1e6 AS kept_s FROM sources LEFT JOIN {PER_VIDEO} "
+            "ON source = CASE WHEN status = 'ok' THEN hash(source_id) END ORDER BY source_uri"
         ).to_arrow_reader(batch_rows)
         for batch in reader:
             columns = [column.cast(field.type) for column, field in zip(batch.columns, PER_SOURCE, strict=True)]

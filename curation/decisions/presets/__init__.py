@@ -9,7 +9,7 @@ from curation.decisions.rules import Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
 
 if TYPE_CHECKING:  # a spec names presets, and does not need DuckDB
-    from curation.decisions.score_table import ScoreTable
+    from curation.decisions.by_part import Scores
 
 
 def names() -> list[str]:
@@ -27,13 +27,14 @@ def read(name: str) -> dict[str, Any]:
     return data
 
 
-def fitted(name: str, scores: "ScoreTable") -> tuple[Rules, list[str]]:
+def fitted(name: str, scores: "Scores") -> tuple[Rules, list[str]]:
     """The preset's rules for this dataset, and the scores whose rules were left out because nothing measured them."""
     data = read(name)
     wanted: Mapping[str, Any] = data["rules"]
     if data.get("crop") == "auto":
         wanted = {"crop_loss": None, **wanted}
     known = {score.name for score in scores.filterable}
+    scores.read("near_duplicate" if rule == COPIES else rule for rule in wanted)
 
     def is_measured(rule: str) -> bool:
         score = "near_duplicate" if rule == COPIES else rule

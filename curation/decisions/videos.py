@@ -1,0 +1,61 @@
+"""Counts by source video. A video's clips may be in several parts, so parts count runs, and DuckDB adds these up."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from hashlib import blake2b
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.score_table import ScoreTable
+
+PER_VIDEO = (
+    "(SELECT hash(source_id) AS source, sum(clips)::BIGINT AS n, sum(us)::BIGINT AS all_us, "
+    "sum(chosen)::BIGINT AS m, sum(chosen_us)::BIGINT AS chosen_us FROM runs GROUP BY 1)"
+)
+"""A row for each video with clips: `n` of them, and `m` chosen ones."""
+
+
+@contextmanager
+def counted_runs(scores: Scores, chosen: ClipSet, *, draws: bool = False) -> Iterator[None]:
+    """The relation `runs`, with a row for each run of clips of one video: `source_id`, `start` (a place), `clips`, `us`,
+    the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`."""
+    with scores.gathered("runs", _counted, chosen, draws, step="counting videos"):
+        yield
+
+
+def _counted(part: ScoreTable, chosen: ClipSet, draws: bool) -> pa.Table:
+    ids, edges = runs_of(part)
+
+    def sums(values: np.ndarray) -> np.ndarray:
+        return np.add.reduceat(values, edges[:-1]).astype(np.int64)
+
+    us = part.columns.us
+    columns = {"source_id": ids, "start": part.start + edges[:-1], "clips": np.diff(edges), "us": sums(us)}
+    columns |= {"chosen": sums(chosen.where), "chosen_us": sums(us * chosen.where)}
+    return pa.table(columns | ({"draw": run_draws(part)} if draws else {}))
+
+
+def runs_of(part: ScoreTable) -> tuple[pa.Array, np.ndarray]:
+    """The `source_id` of each run of clips of one video; and the row where each begins, and the number of rows."""
+
+    def find() -> tuple[pa.Array, np.ndarray]:
+        runs = pc.run_end_encode(part.stored(["source_id"])["source_id"].combine_chunks())
+        return runs.values, np.append(0, runs.run_ends).astype(np.int64)
+
+    found: tuple[pa.Array, np.ndarray] = part.once("runs", find)
+    return found
+
+
+def run_draws(part: ScoreTable) -> np.ndarray:
+    """`draws_of` each run."""
+    return np.asarray(part.once("draws", lambda: draws_of(runs_of(part)[0])))
+
+
+def draws_of(source_ids: pa.Array | pa.ChunkedArray) -> np.ndarray:
+    """For each row a number in [0, 1) that only its source decides. Changing this changes every user's split."""
+    unique = pc.unique(source_ids)
+    digests = b"".join(blake2b(str(each).encode(), digest_size=4).digest() for each in unique.to_pylist())
+    return np.asarray(np.frombuffer(digests, "<u4")[np.asarray(pc.index_in(source_ids, unique), np.int64)] / 2**32)
