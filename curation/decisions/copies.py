@@ -136,7 +136,8 @@ def _candidates(scores: Scores) -> np.ndarray:
 
 def _may_be_copy(part: ScoreTable) -> np.ndarray:
     clips = part.stored(["near_duplicate", "nearest_clip"])
-    return np.asarray(clips["nearest_clip"].is_valid(), bool) & (np.asarray(clips["near_duplicate"]) >= np.float32(COPY))
+    is_near = np.asarray(clips["near_duplicate"]) >= np.float32(COPY)
+    return np.asarray(is_near & np.asarray(clips["nearest_clip"].is_valid(), bool))
 
 
 def _codes(texts: pa.ChunkedArray) -> np.ndarray:
@@ -145,7 +146,7 @@ def _codes(texts: pa.ChunkedArray) -> np.ndarray:
 
 
 def _fingerprints(scores: Scores, places: np.ndarray) -> np.ndarray:
-    """(N, SIZE) of clips in ascending places, in a temporary file; zeros, which match nothing, where a clip has none."""
+    """(N, SIZE) of clips in ascending places, mapped from a file; zeros, which match nothing, where a clip has none."""
     with tempfile.TemporaryFile() as file:
         found = np.memmap(file, np.float32, "w+", shape=(len(places), SIZE))
     for table in stored_rows(scores, ClipSet.at(scores.clips, [places]), ["fingerprint"]):

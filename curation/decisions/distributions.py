@@ -105,7 +105,7 @@ def quantiles(values: Sorted) -> dict[str, float]:
 
 
 class _Axis(NamedTuple):
-    """How a column is counted: by its codes, or in BINS equal bins over a span and one for the clips without a value."""
+    """How a column is counted: by its codes, or in BINS equal bins over a span and one for missing values."""
 
     column: str
     bins: int

@@ -129,7 +129,8 @@ def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
         name, score = bound.rule.score, judged_score(scores, bound.rule.score, bound.crop)
         if score is FOUND:
             listed = listed_ids(scores, bound.rule.labels), listed_ids(scores, bound.rule.not_labels)
-            add(f"{name} label", name, "place", clips_where(scores, ScoreTable.outside_of, *listed, step="reading sets"))
+            outside = clips_where(scores, ScoreTable.outside_of, *listed, step="reading sets")
+            add(f"{name} label", name, "place", outside)
         if name in WITHOUT_COLUMN:
             continue
         for word, column, breaks in _tests(scores, score, bound.rule, bound.low, bound.high):

@@ -84,7 +84,9 @@ def read_files(files: Sequence[str], known: Sequence[schema.Score]) -> Columns:
     def read(number: int) -> pa.Table:
         return read_table(files[number], needed(known), _schema_of(known))
 
-    return _gather(known, int(starts[-1]), [int(start) for start in starts[:-1]], read)
+    found = _gather(known, int(starts[-1]), [int(start) for start in starts[:-1]], read)
+    pa.default_memory_pool().release_unused()  # what the files were decoded into
+    return found
 
 
 def read_table(path: str, columns: Sequence[str], whole: pa.Schema = schema.CLIPS) -> pa.Table:
@@ -173,14 +175,13 @@ def _gather(
         found.labels[label] = sorted({name for part in parts for name in part[3][label]})
     for start, n, gates, labels, told in parts:
         part = slice(start, start + n)
-        found.gate[part] = _recode(found.gate[part], gates, found.gates)
+        found.gate[part] = recoded(found.gate[part], gates, found.gates)
         for name, there in labels.items():
-            found.values[name][part] = _recode(found.values[name][part], there, found.labels[name])
+            found.values[name][part] = recoded(found.values[name][part], there, found.labels[name])
         for name, some in told.items():
             found.provenance[name].add(some)
     for name, there in found.labels.items():
         found.values[name] = found.values[name].astype(np.min_scalar_type(len(there)))
-    pa.default_memory_pool().release_unused()  # what the files were decoded into
     return found
 
 
@@ -228,7 +229,8 @@ def _codes(column: pa.ChunkedArray) -> tuple[list[str], np.ndarray]:
     return names, (pc.fill_null(encoded.indices, -1).to_numpy(zero_copy_only=False) + 1).astype(np.uint32)
 
 
-def _recode(codes: np.ndarray, old: list[str], new: list[str]) -> np.ndarray:
+def recoded(codes: np.ndarray, old: list[str], new: list[str]) -> np.ndarray:
+    """Codes of the texts `old` as codes of `new`, which has them all."""
     if old == new:
         return codes
     places = {name: place for place, name in enumerate(new, start=1)}
@@ -335,7 +337,12 @@ def _between(values: np.ndarray, low: np.float32, high: np.float32) -> np.ndarra
 def spread(where: np.ndarray, most: int) -> list[int]:
     """Up to `most` of the places where `where`, bool (n,), is true: scattered over all of them, always the same ones,
     and asking for more gives those and more."""
-    places = np.flatnonzero(where).astype(np.uint64)
+    return scattered(np.flatnonzero(where), most)
+
+
+def scattered(places: np.ndarray, most: int) -> list[int]:
+    """`spread`, given the places."""
+    places = places.astype(np.uint64)
     keys = places * np.uint64(0x9E3779B97F4A7C15)  # the golden ratio's multiples lie evenly between 0 and 2**64
     nearest = np.argpartition(keys, most)[:most] if len(keys) > most else np.arange(len(keys))
     return [int(place) for place in places[nearest[np.argsort(keys[nearest])]]]

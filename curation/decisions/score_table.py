@@ -361,7 +361,7 @@ class ScoreTable:
         raise KeyError(f"no score is called {name!r}; known: {', '.join(s.name for s in self.known)}")
 
     def read(self, names: Iterable[str]) -> None:
-        """Announce that `score` will be asked for these, so that many parts are read once. Unknown names are ignored."""
+        """Announce that `score` will be asked for these, so that many parts are read once. It ignores other names."""
 
     def outside(self, within: Sequence[str] | None, without: Sequence[str] | None) -> np.ndarray:
         """Which clips are in none of the sets `within`, or in one of those `without`: bool (clips,). Raises

@@ -20,8 +20,8 @@ PER_VIDEO = (
 
 @contextmanager
 def counted_runs(scores: Scores, chosen: ClipSet, *, draws: bool = False) -> Iterator[None]:
-    """The relation `runs`, with a row for each run of clips of one video: `source_id`, `start` (a place), `clips`, `us`,
-    the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`."""
+    """The relation `runs`, with a row for each run of clips of one video: `source_id`, `start` (a place), `clips`,
+    `us`, the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`."""
     with scores.gathered("runs", _counted, chosen, draws, step="counting videos"):
         yield
 

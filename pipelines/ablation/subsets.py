@@ -10,8 +10,10 @@ from typing import Any
 
 from curation.dataset.schema import SCORES
 from curation.decisions.rules import Rule, Rules, RulesError, write_share
-from pipelines.catalog.clips import open_clips
+from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.parted_scores import whole_scores
 
 SHARES = (Fraction(0), Fraction(1, 8), Fraction(1, 4), Fraction(1, 2))
 AXES = {"motion": "motion.coarse", "aesthetic": "aesthetic", "similarity": "similarity", "text": "text_area"}
@@ -29,8 +31,9 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
         RulesError: no clip of the dataset has that score.
         DatasetError, SchemaError: as `pipelines.catalog.clips.open_clips`.
     """
-    clips = open_clips(dataset)
-    scores = clips.catalog.now().all_scores
+    clips = Clips(open_catalog(dataset))
+    scores = whole_scores(clips.catalog, every_score=True)
+    scores.read(score.name for score in scores.known)
     asked, _, better = axis.partition(":")
     name = AXES.get(asked, asked)
     candidates = [*scores.known, *(scores.score(name) for each in scores.filterable if each.name == name)]

@@ -5,24 +5,26 @@ from contextlib import suppress
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions import decide as decisions
+from curation.decisions.by_part import Scores
 from curation.decisions.copies import copies_of
+from curation.decisions.decide import TABLE
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import COPIES
-from pipelines.catalog.decide import DatasetError, bounds_of, decided_rows, names, read_decision, read_rows, store
-from pipelines.catalog.snapshot import Snapshot
+from curation.decisions.score_table import ScoreTable
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, bounds_of, names, read_decision, rows_in_sql, save
+from pipelines.catalog.saved_rows import current_rows, is_current, replace_rows, saved_rows
 
 
-def judge_again(snapshot: Snapshot, clip_ids: Collection[str], parents: Mapping[str, str]) -> None:
+def judge_again(dataset: Dataset, scores: Scores, clip_ids: Collection[str], parents: Mapping[str, str]) -> None:
     """The caller holds `locked`. `parents`: by new clip, the one whose manual choices it starts with."""
-    for name in names(snapshot.dataset):
+    for name in names(dataset):
         with suppress(DatasetError, RulesError):  # it cannot be read, or its set or column is gone
-            record = read_decision(snapshot.dataset, name)
+            record = read_decision(dataset, name)
             _inherit_choices(record, parents)
-            _judge(snapshot, record, pa.array(clip_ids, pa.string()))
+            _judge(dataset, scores, record, pa.array(clip_ids, pa.string()))
 
 
 def _inherit_choices(record: dict[str, Any], parents: Mapping[str, str]) -> None:
@@ -33,30 +35,36 @@ def _inherit_choices(record: dict[str, Any], parents: Mapping[str, str]) -> None
             lists[choice] = others + [new for new, parent in parents.items() if parent in others]
 
 
-def _judge(snapshot: Snapshot, record: dict[str, Any], clip_ids: pa.Array) -> None:
+def _judge(dataset: Dataset, scores: Scores, record: dict[str, Any], affected: pa.Array) -> None:
     """With the thresholds that the decision has recorded: a percentage is not resolved again."""
-    dataset, scores = snapshot.dataset, snapshot.scores
-    saved, bounds = read_rows(dataset, record["name"]), bounds_of(scores, record)
-    schema, batches = decided_rows(scores, bounds)
-    now = pa.Table.from_batches(batches, schema).cast(saved.schema)
-    is_affected = pc.field("clip_id").isin(clip_ids)
+    name, bounds = record["name"], bounds_of(scores, record)
     if COPIES in record["rules"]:
-        copies = pa.array(copies_of(scores, clip_ids.to_pylist()), pa.string())
-        is_affected |= pc.field("clip_id").isin(copies.filter(pc.is_in(copies, saved["clip_id"].combine_chunks())))
-    rows = pa.concat_tables([saved.filter(~is_affected), now.filter(is_affected)]).sort_by("clip_id")
-    if rows.equals(now):
-        record = {"name": record["name"]} | decisions.summary(scores, bounds)
+        copies = saved_rows(dataset, name, pa.array(copies_of(scores, affected.to_pylist()), pa.string()))
+        affected = pa.concat_arrays([affected, *copies["clip_id"].chunks])
+    if is_current(dataset, name, scores, bounds, affected):
+        save(dataset, scores, bounds, name)
     else:  # it is outdated for other clips, and stays so
-        record |= _totals(snapshot, rows)
-    store(dataset, record, saved.schema, rows.to_batches())
+        added = current_rows(scores, bounds, affected)
+        replace_rows(dataset, record | _totals(dataset, scores, name, affected, added), affected, added)
 
 
-def _totals(snapshot: Snapshot, rows: pa.Table) -> dict[str, dict[str, float]]:
-    clips = pa.concat_tables(part for _, part in snapshot.scores.stream(["clip_id", "duration_s"]))
-    seconds = clips["duration_s"].take(pc.index_in(rows["clip_id"], clips["clip_id"].combine_chunks()))
-    groups = {"candidates": seconds, "kept": seconds.filter(rows["keep"])}
-    groups["dropped"] = seconds.filter(pc.invert(rows["keep"]))
+def _totals(
+    dataset: Dataset, scores: Scores, name: str, affected: pa.Array, added: list[pa.Table]
+) -> dict[str, dict[str, float]]:
+    """Of the saved rows, with the added ones in place of the affected."""
+    con, columns = scores.con, ["clip_id", "keep"]
+    con.register("affected", pa.table({"clip_id": affected}))
+    con.register("added", pa.concat_tables(each.select(columns) for each in (TABLE.empty_table(), *added)))
+    saved = f"SELECT clip_id, keep FROM {rows_in_sql(con, dataset, name)} ANTI JOIN affected USING (clip_id)"
+    rows = f"({saved} UNION ALL FROM added) LEFT JOIN durations USING (clip_id)"
+    with scores.gathered("durations", _durations, step="counting seconds"):
+        found = con.execute(f"SELECT keep, count(*), coalesce(sum(duration_s), 0) FROM {rows} GROUP BY 1").fetchall()
+    groups = {"candidates": (True, False), "kept": (True,), "dropped": (False,)}
     return {
-        "clips": {name: len(each) for name, each in groups.items()},
-        "seconds": {name: round(pc.sum(each).as_py() or 0.0, 6) for name, each in groups.items()},
+        "clips": {key: sum(clips for keep, clips, _ in found if keep in of) for key, of in groups.items()},
+        "seconds": {key: round(sum((s for keep, _, s in found if keep in of), 0.0), 6) for key, of in groups.items()},
     }
+
+
+def _durations(part: ScoreTable) -> pa.Table:
+    return part.stored(["clip_id", "duration_s"])

@@ -27,6 +27,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import check_name, locked, names, write_decision
 from pipelines.catalog.edits import CAPTION, TRANSCRIPT, Change
 from pipelines.catalog.given_rules import GivenRules, read_rules
+from pipelines.catalog.parted_scores import whole_scores
 from pipelines.catalog.selection import Selected, Step
 from pipelines.catalog.snapshot import Snapshot, Stamps
 
@@ -213,7 +214,7 @@ class Clips:
             ValueError: the rules are wrong, or name a score that the dataset does not have.
         """
         with self.catalog.lock:
-            return self._then(selection.Filter(read_rules(rules, self.catalog.now(), _warn)))
+            return self._then(selection.Filter(read_rules(rules, self.dataset, self.catalog.now().scores, _warn)))
 
     def decision(self, name: str = "default") -> Self:
         """The clips of this selection that a saved decision keeps."""
@@ -256,8 +257,8 @@ class Clips:
         if self._steps:
             raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")
         with self.catalog.lock, locked(self.dataset):
-            snapshot = self.catalog.now()
-            return write_decision(self.dataset, snapshot.scores, read_rules(rules, snapshot, _warn), name, seen)
+            scores = whole_scores(self.catalog)
+            return write_decision(self.dataset, scores, read_rules(rules, self.dataset, scores, _warn), name, seen)
 
     def save(self, name: str) -> Self:
         """Save the selection as a decision, replacing the rules of one with that name. Returns the decision's clips.
@@ -267,7 +268,7 @@ class Clips:
         """
         check_name(name)
         with self.catalog.lock, locked(self.dataset), self.current() as (snapshot, selected):
-            write_decision(self.dataset, snapshot.scores, _saving.rules_for(snapshot, selected), name)
+            write_decision(self.dataset, whole_scores(self.catalog), _saving.rules_for(snapshot, selected), name)
             saved = type(self)(self.catalog).decision(name)
             if _columns.is_ascending(selected.places):
                 return saved
@@ -301,7 +302,7 @@ class Clips:
     def _choose(self, decision: str | None, choice: str) -> None:
         with self._editing() as (snapshot, places):
             choices = dict.fromkeys(_ids(snapshot, places).sort().to_pylist(), choice)
-            chosen = editing.choose(self.dataset, snapshot.scores, self._decision_name(decision), choices)
+            chosen = editing.choose(self.dataset, whole_scores(self.catalog), self._decision_name(decision), choices)
         if chosen.warning:
             warnings.warn(chosen.warning, stacklevel=3)
 

@@ -25,6 +25,7 @@ from pipelines.catalog.corrected_rows import JOINED, Row, read_footage
 from pipelines.catalog.decide import DatasetError, locked
 from pipelines.catalog.edits import CAPTION, CROP, FOOTAGE, TAG, Change, Edits, Values
 from pipelines.catalog.media import frame_times
+from pipelines.catalog.parted_scores import whole_scores
 from pipelines.catalog.snapshot import Snapshot
 
 _UNFINISHED = "edits/unfinished.json"
@@ -144,7 +145,7 @@ def update_decisions(catalog: Catalog, parents: Mapping[str, str] | None = None)
     """Judge the clips that were ever corrected again, in every saved decision."""
     if catalog.edits.refresh().corrected:
         with catalog.lock, locked(catalog.dataset):
-            judge_again(catalog.now(), catalog.edits.corrected, parents or {})
+            judge_again(catalog.dataset, whole_scores(catalog), catalog.edits.corrected, parents or {})
 
 
 def finish_correction(catalog: Catalog) -> None:

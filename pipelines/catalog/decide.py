@@ -3,20 +3,21 @@
     decisions/NAME.parquet   clip_id, keep, reasons (`curation.decisions.decide.TABLE`), by clip_id; in its metadata
                              the rules, what they resolved to, and counts; with a validation split, the column `split`
     decisions/NAME.yaml      these again, for people
+    decisions/parts/         the rows of a large dataset, which NAME.parquet then lists (`_decision_parts`)
 
 The Parquet file is the decision: it appears whole, under one name, by one rename or upload, so that neither a full disk
 nor a kill nor two processes that save at once can mix the rules of one decision with the clips of another. Readers in
 this package look at it alone. The YAML file is a copy that follows it; it goes before the Parquet file is replaced, so
 that a kill in between leaves none, not one of another decision.
 
-Only this module reads and writes these files. Whoever changes a decision holds `locked` from reading it to saving it.
+Only this package reads and writes these files. Whoever changes a decision holds `locked` from reading it to saving it.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -29,12 +30,15 @@ from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND
 from curation.decisions import decide as decisions
 from curation.decisions import presets
+from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, merged
-from curation.decisions.reasons import Bound, judged_score
+from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
 from curation.decisions.score_table import ScoreTable, text
 from curation.decisions.split import COLUMN
 from curation.moved import former
+from pipelines.catalog._decision_parts import FOLDER, MANIFEST, PartedRows, fraction_of, write_parts
+from pipelines.catalog._decision_parts import DecisionPart as DecisionPart
 from pipelines.catalog._lock import exclusive
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.splits import with_split
@@ -104,18 +108,29 @@ def read_rows(dataset: Dataset, name: str, columns: list[str] | None = None) -> 
         return file.read(columns)
 
 
+def decision_parts(dataset: Dataset, name: str) -> list[DecisionPart]:
+    """The files that hold a decision's rows: one for a small dataset. Raises what `open_decision` does."""
+    with open_decision(dataset, name) as (record, rows):
+        if isinstance(rows, PartedRows):
+            return list(rows.parts)
+        counts = rows.metadata.num_rows, record["clips"]["kept"]
+    return [DecisionPart(dataset.storage.uri, _file(dataset, name), None, *counts)]
+
+
 def rows_in_sql(con: duckdb.DuckDBPyConnection, dataset: Dataset, name: str) -> str:
     """What a query on this connection writes after FROM to read a decision's rows."""
     if dataset.storage.is_local:
-        return f"read_parquet({text(dataset.storage.path(_file(dataset, name)))})"
+        paths = (text(dataset.storage.path(part.file)) for part in decision_parts(dataset, name))
+        return f"read_parquet([{', '.join(paths)}])"
     view = f"decision_{name.encode().hex()}"  # SQL ignores case, and names do not
     con.register(view, read_rows(dataset, name))
     return view
 
 
 @contextmanager
-def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any], pq.ParquetFile]]:
-    """A decision's record and its rows, which belong together even if it is replaced meanwhile.
+def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any], pq.ParquetFile | PartedRows]]:
+    """A decision's record and its rows, which belong together even if it is replaced meanwhile; of a large dataset,
+    reading them may then raise OSError.
 
     Raises:
         DatasetError: naming the decisions there are, or what is wrong with this one.
@@ -130,7 +145,19 @@ def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any],
             well = False
         if not well:
             raise DatasetError(f"{dataset}: {path} is not a decision of this version: decide {name!r} again")
-        yield {**record, "name": name}, file  # the file may have been copied under another name
+        rows = PartedRows(_listed(dataset, path, file)) if _is_manifest(file) else file
+        yield {**record, "name": name}, rows  # the file may have been copied under another name
+
+
+def _is_manifest(file: pq.ParquetFile) -> bool:
+    return bool(file.schema_arrow.names == MANIFEST.names)
+
+
+def _listed(dataset: Dataset, path: str, manifest: pq.ParquetFile) -> list[DecisionPart]:
+    parts = [DecisionPart(dataset.storage.uri, **entry) for entry in manifest.read(use_threads=False).to_pylist()]
+    if not parts or not all(re.fullmatch(rf"{FOLDER}/\w+\.parquet", part.file or "") for part in parts):
+        raise DatasetError(f"{dataset}: {path} is damaged, as it must list files of {FOLDER}/: decide it again")
+    return parts
 
 
 def _file(dataset: Dataset, name: str) -> str:
@@ -150,10 +177,11 @@ def _record(dataset: Dataset, name: str) -> bytes:
     return metadata[_RECORD]
 
 
-def bounds_of(scores: ScoreTable, decision: dict[str, Any]) -> list[Bound]:
+def bounds_of(scores: Scores, decision: dict[str, Any]) -> list[Bound]:
     """The recorded bounds of a decision, as they were resolved then, with the rules as they were given."""
     given = {score: entry["rule"] for score, entry in decision["rules"].items()}
     found, crop = [], decision.get("crop") == "auto"
+    read_for(scores, list(given), crop)
     for rule in parse_rules(given, scores=scores.filterable).rules:
         score = judged_score(scores, rule.score, crop)
         resolved, measured = decision["rules"][rule.score]["resolved"], scores.measured[score.name]
@@ -162,7 +190,7 @@ def bounds_of(scores: ScoreTable, decision: dict[str, Any]) -> list[Bound]:
     return found
 
 
-def outdated(scores: ScoreTable, bounds: Sequence[Bound], decision: dict[str, Any]) -> bool:
+def outdated(scores: Scores, bounds: Sequence[Bound], decision: dict[str, Any]) -> bool:
     """Whether a decision's recorded bounds say something else of the clips of now than it recorded."""
     if decision["clips"]["candidates"] != scores.clips:
         return True
@@ -189,7 +217,7 @@ def with_choices(dataset: Dataset, rules: Rules, name: str, seen: Rules | None =
 
 
 def write_decision(
-    dataset: Dataset, scores: ScoreTable, rules: Rules, name: str, seen: Rules | None = None
+    dataset: Dataset, scores: Scores, rules: Rules, name: str, seen: Rules | None = None
 ) -> dict[str, Any]:
     """Apply rules to every clip and save the decision, `with_choices`. Returns its record.
 
@@ -201,16 +229,23 @@ def write_decision(
     # Those of a page's controls have never been read, and must be readable later.
     rules = parse_rules(rules.as_data(), scores=scores.filterable)
     with locked(dataset):
-        bounds = decisions.resolve(scores, with_choices(dataset, rules, name, seen))
-        record = {"name": name} | decisions.summary(scores, bounds)
-        store(dataset, record, *decided_rows(scores, bounds))
+        return save(dataset, scores, decisions.resolve(scores, with_choices(dataset, rules, name, seen)), name)
+
+
+def save(dataset: Dataset, scores: Scores, bounds: Sequence[Bound], name: str) -> dict[str, Any]:
+    """Save what bounds say of every clip. Returns the record. The caller holds `locked`."""
+    if isinstance(scores, ScoreTable):
+        schema, rows = decided_rows(scores, bounds)
+    else:
+        schema, rows = MANIFEST, iter(pa.Table.from_pylist(write_parts(scores, bounds), MANIFEST).to_batches())
+    record = {"name": name} | decisions.summary(scores, bounds)
+    store(dataset, record, schema, rows)
     return record
 
 
 def decided_rows(scores: ScoreTable, bounds: Sequence[Bound]) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
     """The schema and the rows of a decision's file."""
-    fraction = next((bound.rule.fraction for bound in bounds if bound.rule.fraction is not None), None)
-    if fraction is None:
+    if (fraction := fraction_of(bounds)) is None:
         return decisions.TABLE, decisions.decided(scores, bounds)
     return decisions.TABLE.append(COLUMN), with_split(decisions.decided(scores, bounds, extra=["source_id"]), fraction)
 
@@ -223,6 +258,19 @@ def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Ite
     remove_copy = partial(dataset.storage.remove, f"decisions/{name}.yaml")
     write_parquet(dataset, f"decisions/{name}.parquet", schema, rows, ready=remove_copy)
     copy_record(dataset, name)
+    remove_unlisted_parts(dataset)
+
+
+def remove_unlisted_parts(dataset: Dataset) -> None:
+    """Delete the rows that no decision lists: of replaced ones, and of interrupted saves. The caller holds `locked`."""
+    storage = dataset.storage
+    if not (spent := {f"{FOLDER}/{name}" for name in storage.list(FOLDER)}):
+        return
+    for name in names(dataset):
+        with suppress(DatasetError):
+            spent -= {part.file for part in decision_parts(dataset, name)}
+    storage.each(storage.remove, spent)
+    storage.remove_leftovers(FOLDER)
 
 
 def copy_record(dataset: Dataset, name: str) -> None:

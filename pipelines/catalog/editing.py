@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from curation.dataset.schema import clip_caption
+from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rules
-from curation.decisions.score_table import ScoreTable
 from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog import correcting
 from pipelines.catalog.cache import open_catalog
@@ -174,7 +174,7 @@ class Chosen(NamedTuple):
     warning: str
 
 
-def choose(dataset: Dataset, scores: ScoreTable, name: str, choices: Mapping[str, str]) -> Chosen:
+def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, str]) -> Chosen:
     """Save manual choices into a decision, beside those that it has. A dataset's first decision is created."""
     with locked(dataset):
         name = saved_name(dataset, name) or name

@@ -11,50 +11,52 @@ from curation.data_files import read_yaml
 from curation.dataset.as_written import shown
 from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
+from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.rules import EXTENDS, Rules, RulesError, is_decision, parse_rules
+from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import names, read_decision, saved_name
-from pipelines.catalog.snapshot import Snapshot
 
 GivenRules = Rules | Mapping[str, Any] | str | Path
 Say = Callable[[str], object]
 
 
-def read_rules(given: GivenRules, snapshot: Snapshot, say: Say) -> Rules:
+def read_rules(given: GivenRules, dataset: Dataset, scores: Scores, say: Say) -> Rules:
     """The rules for this dataset. `say` is told which of a preset's were left out. Raises RulesError or OSError."""
     if isinstance(given, Path) or (isinstance(given, str) and given.endswith((".yaml", ".yml"))):
         try:
-            return rules_of_data(read_yaml(Path(given).read_bytes()), snapshot, say)
+            return rules_of_data(read_yaml(Path(given).read_bytes()), dataset, scores, say)
         except ValueError as error:
             raise RulesError(f"{given}: {error}") from None
-    return preset_rules(given, snapshot, say) if isinstance(given, str) else rules_of_data(given, snapshot, say)
+    if isinstance(given, str):
+        return preset_rules(given, scores, say)
+    return rules_of_data(given, dataset, scores, say)
 
 
-def preset_rules(name: str, snapshot: Snapshot, say: Say) -> Rules:
+def preset_rules(name: str, scores: Scores, say: Say) -> Rules:
     """A preset's rules, as far as the dataset has their scores."""
-    rules, left_out = presets.fitted(name, snapshot.scores)
+    rules, left_out = presets.fitted(name, scores)
     if left_out:
         say(f"preset {name}: left out, because no clip of this dataset has the score: {', '.join(left_out)}")
     return rules
 
 
-def rules_of_data(data: Any, snapshot: Snapshot, say: Say, base: Rules | None = None) -> Rules:
+def rules_of_data(data: Any, dataset: Dataset, scores: Scores, say: Say, base: Rules | None = None) -> Rules:
     """Rules from their YAML data, on top of what they extend, or else of `base`."""
     if isinstance(data, Mapping) and EXTENDS in data:
         if base is not None:
             raise RulesError(f"{EXTENDS}: these rules extend {shown(data[EXTENDS])} already; leave the preset out")
-        base = _extended(data[EXTENDS], snapshot, say)
+        base = _extended(data[EXTENDS], dataset, scores, say)
         data = {key: value for key, value in data.items() if key != EXTENDS}
-    own = parse_rules(data, scores=snapshot.scores.filterable)
+    own = parse_rules(data, scores=scores.filterable)
     return own if base is None else _on_top(base, own, _as_written(data))
 
 
-def _extended(name: Any, snapshot: Snapshot, say: Say) -> Rules:
-    dataset = snapshot.dataset
+def _extended(name: Any, dataset: Dataset, scores: Scores, say: Say) -> Rules:
     if isinstance(name, str) and saved_name(dataset, name):
-        return parse_rules(read_decision(dataset, name), scores=snapshot.scores.filterable)
+        return parse_rules(read_decision(dataset, name), scores=scores.filterable)
     if name in presets.names():
-        return preset_rules(name, snapshot, say)
+        return preset_rules(name, scores, say)
     there = ", ".join(dict.fromkeys([*names(dataset), *presets.names()]))
     raise RulesError(f"{EXTENDS}: no decision or preset is called {shown(name)}; there are: {there}")
 

@@ -6,10 +6,11 @@
 A part has whole rows, but not always whole videos: the last video of a file may continue in the next one.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from operator import length_hint
 from typing import Any, TypeVar
 
 import pyarrow as pa
@@ -47,26 +48,46 @@ class ClipPart:
     schema: pa.Schema
     corrections: CorrectedRows | None = None
 
-    def read(self, columns: Sequence[str]) -> pa.Table:
-        """These columns, with the corrections applied. Nothing else is read, also on a store. Raises SchemaError."""
+    def read(self, columns: Sequence[str], encoded: Collection[str] = ()) -> pa.Table:
+        """These columns, with the corrections applied. Nothing else is read, also on a store. Raises SchemaError.
+
+        `encoded`: text columns with few values, which may be given as dictionaries. That is several times as fast.
+        """
         names = dict.fromkeys([*columns, "clip_id"] if self.corrections else columns)
         storage, wanted = Dataset(self.root).storage, pa.schema(map(self.schema.field, names), self.schema.metadata)
         path = storage.path(f"clips/{self.name}")
         with pa.OSFile(path) if storage.is_local else storage.fs.open(path, "rb", cache_type="none") as stream:
             try:
-                table = _read(pq.ParquetFile(stream), wanted, path)
+                table = _read(stream, wanted, () if self.corrections else encoded, path)
             except pa.ArrowInvalid as error:
                 raise SchemaError(f"{storage.url(f'clips/{self.name}')} cannot be read ({error})") from None
         return self.corrections.applied(table).select(list(dict.fromkeys(columns))) if self.corrections else table
 
 
-def _read(file: pq.ParquetFile, wanted: pa.Schema, path: str) -> pa.Table:
+def _read(stream: Any, wanted: pa.Schema, encoded: Collection[str], path: str) -> pa.Table:
+    file = pq.ParquetFile(stream)
     written = file.schema_arrow
     check_version(written.metadata, path)
     stored = dict(zip(with_free_names(written).names, written.names, strict=True))
-    there = [name for name in wanted.names if name in stored]
+    there = [name for name in wanted.names if name in stored and not _is_null(file, stored[name])]
+    texts = [name for name in there if name in encoded and written.field(stored[name]).type == pa.string()]
+    if texts:
+        file = pq.ParquetFile(stream, metadata=file.metadata, read_dictionary=[stored[name] for name in texts])
     table = file.read([stored[name] for name in there], use_threads=False)
-    return conformed(table.rename_columns(there) if there else table, wanted)
+    table = table.rename_columns(there) if there else table
+    fields = (each.with_type(table[each.name].type) if each.name in texts else each for each in wanted)
+    return conformed(table, pa.schema(fields, wanted.metadata))
+
+
+def _is_null(file: pq.ParquetFile, name: str) -> bool:
+    """Whether the footer says that a flat column has no value. Most of a dataset's columns are such."""
+    try:
+        number = file.reader.column_name_idx(name)
+    except KeyError:  # a list, whose statistics count its elements
+        return False
+    groups = map(file.metadata.row_group, range(file.metadata.num_row_groups))
+    counted = ((group.column(number).statistics, group.num_rows) for group in groups)
+    return all(told is not None and told.null_count == rows for told, rows in counted)
 
 
 def is_large(dataset: Dataset) -> bool:
@@ -90,15 +111,17 @@ def _is_corrected(part: ClipPart, corrections: CorrectedRows) -> bool:
     return corrections.changes(part.read(["clip_id"])["clip_id"])
 
 
-def over_parts(function: Callable[..., _T], parts: Sequence[Any], *arguments: Any, step: str) -> Iterator[_T]:
+def over_parts(
+    function: Callable[..., _T], parts: Iterable[Any], *arguments: Any, step: str, number: int | None = None
+) -> Iterator[_T]:
     """`function(part, *arguments)` for each part, in order: as Ray tasks where there is a cluster, else in threads.
 
-    `step` names the work for `showing`.
+    `step` names the work for `showing`. `number`: of the parts, if they are made one by one.
     """
-    show = _show.get()
-    show(step, 0, len(parts))
+    show, number = _show.get(), length_hint(parts) if number is None else number
+    show(step, 0, number)
     for done, result in enumerate(each(function, ((part, *arguments) for part in parts), local_threads=THREADS), 1):
-        show(step, done, len(parts))
+        show(step, done, number)
         yield result
 
 

@@ -4,14 +4,15 @@ import shlex
 
 from curation.decisions import presets
 from curation.decisions.decide import resolve, summary
-from pipelines.catalog.clips import open_clips
+from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.formatting import clip_count, count, repair_words
+from pipelines.catalog.parted_scores import whole_scores
 
 
 def clean_preview(dataset: Dataset) -> list[str]:
     """Lines for a terminal; none where the preset's scores are not measured. Nothing is written."""
-    scores = open_clips(dataset).catalog.now().scores
+    scores = whole_scores(open_catalog(dataset))
     rules, _ = presets.fitted("clean", scores)
     if not rules.rules:
         return []

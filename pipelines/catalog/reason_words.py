@@ -4,9 +4,9 @@ and scripts; pages and summaries show these."""
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from curation.decisions.by_part import Scores
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import Reason
-from curation.decisions.score_table import ScoreTable
 from curation.fetch.member import file_name
 
 _FILTERS = {
@@ -130,7 +130,7 @@ def menu_words(reasons: Sequence[str]) -> dict[str, str]:
     }
 
 
-def videos_without_clips(scores: ScoreTable) -> int:
+def videos_without_clips(scores: Scores) -> int:
     """How many videos failed, are duplicates, or have no usable shot."""
     sql = "SELECT count(*) FROM sources WHERE coalesce(clips, 0) = 0"
     return int(scores.once(sql, lambda: scores.con.execute(sql).fetchall()[0][0]))

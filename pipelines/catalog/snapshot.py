@@ -91,7 +91,7 @@ class Snapshot:
         self._joined_parts: list[tuple[str, Row]] = []
         if _CORRECTIONS in self.files:
             self._folder = _temporary_folder(dataset)
-            with _readable(dataset):
+            with readable(dataset):
                 corrections = CorrectedRows(dataset, self.edits)
                 self._clips = _corrected(dataset, self._clips, corrections, self._folder.name)
                 self._joined_parts = corrections.joined_parts
@@ -126,7 +126,7 @@ class Snapshot:
 
     def read_scores(self, only: Collection[str] | None = None) -> ScoreTable:
         """A table that is not kept, with the built-in scores named in `only` read, by default with all scores."""
-        with _readable(self.dataset):
+        with readable(self.dataset):
             table = ScoreTable(self._clips, scores=None if only is None else [s for s in SCORES if s.name in only])
             table.sets = partial(read_set, self.dataset, edits=self.edits)
             table.joined_parts = self._joined_parts
@@ -136,7 +136,7 @@ class Snapshot:
     def read_table(self) -> ClipTable:
         """A table with a connection of its own."""
         con = connect()
-        with _readable(self.dataset):
+        with readable(self.dataset):
             view_clips(con, self._clips)
             files = [] if isinstance(self._clips, pa.Table) else self._clips
             rows = [pq.read_metadata(path).num_rows for path in files] if files else [len(self._clips)]
@@ -204,7 +204,7 @@ def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Tabl
         clips = [dataset.storage.path(f"clips/{name}") for name in parts]
         if not any(map(_has_renamed_column, clips)):
             return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
-    with _readable(dataset):
+    with readable(dataset):
         return dataset.clips(), dataset.sources()
 
 
@@ -239,7 +239,7 @@ def _corrected(
 
 
 @contextmanager
-def _readable(dataset: Dataset) -> Iterator[None]:
+def readable(dataset: Dataset) -> Iterator[None]:
     """Say in a sentence that tables cannot be read."""
     try:
         yield

@@ -18,7 +18,7 @@ from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
 from curation.fetch.path_option import LocalPath
 from pipelines.ablation.subsets import ablate
-from pipelines.catalog.clips import open_clips
+from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import (
     DatasetError,
@@ -28,13 +28,16 @@ from pipelines.catalog.decide import (
     outdated,
     read_decision,
     saved_name,
+    write_decision,
 )
 from pipelines.catalog.diff import diff
 from pipelines.catalog.formatting import by_hand_words, clock, count, percent, repair_words, rule_words, value
 from pipelines.catalog.formatting import size as file_size
 from pipelines.catalog.given_rules import preset_rules, rules_of_data
+from pipelines.catalog.parted_scores import whole_scores
 from pipelines.commands import _sampling, trainer_folder
 from pipelines.commands._on_cluster import on_cluster
+from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.film_bar import FilmBar
 from pipelines.export.shards.layout import LAYOUTS
 from pipelines.export.shards.video_format import CODECS
@@ -75,8 +78,11 @@ def _read_rules(path: str) -> Any:
 @click.option("--preset", help=f"Ready-made rules: {', '.join(presets.names())}. --rules adds to them.")
 @click.option("--name", help="What to call the decision [default: the preset's name, or 'default'].")
 @_sampling.options
+@on_address
 @plainly
-def decide_command(dataset: str, path: str | None, preset: str | None, name: str | None, **sampling: Any) -> None:
+def decide_command(
+    dataset: str, path: str | None, preset: str | None, name: str | None, address: str | None = None, **sampling: Any
+) -> None:
     """Choose which clips of DATASET are kept. No frame is decoded; decide as often as you like.
 
     \b
@@ -106,23 +112,25 @@ def decide_command(dataset: str, path: str | None, preset: str | None, name: str
     if path is None and preset is None and not _sampling.given(sampling):
         raise click.UsageError("give --rules FILE, --preset NAME or both")
     name = check_name(name or preset or "default")
-    clips = open_clips(dataset)
-    snapshot = clips.catalog.now()
-    if not snapshot.scores.clips:
-        raise DatasetError(f"{dataset} holds no clips, so there is nothing to decide")
-    with clips.catalog.lock, locked(clips.dataset):  # the rules may start from the decision that they replace
-        base = None if preset is None else preset_rules(preset, snapshot, click.echo)
+    catalog = open_catalog(dataset)
+    where = catalog.dataset
+    with in_parts(address), catalog.lock, locked(where):  # the rules may start from the decision that they replace
+        scores = whole_scores(catalog)
+        if not scores.clips:
+            raise DatasetError(f"{dataset} holds no clips, so there is nothing to decide")
+        base = None if preset is None else preset_rules(preset, scores, click.echo)
         if path is not None:
             data = _read_rules(path)
-            rules = rules_of_data(data, snapshot, click.echo, base)
+            rules = rules_of_data(data, where, scores, click.echo, base)
             if not (isinstance(data, dict) and data.get(EXTENDS) == name):
-                _warn_of_lost_rules(clips.dataset, name, rules)
+                _warn_of_lost_rules(where, name, rules)
         elif base is not None:
             rules = base
         else:
-            saved = read_decision(clips.dataset, name) if saved_name(clips.dataset, name) else None
-            rules = parse_rules(saved, scores=snapshot.scores.filterable)
-        click.echo(as_table(clips.decide(_sampling.applied(rules, sampling), name)))
+            saved = read_decision(where, name) if saved_name(where, name) else None
+            rules = parse_rules(saved, scores=scores.filterable)
+        record = write_decision(where, scores, _sampling.applied(rules, sampling), name)
+    click.echo(as_table(record))
 
 
 def _warn_of_lost_rules(dataset: Dataset, name: str, rules: Rules) -> None:
@@ -173,8 +181,9 @@ def as_table(summary: dict[str, Any]) -> str:
 
 def _is_outdated(dataset: Dataset, name: str) -> bool:
     decision = read_decision(dataset, name)
-    scores = open_clips(dataset).catalog.now().scores
-    return outdated(scores, bounds_of(scores, decision), decision)
+    with in_parts():
+        scores = whole_scores(open_catalog(dataset))
+        return outdated(scores, bounds_of(scores, decision), decision)
 
 
 @click.command("export")
@@ -274,10 +283,13 @@ def export_command(
 @click.command("report")
 @click.argument("dataset")
 @click.option("--decision", "name", default="default", show_default=True)
+@on_address
 @plainly
-def report_command(dataset: str, name: str) -> None:
+def report_command(dataset: str, name: str, address: str | None = None) -> None:
     """Write DATASET/report.html and DATASET/statistics/NAME.json."""
-    click.echo(write_report(dataset, name))
+    with in_parts(address):
+        page = write_report(dataset, name)
+    click.echo(page)
 
 
 @click.command("diff")
@@ -315,5 +327,7 @@ def ablate_command(dataset: str, axis: str) -> None:
 
     Train one model on each with the same number of steps, as the paper does to choose its thresholds.
     """
-    for summary in ablate(dataset, axis):
+    with in_parts():
+        made = ablate(dataset, axis)
+    for summary in made:
         click.echo(as_table(summary).splitlines()[0])

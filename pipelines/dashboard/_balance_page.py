@@ -8,6 +8,7 @@ from nicegui import ui
 
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
+from curation.decisions.by_part import ClipSet
 from curation.decisions.decide import marked
 from curation.decisions.rules import Rule, RulesError, parse_rule, write_share
 from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
@@ -48,7 +49,7 @@ def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
             for reason in marks.reasons:
                 before |= marks.has(reason) & (reason.filter == BALANCE)
         totals = [(int(where.sum()), float(scores.columns.us[where].sum()) / 1e6) for where in (before, after)]
-        splits = {} if fraction is None else _split.counts(scores, fraction, after)
+        splits = {} if fraction is None else _split.counts(scores, fraction, ClipSet.of(after))
         told = Told(totals[0], totals[1], splits, [], 0, _balance.resolved(scores, balance)["best"])
         try:
             cluster = _balance.clusters_of(scores, Balance(content=True, clusters=balance.clusters)) + 1

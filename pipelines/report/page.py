@@ -17,17 +17,20 @@ from typing import Any
 import numpy as np
 
 from curation.clips.delivery import plan_delivery
-from curation.decisions.decide import Marked, marked, outcome_of, repairs
-from curation.decisions.reasons import Bound, crop_limit
-from curation.decisions.score_columns import spread
+from curation.decisions.by_part import ClipSet, Scores, reusable
+from curation.decisions.decide import Judged, judge, repaired
+from curation.decisions.reasons import Bound, Reason, columns_read, crop_limit, masks
+from curation.decisions.score_columns import scattered, spread
 from curation.decisions.score_table import ScoreTable
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
+from curation.decisions.videos import counted_runs
 from curation.errors import CannotDecode
 from pipelines.catalog import display
-from pipelines.catalog.clips import open_clips
+from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import bounds_of, outdated, read_decision, write_parquet
 from pipelines.catalog.media import clip_thumbnail
+from pipelines.catalog.parted_scores import whole_scores
 from pipelines.catalog.reason_words import drops, videos_without_clips
 from pipelines.report import figures
 
@@ -39,7 +42,7 @@ _FEWEST_PER_REASON = 2
 SHOWN_SOURCES = 200
 
 
-def write_report(dataset: str | Dataset, name: str, scores: ScoreTable | None = None) -> str:
+def write_report(dataset: str | Dataset, name: str, scores: Scores | None = None) -> str:
     """Write statistics/NAME.json and report.html for a decision. Returns where the report is.
 
     `scores`: by default those of the dataset as it is now.
@@ -48,11 +51,11 @@ def write_report(dataset: str | Dataset, name: str, scores: ScoreTable | None = 
         DatasetError: there is no such dataset or decision.
         SchemaError: the dataset is of another schema version.
     """
-    catalog = open_clips(dataset).catalog
+    catalog = open_catalog(dataset)
     where = catalog.dataset
     decision = read_decision(where, name)
     with catalog.lock:
-        scores = catalog.now().all_scores if scores is None else scores
+        scores = whole_scores(catalog, every_score=True) if scores is None else scores
         bounds = bounds_of(scores, decision)
         found = {"decision": name} | statistics(scores, bounds)
         where.storage.write(f"statistics/{name}.json", as_json(found).encode())
@@ -72,7 +75,7 @@ def render(
     dataset: Dataset,
     name: str,
     found: dict[str, Any],
-    scores: ScoreTable,
+    scores: Scores,
     bounds: Sequence[Bound],
     decision: dict[str, Any],
 ) -> str:
@@ -90,12 +93,15 @@ def render(
             card["column"] = summary.get("shown", score).partition("|")[0].replace(".", "_")
             card["figure"] = figures.histogram(summary["histogram"], resolved) if "histogram" in summary else None
             cards.append(card)
-    kept, dropped = _kept_and_dropped(dataset, scores, bounds)
+    judged = judge(scores, bounds)
     limit = crop_limit(bounds)
-    repaired = [] if limit is None else _repaired(dataset, scores, bounds)
+    all_kept: dict[str, Any] = {"shown": _some(scores, judged.kept)}
+    dropped, repairs = _dropped(scores, judged), [] if limit is None else _repaired(scores, judged.kept)
+    _read_shown(dataset, scores, [all_kept, *dropped, *repairs])
+    kept = all_kept["shown"]
     for row in kept:
         row |= display.shown_as_delivered(row, limit) | {"thumbnail": _thumbnail(dataset, row, limit)}
-    for row in (row for group in repaired for row in group["shown"]):
+    for row in (row for group in repairs for row in group["shown"]):
         row |= display.shown_with_outline(row, limit)
     for row in (row for group in dropped if "crop_loss" in group["filters"] for row in group["shown"]):
         row["_box"] = display.shown_with_outline(row, limit, exported=False)["_box"]
@@ -115,7 +121,7 @@ def render(
             then=decision["clips"]["candidates"],
             now=scores.clips,
             kept=kept,
-            repaired=repaired,
+            repaired=repairs,
             dropped=dropped,
             sources=sources_of(scores, bounds, SHOWN_SOURCES),
             without_clips=videos_without_clips(scores),
@@ -124,40 +130,57 @@ def render(
     )
 
 
-def _kept_and_dropped(
-    dataset: Dataset, scores: ScoreTable, bounds: Sequence[Bound]
-) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """Some of the clips that are kept; and per reason, how many clips it drops, and some of them."""
-    with marked(scores, bounds) as marks:
-        kept = _thumbnails(dataset, scores, marks.keeps, _SHOWN)
-        return kept, _dropped(dataset, scores, marks)
-
-
-def _repaired(dataset: Dataset, scores: ScoreTable, bounds: Sequence[Bound]) -> list[dict[str, Any]]:
-    """Per kind of repair, how many of the kept clips get it, and some of them."""
-    with marked(scores, bounds) as marks:
-        kinds = {kind: where & marks.keeps for kind, where in repairs(scores).items()}
+def _repaired(scores: Scores, kept: ClipSet) -> list[dict[str, Any]]:
+    """Per kind of repair, how many of the kept clips get it, and the places of some."""
     return [
-        {"kind": kind, "clips": int(where.sum()), "shown": _thumbnails(dataset, scores, where, _SHOWN)}
-        for kind, where in kinds.items()
-        if where.any()
+        {"kind": kind, "clips": len(clips), "shown": _some(scores, clips)}
+        for kind, clips in repaired(scores, kept).items()
+        if clips
     ]
 
 
-def _dropped(dataset: Dataset, scores: ScoreTable, marks: Marked) -> list[dict[str, Any]]:
-    found, groups = drops(outcome_of(scores, marks.reasons, marks.masks)), []
-    for drop in found:
-        where = np.logical_or.reduce([marks.has(reason) for reason in drop.reasons])
-        shown = _thumbnails(dataset, scores, where, max(_FEWEST_PER_REASON, _SHOWN_DROPPED // len(found)))
-        filters = [reason.filter for reason in drop.reasons]
-        groups.append({"words": drop.words, "filters": filters, "clips": drop.clips, "shown": shown})
-    return groups
+def _dropped(scores: Scores, judged: Judged) -> list[dict[str, Any]]:
+    """Per reason, how many clips it drops, and the places of some."""
+    if not (found := drops(judged.outcome)):
+        return []
+    reasons, most = list(judged.outcome.reasons), max(_FEWEST_PER_REASON, _SHOWN_DROPPED // len(found))
+    bits = [sum(1 << reason.bit for reason in drop.reasons) for drop in found]
+    parts = list(scores.map(_examples, reasons, bits, most, step="choosing examples", columns=columns_read(reasons)))
+    return [
+        {
+            "words": drop.words,
+            "filters": [reason.filter for reason in drop.reasons],
+            "clips": drop.clips,
+            "shown": _merged(scores, candidates, most),
+        }
+        for drop, *candidates in zip(found, *parts, strict=True)
+    ]
 
 
-def _thumbnails(dataset: Dataset, scores: ScoreTable, where: np.ndarray, most: int) -> list[dict[str, Any]]:
-    """Up to `most` of the clips where `where` is true, spread over the dataset, the same ones every time."""
-    rows = scores.rows(spread(where, most), embeddings=False)
-    return [row | {"thumbnail": _thumbnail(dataset, row)} for row in rows]
+@reusable
+def _examples(part: ScoreTable, reasons: Sequence[Reason], bits: Sequence[int], most: int) -> list[list[int]]:
+    made = masks(part, reasons)
+    return [spread(made & made.dtype.type(each) != 0, most) for each in bits]
+
+
+def _some(scores: Scores, clips: ClipSet) -> list[int]:
+    """Places of a few of these clips."""
+    rows = map(slice, scores.part_starts, scores.part_starts[1:])
+    return _merged(scores, [spread(clips.of_part(each).where, _SHOWN) for each in rows], _SHOWN)
+
+
+def _merged(scores: Scores, candidates: Sequence[list[int]], most: int) -> list[int]:
+    """Of each part's rows, up to `most` places: spread over the dataset, the same ones every time."""
+    places = [start + row for start, rows in zip(scores.part_starts, candidates, strict=False) for row in rows]
+    return scattered(np.array(places), most)
+
+
+def _read_shown(dataset: Dataset, scores: Scores, groups: Sequence[dict[str, Any]]) -> None:
+    """Replace the places in each group's `shown` by rows with thumbnails, which are read together."""
+    rows = scores.rows(sorted({place for group in groups for place in group["shown"]}), embeddings=False)
+    by_place = {row["place"]: row | {"thumbnail": _thumbnail(dataset, row)} for row in rows}
+    for group in groups:
+        group["shown"] = [dict(by_place[place]) for place in group["shown"]]
 
 
 def _thumbnail(dataset: Dataset, row: dict[str, Any], limit: float | None = None) -> str | None:
@@ -172,7 +195,7 @@ def _thumbnail(dataset: Dataset, row: dict[str, Any], limit: float | None = None
     return "data:image/jpeg;base64," + base64.b64encode(data).decode()
 
 
-def sources_of(scores: ScoreTable, bounds: Sequence[Bound], most: int) -> list[dict[str, Any]]:
+def sources_of(scores: Scores, bounds: Sequence[Bound], most: int) -> list[dict[str, Any]]:
     """The first sources by name, those without a clip first, with what the decision keeps of each."""
     result = scores.con.execute(
         "SELECT source_id, source_uri, status, reason, message, duplicate_of, duration_s, clips, "
@@ -182,10 +205,10 @@ def sources_of(scores: ScoreTable, bounds: Sequence[Bound], most: int) -> list[d
     names = [column[0] for column in result.description or []]
     rows = [dict(zip(names, row, strict=True)) for row in result.fetchall()]
     listed = ", ".join(str(row["source"]) for row in rows if row["status"] == "ok") or "NULL"
-    with marked(scores, bounds) as marks:
+    with counted_runs(scores, judge(scores, bounds).kept):
         kept = scores.con.execute(
-            f"SELECT source, count(*), sum(us)::BIGINT FROM {marks.relation} WHERE keep = 1 AND source IN ({listed}) "
-            "GROUP BY 1"
+            "SELECT hash(source_id) AS source, sum(chosen), sum(chosen_us) FROM runs "
+            f"WHERE source IN ({listed}) GROUP BY 1"
         ).fetchall()
     by_source = {source: (clips, us / 1e6) for source, clips, us in kept}
     for row in rows:

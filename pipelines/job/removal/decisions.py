@@ -12,10 +12,9 @@ import pyarrow.parquet as pq
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import BY_HAND
 from curation.dataset.segment import parquet_bytes
-from curation.decisions import decide as decisions
+from curation.decisions.by_part import Scores
 from curation.decisions.rules import DECISION_NAME, RulesError
-from curation.decisions.score_table import ScoreTable
-from pipelines.catalog.clips import open_clips
+from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import (
     DatasetError,
@@ -24,9 +23,11 @@ from pipelines.catalog.decide import (
     locked,
     names,
     read_decision,
-    read_rows,
-    store,
+    remove_unlisted_parts,
+    save,
 )
+from pipelines.catalog.parted_scores import forget_parts, whole_scores
+from pipelines.catalog.saved_rows import is_current, replace_rows, saved_rows
 from pipelines.job.removal.media import Show
 from pipelines.report.page import write_report
 
@@ -46,6 +47,7 @@ def drop_rows(dataset: Dataset, seconds: Mapping[str, float]) -> None:
     with locked(dataset):
         for record in readable(dataset):
             _drop_clips(dataset, record, seconds)
+        remove_unlisted_parts(dataset)  # those of an interrupted save name the clips too
     for name in (f"sets/{name}" for name in storage.list("sets") if name.endswith(".parquet")):
         table = pq.read_table(arrow_file(storage.read(name)))
         if pc.any(gone := pc.is_in(table["clip_id"], doomed)).as_py():
@@ -53,15 +55,14 @@ def drop_rows(dataset: Dataset, seconds: Mapping[str, float]) -> None:
 
 
 def _drop_clips(dataset: Dataset, record: dict[str, Any], seconds: Mapping[str, float]) -> None:
-    table = read_rows(dataset, record["name"])
-    gone = pc.is_in(table["clip_id"], pa.array(seconds, pa.string()))
-    rows = table.filter(gone).to_pylist()
+    doomed = pa.array(seconds, pa.string())
+    rows = saved_rows(dataset, record["name"], doomed).to_pylist()
     for row in rows:
         for total in ("candidates", "kept" if row["keep"] else "dropped"):
             record["clips"][total] -= 1
             record["seconds"][total] = max(0.0, round(record["seconds"][total] - seconds[row["clip_id"]], 6))
     if _drop_choices(record, seconds) or rows:
-        store(dataset, record, table.schema, table.filter(pc.invert(gone)).to_batches())
+        replace_rows(dataset, record, doomed)
     else:
         copy_record(dataset, record["name"])  # an interrupted removal may have left none
 
@@ -88,12 +89,13 @@ def reported(dataset: Dataset) -> str | None:
 
 def refresh(dataset: Dataset, shown: str | None, show: Show) -> None:
     """Recount the decisions, and write the statistics again, and report.html for the decision `shown`."""
-    storage, catalog = dataset.storage, open_clips(dataset).catalog
+    storage, catalog = dataset.storage, open_catalog(dataset)
+    forget_parts(dataset)
     with catalog.lock, locked(dataset):
         for record in readable(dataset):
             show(f"counting decision {record['name']}")
             with suppress(RulesError):  # its set or column is gone
-                _recount(dataset, catalog.now().all_scores, record)
+                _recount(dataset, whole_scores(catalog, every_score=True), record)
     described = {name.removesuffix(".json") for name in storage.list("statistics") if name.endswith(".json")}
     for name in [*sorted(described - {shown}), *[shown] * (shown is not None)]:
         show(f"writing the statistics of {name}")
@@ -106,9 +108,8 @@ def refresh(dataset: Dataset, shown: str | None, show: Show) -> None:
         storage.remove("report.html")
 
 
-def _recount(dataset: Dataset, scores: ScoreTable, record: dict[str, Any]) -> None:
+def _recount(dataset: Dataset, scores: Scores, record: dict[str, Any]) -> None:
     """A decision whose thresholds still give its rows is up to date. Any other stays marked as outdated."""
-    table, bounds = read_rows(dataset, record["name"]), bounds_of(scores, record)
-    now = pa.Table.from_batches(decisions.decided(scores, bounds), decisions.TABLE)
-    if now.equals(table.select(now.column_names).cast(now.schema)):
-        store(dataset, {"name": record["name"]} | decisions.summary(scores, bounds), table.schema, table.to_batches())
+    bounds = bounds_of(scores, record)
+    if is_current(dataset, record["name"], scores, bounds, pa.array([], pa.string())):
+        save(dataset, scores, bounds, record["name"])

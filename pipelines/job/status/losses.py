@@ -5,12 +5,13 @@ import shlex
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.decisions.decide import outcome
+from curation.decisions.decide import judge
 from curation.fetch.member import file_name
-from pipelines.catalog.clips import open_clips
+from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import bounds_of, read_decision
 from pipelines.catalog.formatting import clip_count, count
+from pipelines.catalog.parted_scores import whole_scores
 from pipelines.catalog.reason_words import drops, no_clip_words
 
 _NAMED_VIDEOS = 10
@@ -21,8 +22,8 @@ def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
     record = read_decision(dataset, decision)
     if not record["clips"]["dropped"]:
         return []
-    scores = open_clips(dataset).catalog.now().scores
-    found = drops(outcome(scores, bounds_of(scores, record)))
+    scores = whole_scores(open_catalog(dataset))
+    found = drops(judge(scores, bounds_of(scores, record)).outcome)
     dropped = record["clips"]["dropped"]
     overlap = " (a clip can have several reasons)" if sum(each.clips for each in found) > dropped else ""
     return [

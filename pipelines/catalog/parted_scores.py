@@ -1,0 +1,231 @@
+"""All scores of a dataset for a decision or a report: in memory if it is small, else part by part.
+
+`PartedScores` is a `curation.decisions.by_part.Scores` that holds sums, and never a value of every clip.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import cached_property, partial
+from itertools import accumulate, chain
+from pathlib import Path
+from typing import Any, TypeVar
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from curation.dataset.schema import CLIPS, Score, scores_of
+from curation.decisions.by_part import ClipSet, Scores, stored_rows
+from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, filterable, precision
+from curation.decisions.ranks import CountedRanks, select
+from curation.decisions.score_columns import Provenance, columns_of
+from curation.decisions.score_table import Measured, ScoreTable, connect, frequent_values, text
+from curation.decisions.statistics import open_sources
+from pipelines.catalog import _part_cache
+from pipelines.catalog._part_scores import Task, count_clips, run, survey
+from pipelines.catalog.cache import Catalog
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.parts import ClipPart, clip_parts, is_large, over_parts
+from pipelines.catalog.sets import read_set
+from pipelines.catalog.snapshot import Stamps, current_files, readable
+
+_T = TypeVar("_T")
+_MEMORY_LIMIT = "1500MB"  # of DuckDB; what it sorts beyond that goes to a temporary folder
+
+
+def whole_scores(catalog: Catalog, *, every_score: bool = False) -> Scores:
+    """The dataset as it is now. The caller holds `catalog.lock` while it asks. Raises DatasetError or SchemaError.
+
+    `every_score`: statistics are to follow, for which a small dataset is best read in one go.
+    """
+    if is_large(catalog.dataset):
+        return PartedScores(catalog.dataset, catalog.edits)
+    return catalog.now().all_scores if every_score else catalog.now().scores
+
+
+def forget_parts(dataset: Dataset) -> None:
+    """Delete what is stored of files that are gone: it may quote their error messages."""
+    if is_large(dataset):
+        PartedScores(dataset, Edits(dataset))
+    else:
+        _part_cache.sweep(dataset.storage)
+
+
+class PartedScores:
+    """The clips of a large dataset as of its creation. Its members are those of `ScoreTable`."""
+
+    def __init__(self, dataset: Dataset, edits: Edits) -> None:
+        self._dataset, self._edits, self._stamps = dataset, edits, current_files(dataset, edits)
+        with readable(dataset):
+            self._files = clip_parts(dataset, edits)
+        self._schema = self._files[0].schema
+        self._extra_columns = pa.schema(list(self._schema)[len(CLIPS) :]).serialize().to_pybytes()
+        self._states = [self._state(each) for each in self._files]
+        _part_cache.sweep(dataset.storage, set(self._states))
+        self.known, self.filterable = scores_of(self._schema), filterable(self._schema)
+        self.sets: Callable[[str], pa.Array] = partial(read_set, dataset, edits=edits)
+        self.joined_parts = next((each.corrections.joined_parts for each in self._files if each.corrections), [])
+        self.gates: list[str] = []
+        self.labels: dict[str, list[str]] = {}
+        self._provenance: dict[str, Provenance] = {}
+        self._ranks: dict[str, CountedRanks] = {}
+        self._score_of: dict[str, Score] = {}  # by value column
+        self._answers: dict[Hashable, Any] = {}
+        self._gathered: dict[str, str] = {}  # by relation, the call whose tables its file holds
+        self.part_starts = [0] * (len(self._files) + 1)
+        counted = list(self.map(count_clips, step="counting clips"))
+        self.part_starts = [0, *accumulate(each["clips"] for each in counted)]
+        self.clips, self.ungated = self.part_starts[-1], sum(each["ungated"] for each in counted)
+        self.gates = sorted({gate for each in counted for gate in each["gates"]})
+        self.measured = dict.fromkeys(WITHOUT_COLUMN, Measured(self.clips, 0, 0, 0))
+
+    def _state(self, file: ClipPart) -> str:
+        corrections = _corrections(self._stamps) if file.corrections else None
+        stamp = self._stamps.get(f"clips/{file.name}")
+        return _part_cache.digest_of(file.name, stamp, self._extra_columns, corrections)
+
+    def map(
+        self,
+        function: Callable[..., _T],
+        *arguments: Any,
+        step: str,
+        columns: Iterable[str] = (),
+        only: ClipSet | None = None,
+    ) -> Iterator[_T]:
+        """As `Scores.map`. Raises DatasetError if the dataset has changed since this was created."""
+        wanted = tuple({score.name: score for score in map(self._score_of.__getitem__, sorted(columns))}.values())
+        labels = {score.name: self.labels[score.name] for score in wanted if score.name in self.labels}
+        rows = list(map(slice, self.part_starts, self.part_starts[1:]))
+        numbers = [number for number, its in enumerate(rows) if only is None or only.of_part(its)]
+
+        def tasks() -> Iterator[Task]:
+            for number in numbers:
+                own = tuple(_of_part(each, rows[number]) for each in arguments)
+                yield Task(self._files[number], self._states[number], rows[number], wanted, self.gates, labels, own)
+
+        try:
+            yield from over_parts(run, tasks(), function, step=step, number=len(numbers))
+        except Exception:
+            self._check_files()  # which would explain any failure
+            raise
+        self._check_files()
+
+    def _check_files(self) -> None:
+        """Files that a job has added since do no harm."""
+        now = current_files(self._dataset, self._edits)
+        if not self._stamps.items() <= now.items() or _corrections(now) != _corrections(self._stamps):
+            raise DatasetError(f"{self._dataset} changed while its clips were being read; try again")
+
+    @cached_property
+    def _folder(self) -> tempfile.TemporaryDirectory[str]:
+        return tempfile.TemporaryDirectory(prefix="clipmill-")
+
+    @cached_property
+    def con(self) -> duckdb.DuckDBPyConnection:
+        con = connect(memory_limit=_MEMORY_LIMIT)
+        with readable(self._dataset):
+            open_sources(con, [self._local(name) for name in self._stamps if name.startswith("sources/")])
+        return con
+
+    def _local(self, name: str) -> str:
+        """DuckDB reads no object store."""
+        storage = self._dataset.storage
+        if storage.is_local:
+            return storage.path(name)
+        copy = Path(self._folder.name, name.replace("/", "-"))
+        copy.write_bytes(storage.read(name))
+        return str(copy)
+
+    @contextmanager
+    def gathered(
+        self, relation: str, function: Callable[..., pa.Table], *arguments: Any, step: str, columns: Iterable[str] = ()
+    ) -> Iterator[None]:
+        """As `Scores.gathered`. The file stays, for the next block that asks the same."""
+        path, call = f"{self._folder.name}/{relation}.parquet", _part_cache.digest_of(function, arguments)
+        if self._gathered.pop(relation, None) != call:
+            tables = self.map(function, *arguments, step=step, columns=columns)
+            first = next(tables)
+            with pq.ParquetWriter(path, first.schema, compression="lz4", use_dictionary=False) as writer:
+                for table in chain([first], tables):
+                    writer.write_table(table)
+        self._gathered[relation] = call
+        self.con.execute(f"CREATE OR REPLACE VIEW {relation} AS FROM read_parquet({text(path)})")
+        yield
+
+    def read(self, names: Iterable[str]) -> None:
+        asked = set(names) - self.measured.keys()
+        if not (scores := [score for score in self.filterable if score.name in asked]):
+            return
+        for score in scores:
+            self._prepare(score)
+        unscored, labels = Counter[str](), {score.name: set[str]() for score in scores}
+        for found in self.map(survey, step="reading scores", columns=[columns_of(score)[0] for score in scores]):
+            for score in scores:
+                told = found[score.name]
+                counters = {key: Counter(told["provenance"][key]) for key in ("models", "errors")}
+                self._provenance[score.name].add(Provenance(**told["provenance"] | counters))
+                unscored[score.name] += told["unscored"]
+                labels[score.name].update(told["labels"])
+                for column, digits in zip(columns_of(score), told["digits"], strict=False):
+                    self._ranks[column].add(*digits)
+        for score in scores:
+            if score.kind == "label":
+                last = labels[score.name] & {OTHER} if isinstance(score, Column) else set()
+                self.labels[score.name] = [*sorted(labels[score.name] - last), *last]
+            scored, failed = self._provenance[score.name].scored, self._provenance[score.name].failed
+            self.measured[score.name] = Measured(scored, failed, self.clips - scored - failed, unscored[score.name])
+
+    def _prepare(self, score: Score) -> None:
+        self._provenance[score.name] = Provenance()
+        for column in columns_of(score):
+            self._score_of[column], self._ranks[column] = score, CountedRanks(self, column, precision(score))
+        if isinstance(score, Column) and score.kind == "label":
+            self.labels[score.name] = frequent_values(self, score.name)
+
+    def score(self, name: str) -> Score:
+        for candidate in (*self.filterable, *WITHOUT_COLUMN.values()):
+            if candidate.name == name:
+                self.read([name])
+                return candidate
+        raise KeyError(f"no score is called {name!r}; known: {', '.join(score.name for score in self.known)}")
+
+    def provenance(self, score: Score) -> Provenance:
+        return self._provenance[score.name]
+
+    def ranked(self, column: str) -> CountedRanks:
+        return self._ranks[column]
+
+    def find_ranks(self, places: Iterable[tuple[str, int]]) -> None:
+        select(self, [(self._ranks[column], place) for column, place in places])
+
+    def once(self, key: Hashable, answer: Callable[[], Any]) -> Any:
+        if key not in self._answers:
+            self._answers[key] = answer()
+        return self._answers[key]
+
+    def rows(self, places: Iterable[int], *, embeddings: bool = True) -> list[dict[str, Any]]:
+        wanted = [place for place in places if 0 <= place < self.clips]
+        if not wanted:
+            return []
+        names = [name for name in self._schema.names if embeddings or name != "embedding"]
+        table = pa.concat_tables(stored_rows(self, ClipSet.at(self.clips, [np.array(wanted)]), names))
+        clips = ScoreTable(table.drop_columns("place").replace_schema_metadata(CLIPS.metadata), scores=())
+        found = clips.rows(np.searchsorted(table["place"].to_numpy(), wanted).tolist(), embeddings=embeddings)
+        return [row | {"place": place} for row, place in zip(found, wanted, strict=True)]
+
+
+def _corrections(files: Stamps) -> Stamps:
+    return {name: stamp for name, stamp in files.items() if not name.startswith(("clips/", "sources/"))}
+
+
+def _of_part(argument: Any, rows: slice) -> Any:
+    if isinstance(argument, list):
+        return [_of_part(each, rows) for each in argument]
+    return argument.of_part(rows) if hasattr(argument, "of_part") else argument

@@ -1,0 +1,226 @@
+"""A dataset that is decided part by part gives what it gives in one piece."""
+
+import re
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from click.testing import CliRunner
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from curation.decisions.by_part import ClipSet
+from curation.decisions.decide import resolve
+from curation.decisions.rules import RulesError, parse_rules
+from curation.decisions.statistics import per_source, statistics
+from pipelines.catalog import _decision_parts, parts
+from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.clips import open_clips
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, bounds_of, decision_parts, read_decision, read_rows
+from pipelines.catalog.diff import diff
+from pipelines.catalog.parted_scores import PartedScores, whole_scores
+from pipelines.commands import _part_progress
+from pipelines.commands.decide import decide_command
+from pipelines.job.removal.remove import remove_videos
+from pipelines.report.page import write_report
+from tests.pipelines.catalog.awkward import RULES, awkward_dataset
+from tests.synthetic import exchange_scores
+
+FIXED = {"motion.coarse": {"min": 0.2}, "camera": {"not_in": ["zooming"]}}
+
+
+@contextmanager
+def in_parts() -> Iterator[None]:
+    with patch.object(parts, "SMALL_FILES", 1):
+        yield
+
+
+@pytest.fixture
+def large(tmp_path: Path) -> Iterator[Path]:
+    awkward_dataset(tmp_path / "large", 1)
+    with in_parts():
+        yield tmp_path / "large"
+
+
+def saved(root: Path | str) -> dict[str, Any]:
+    """The decision `default`, and its statistics."""
+    catalog = open_catalog(root)
+    record, scores = read_decision(catalog.dataset, "default"), whole_scores(catalog, every_score=True)
+    bounds = bounds_of(scores, record)
+    return {
+        "record": record,
+        "rows": read_rows(catalog.dataset, "default").to_pylist(),
+        "statistics": statistics(scores, bounds),
+        "sources": [batch.to_pylist() for batch in per_source(scores, bounds)],
+    }
+
+
+def assert_same_both_ways(root: Path, work: Callable[[Path], object]) -> None:
+    other = Path(shutil.copytree(root, root.with_name("in-parts")))
+    work(root)
+    expected = saved(root)
+    with in_parts():
+        work(other)
+        assert saved(other) == expected
+    assert len(decision_parts(Dataset(root), "default")) == 1 < len(decision_parts(Dataset(other), "default"))
+    assert not (root / "cache").exists()
+
+
+@settings(max_examples=6, deadline=None, derandomize=True)
+@given(
+    seed=st.integers(0, 1000),
+    rules=st.fixed_dictionaries({}, optional={name: st.sampled_from(forms) for name, forms in RULES.items()}),
+    is_manual=st.booleans(),
+)
+@example(seed=1, rules={name: forms[0] for name, forms in RULES.items()}, is_manual=True)
+@example(seed=2, rules={name: RULES[name][-1] for name in ("copies", "validation_split", "balance")}, is_manual=True)
+def test_many_parts_give_the_decision_and_statistics_of_one(
+    tmp_path_factory: pytest.TempPathFactory, seed: int, rules: dict[str, Any], is_manual: bool
+) -> None:
+    root = tmp_path_factory.mktemp("property") / "whole"
+    ids = awkward_dataset(root, seed)
+    manual = {"by_hand": {"keep": [*ids[::17], "gone"], "drop": ids[5::17]}} if is_manual else {}
+    assert_same_both_ways(root, lambda path: open_clips(path).decide(rules | manual))
+
+
+@pytest.mark.parametrize("is_outdated", [False, True])
+def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path, is_outdated: bool) -> None:
+    ids = awkward_dataset(tmp_path / "whole", 3, media=True)
+
+    def work(root: Path) -> None:
+        clips = open_clips(root)
+        clips.decide({name: RULES[name][0] for name in ("motion.coarse", "copies", "validation_split")})
+        clips[10:12].drop()
+        if is_outdated:
+            exchange_scores(root)
+        clips.crop_clip(ids[0], (0.0, 0.0, 0.5, 1.0))
+        clips.split_clip(ids[70], 0.25)
+        remove_videos(root, ["/films/film 4.mp4"], False, lambda _: True, lambda _: None)
+
+    with patch("pipelines.job.store.commit.ROWS_PER_FILE", 32):
+        assert_same_both_ways(tmp_path / "whole", work)
+
+
+@pytest.mark.parametrize("name", ["sharpness", "media_size", "text_area"])
+def test_every_rank_is_exact(large: Path, name: str) -> None:
+    parted, whole = whole_scores(open_catalog(large)), open_catalog(large).now().scores
+    column = name + "|mean" * (parted.score(name).kind == "per_frame")
+    whole.score(name)
+    expected = np.sort(whole.column(column)[~np.isnan(whole.column(column))]).tolist()
+    parted.find_ranks((column, place) for place in range(len(expected)))
+    assert [parted.ranked(column).at(place) for place in range(parted.ranked(column).count)] == expected
+
+
+@given(st.lists(st.lists(st.booleans(), max_size=20), min_size=1, max_size=5))
+def test_a_set_of_clips_is_joined_and_cut_at_any_row(pieces: list[list[bool]]) -> None:
+    starts = np.cumsum([0, *map(len, pieces)]).tolist()
+    whole = [each for piece in pieces for each in piece]
+    joined = ClipSet.joined(starts, (np.packbits(np.array(piece, bool)) for piece in pieces))
+    assert joined.where.tolist() == whole
+    assert [joined.of_part(rows).where.tolist() for rows in map(slice, starts, starts[1:])] == pieces
+    assert ClipSet.at(starts[-1], [np.flatnonzero(joined.where)]).has(np.arange(starts[-1])).tolist() == whole
+
+
+def files_read(root: Path, rules: dict[str, Any]) -> set[str]:
+    with patch.object(parts.ClipPart, "read", autospec=True, side_effect=parts.ClipPart.read) as read:
+        open_clips(root).decide(rules)
+    return {call.args[0].name for call in read.call_args_list}
+
+
+def test_fixed_thresholds_read_only_the_files_that_are_new_or_changed(large: Path, tmp_path: Path) -> None:
+    assert len(files_read(large, FIXED)) == 5
+    assert not files_read(large, FIXED)
+    awkward_dataset(tmp_path / "more", 2, files=2)
+    shutil.copy(tmp_path / "more/clips/part-00000.parquet", large / "clips/part-00009.parquet")
+    assert files_read(large, FIXED) == {"part-00009.parquet"}
+    exchange_scores(large)
+    assert len(files_read(large, FIXED)) == 6
+    record = read_decision(Dataset(large), "default")
+    with patch.object(parts, "SMALL_FILES", 100):
+        assert open_clips(large).decide(FIXED) == record
+    assert not any((large / "decisions/parts").iterdir())
+
+
+def test_a_damaged_cache_and_lost_rows_are_made_again(large: Path) -> None:
+    record, rows = open_clips(large).decide(FIXED), read_rows(Dataset(large), "default")
+    shutil.rmtree(large / "decisions/parts")
+    with pytest.raises(OSError, match="is missing; try again, or make the decision again"):
+        read_rows(Dataset(large), "default")
+    for entry in sorted((large / "cache/decisions").iterdir())[::2]:
+        entry.write_text("{")
+    assert open_clips(large).decide(FIXED) == record
+    assert read_rows(Dataset(large), "default") == rows
+
+
+def test_an_interrupted_save_leaves_the_earlier_decision_whole(large: Path) -> None:
+    dataset = Dataset(large)
+    record, rows = open_clips(large).decide(FIXED), read_rows(dataset, "default")
+
+    def interrupt(step: str, done: int, _: int) -> None:
+        if (step, done) == ("deciding", 3):
+            raise KeyboardInterrupt
+
+    with parts.showing(interrupt), pytest.raises(KeyboardInterrupt):
+        open_clips(large).decide({"motion.coarse": {"drop_lowest": "50%"}})
+    assert (read_decision(dataset, "default"), read_rows(dataset, "default")) == (record, rows)
+    open_clips(large).decide({"sharpness": {"min": 0.1}}, "other")
+    listed = {part.file for name in ("default", "other") for part in decision_parts(dataset, name)}
+    assert {f"decisions/parts/{path.name}" for path in (large / "decisions/parts").iterdir()} == listed
+    first, second = ({*open_clips(large, name).to_arrow(["clip_id"])[0]} for name in ("default", "other"))
+    assert diff(dataset, "default", "other")["only_first"] == len(first - second) > 0
+
+
+def test_files_that_change_during_a_decision_are_refused(large: Path) -> None:
+    scores = whole_scores(open_catalog(large))
+    exchange_scores(large)
+    with pytest.raises(DatasetError, match="changed while its clips were being read"):
+        resolve(scores, parse_rules(FIXED))
+
+
+def test_a_manifest_cannot_name_other_files(large: Path) -> None:
+    open_clips(large).decide(FIXED)
+    path = large / "decisions/default.parquet"
+    manifest = pq.read_table(path)
+    pq.write_table(manifest.set_column(0, _decision_parts.MANIFEST.field(0), pa.array(["../x"] * len(manifest))), path)
+    with pytest.raises(DatasetError, match="is damaged"):
+        read_rows(Dataset(large), "default")
+
+
+def test_a_score_that_no_part_has_is_an_error(large: Path) -> None:
+    with pytest.raises(RulesError, match=r"no clip of this dataset was measured for it.*motion.coarse"):
+        open_clips(large).decide({"aesthetic": {"min": 4}})
+
+
+def test_an_object_store_gives_the_same(large: Path) -> None:
+    store, rules = Dataset(f"memory://{large}"), {name: forms[0] for name, forms in RULES.items()}
+    for path in (path for path in large.rglob("*") if path.is_file()):
+        store.storage.write(str(path.relative_to(large)), path.read_bytes())
+    assert isinstance(whole_scores(open_catalog(store)), PartedScores)
+    assert open_clips(store).decide(rules) == open_clips(large).decide(rules)
+    assert saved(str(store)) == saved(large)
+
+
+def test_the_report_has_the_same_text_apart_from_its_examples(tmp_path: Path) -> None:
+    awkward_dataset(tmp_path, 4, media=True)
+    open_clips(tmp_path).decide(FIXED | {"crop": "auto"})
+    whole = Path(write_report(str(tmp_path), "default")).read_text()
+    with in_parts():
+        parted = Path(write_report(str(tmp_path), "default")).read_text()
+    assert parted.count("data:image/jpeg") == whole.count("data:image/jpeg") > 12
+    example = re.compile(r"<article class=.clip .*?</article>", re.DOTALL)
+    assert example.sub("", parted) == example.sub("", whole)
+
+
+def test_the_command_shows_its_steps(large: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_part_progress, "_IN_LOG_S", 0)
+    result = CliRunner().invoke(decide_command, [str(large), "--preset", "paper"])
+    assert "finding percentiles: 5/5 files" in result.stderr
+    assert "of 120 clips kept" in result.stdout
