@@ -172,6 +172,6 @@ def exchange_scores(root: Path) -> None:
     """Another model's motion under the same file names: each clip has that of its neighbour."""
     for part in (root / "clips").iterdir():
         table = pq.read_table(part)
-        moved = table["motion_coarse"].combine_chunks().take(pa.array([*range(1, len(table)), 0]))
+        moved = table["motion_coarse"].combine_chunks().take(np.roll(np.arange(len(table)), -1))
         place = table.column_names.index("motion_coarse")
         pq.write_table(table.set_column(place, table.schema.field(place), moved), part)

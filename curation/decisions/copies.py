@@ -124,7 +124,7 @@ def _candidates(scores: Scores) -> np.ndarray:
     names = ["source_id", "fingerprint_model", "duration_s", "correction"]
     clips = pa.concat_tables(stored_rows(scores, ClipSet.at(scores.clips, pairs), names))
     first, second = np.searchsorted(clips["place"].to_numpy(), pairs)
-    stored_s, is_joined = np.array(clips["duration_s"]), np.zeros(len(clips), bool)
+    stored_s, is_joined = clips["duration_s"].to_numpy().copy(), np.zeros(len(clips), bool)
     for row in np.flatnonzero(clips["correction"].is_valid()).tolist():
         correction = json.loads(clips["correction"][row].as_py())
         stored_s[row], is_joined[row] = correction["stored_s"], len(correction["parts"]) > 1

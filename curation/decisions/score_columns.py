@@ -168,8 +168,11 @@ def _gather(
             told[score.name] = _provenance(int(good.sum()), int(wrong.sum()), table[f"{score.column}_model"], error)
         return start, table.num_rows, gates, labels, told
 
-    with ThreadPoolExecutor(THREADS) as pool:
-        parts = list(pool.map(take, range(len(starts))))
+    if len(starts) == 1:  # as in a task, which has its thread already
+        parts = [take(0)]
+    else:
+        with ThreadPoolExecutor(THREADS) as pool:
+            parts = list(pool.map(take, range(len(starts))))
     found.gates = sorted({name for part in parts for name in part[2]})
     for label in found.labels:
         found.labels[label] = sorted({name for part in parts for name in part[3][label]})

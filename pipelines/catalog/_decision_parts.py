@@ -99,7 +99,7 @@ def part_rows(part: ScoreTable, found: Sequence[Reason], fraction: Fraction | No
 def write_parts(scores: Scores, bounds: Sequence[Bound]) -> list[Entry]:
     """Write the rows of a large dataset. They are nobody's until a manifest lists them."""
     found = reasons(scores, bounds)
-    return list(scores.map(_write_part, found, fraction_of(bounds), step="deciding", columns=columns_read(found)))
+    return list(scores.map(_write_part, found, fraction_of(bounds), step="writing rows", columns=columns_read(found)))
 
 
 def _write_part(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> Entry:

@@ -30,7 +30,13 @@ SMALL_FILES = 8
 _T = TypeVar("_T")
 Show = Callable[[str, int, int], None]
 """Is told a step, how many of its parts are done, and how many there are."""
-_show: ContextVar[Show] = ContextVar("show", default=lambda step, done, parts: None)
+
+
+def _quiet(step: str, done: int, parts: int) -> None:
+    pass
+
+
+_show: ContextVar[Show] = ContextVar("show", default=_quiet)
 
 
 @dataclass(frozen=True)
@@ -119,6 +125,8 @@ def over_parts(
     `step` names the work for `showing`. `number`: of the parts, if they are made one by one.
     """
     show, number = _show.get(), length_hint(parts) if number is None else number
+    if number == 1:  # it is over at once
+        show = _quiet
     show(step, 0, number)
     for done, result in enumerate(each(function, ((part, *arguments) for part in parts), local_threads=THREADS), 1):
         show(step, done, number)

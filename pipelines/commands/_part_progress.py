@@ -26,7 +26,7 @@ def in_parts(address: str | None = None) -> Iterator[None]:
     def show(step: str, done: int, parts: int) -> None:
         nonlocal shown_at
         is_due = time.monotonic() - shown_at >= (_ON_TERMINAL_S if is_terminal else _IN_LOG_S)
-        if parts > 1 and (is_due or (is_terminal and done == parts)):
+        if is_due or (is_terminal and done == parts):
             shown_at, line = time.monotonic(), f"{step}: {done}/{parts} files"
             # With the cursor at the start of the line, other output overwrites it.
             click.echo(f"{_CLEAR_LINE}{line}\r" if is_terminal else line, err=True, nl=not is_terminal)

@@ -9,11 +9,11 @@ from typing import Any
 
 import pyarrow as pa
 
+from curation.decisions.by_part import Scores
 from curation.decisions.columns import filterable
 from curation.decisions.decide import TABLE, decided, resolve
 from curation.decisions.rules import Rules, parse_rules
 from curation.decisions.sampling_rules import BALANCE
-from curation.decisions.score_table import ScoreTable
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import expensive_columns, given_by, only
 from pipelines.catalog.clips import open_clips
@@ -52,7 +52,7 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
         yield unscored_clips(spec, dataset, only(tasks, expensive_columns(tasks)), None)
 
 
-def job_rules(spec: Spec, scores: ScoreTable, rules: Mapping[str, Any] | None = None) -> Rules:
+def job_rules(spec: Spec, scores: Scores, rules: Mapping[str, Any] | None = None) -> Rules:
     """The rules of the job's decision, or these instead.
 
     Those on deferred scores come last, so that a clip is charged to the rule that dropped it, not to a missing score.

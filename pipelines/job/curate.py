@@ -9,6 +9,7 @@ everything after them is a function of the dataset.
 import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
 
 from curation.dataset.steps import discard_steps
@@ -173,15 +174,24 @@ def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: 
 
     `rules`: of the decision, where they are not to be the spec's.
     """
-    from pipelines.catalog.clips import open_clips
+    from pipelines.catalog.cache import open_catalog
+    from pipelines.catalog.decide import write_decision
+    from pipelines.catalog.parted_scores import whole_scores
+    from pipelines.catalog.parts import showing
     from pipelines.export.shards.write import export
     from pipelines.report.page import write_report
+
+    def tell(stage: str, step: str, done: int, parts: int) -> None:
+        progress.stage = f"{stage}: {step} ({done}/{parts})"
+        show(progress)
 
     name = spec.decision.name
     progress.stage = "deciding"
     show(progress)
-    clips = open_clips(dataset)  # while it is open, shards and report use the scores that it has read
-    clips.decide(job_rules(spec, clips.catalog.now().all_scores, rules), name)
+    catalog = open_catalog(dataset)  # while it is open, shards and report use the scores that it has read
+    with catalog.lock, showing(partial(tell, "deciding")):
+        scores = whole_scores(catalog, every_score=True)
+        write_decision(dataset, scores, job_rules(spec, scores, rules), name)
     if spec.shards.write and spec.input.partition is None:  # a partition's percentiles and duplicates are not final
         progress.stage = "writing shards"
         show(progress)
@@ -190,7 +200,8 @@ def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: 
         progress.warnings += made.get("warnings", [])
     progress.stage = "reporting"
     show(progress)
-    write_report(dataset, name)
+    with showing(partial(tell, "reporting")):
+        write_report(dataset, name)
 
 
 def _curate_sources(

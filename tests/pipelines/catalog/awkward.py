@@ -49,7 +49,9 @@ def awkward_dataset(root: Path, seed: int, files: int = 5, media: bool = False) 
         row |= {"picture_area": 1.0, "crop_area": 0.75, "clean_left": 0.0, "clean_top": 0.0, "clean_right": 1.0}
         row |= {"clean_bottom": 0.75 if i % 3 else 1.0, "flow_dx": float(rng.normal())}
         row |= {"caption_short": f"a {i % 7} dog" if i % 5 else None, "caption_short_model": "captioner"}
-        if not media:
+        if media:  # as the tiny clips are, so that they can be split
+            row |= {"frames": 6, "rate_fps": 12.0, "duration_s": 0.5}
+        else:
             row |= {"media_size": int(rng.integers(5)) * 2**40 + i, "media_file": PRUNED if i % 31 == 0 else "x.tar"}
         if i % 9:
             vector = np.eye(8)[min(rng.integers(5), 2)] + rng.normal(0, 0.02, 8)

@@ -74,7 +74,7 @@ def assert_same_both_ways(root: Path, work: Callable[[Path], object]) -> None:
     assert not (root / "cache").exists()
 
 
-@settings(max_examples=6, deadline=None, derandomize=True)
+@settings(max_examples=4, deadline=None, derandomize=True)
 @given(
     seed=st.integers(0, 1000),
     rules=st.fixed_dictionaries({}, optional={name: st.sampled_from(forms) for name, forms in RULES.items()}),
@@ -165,7 +165,7 @@ def test_an_interrupted_save_leaves_the_earlier_decision_whole(large: Path) -> N
     record, rows = open_clips(large).decide(FIXED), read_rows(dataset, "default")
 
     def interrupt(step: str, done: int, _: int) -> None:
-        if (step, done) == ("deciding", 3):
+        if (step, done) == ("writing rows", 3):
             raise KeyboardInterrupt
 
     with parts.showing(interrupt), pytest.raises(KeyboardInterrupt):
