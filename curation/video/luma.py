@@ -43,13 +43,15 @@ class SourceLuma:
 
     def see(self, number: int, frame: VideoFrame) -> None:
         """Call it with every decoded frame."""
-        if number // self._stride not in self.spread:
-            self.spread[number // self._stride] = _luma(frame, self._info, self._size)
+        stretch = number // self._stride
+        is_first = stretch not in self.spread
+        if is_first:
+            self.spread[stretch] = _luma(frame, self._info, self._size)
         if self._room > 0:
             self.run[number] = _luma(frame, self._info, _run_size(self._size))
             self._room -= self.run[number].nbytes
             if number in self._on_grid:
-                self.detail[number] = _luma(frame, self._info, self._size)
+                self.detail[number] = self.spread[stretch] if is_first else _luma(frame, self._info, self._size)
                 self._room -= self.detail[number].nbytes
 
     def frames(self) -> NDArray[np.uint8]:
