@@ -28,7 +28,17 @@ from curation.decisions import split as _split
 from curation.decisions.by_part import ODD, ClipSet, Scores, Sorted, clip_numbers, reusable
 from curation.decisions.columns import Column, precision
 from curation.decisions.copies import was_compared
-from curation.decisions.reasons import Bound, Reason, columns_read, judged_score, keeps_of, masks, read_for, reasons
+from curation.decisions.reasons import (
+    Bound,
+    Reason,
+    columns_read,
+    judged_score,
+    keeps_of,
+    masks,
+    read_for,
+    reasons,
+    remembered,
+)
 from curation.decisions.rules import Rule, Rules, RulesError
 from curation.decisions.sampling_rules import COPIES
 from curation.decisions.score_columns import Ranked, over_blocks
@@ -247,7 +257,10 @@ class Judged:
 
 def judge(scores: Scores, bounds: Sequence[Bound]) -> Judged:
     """Apply bounds part by part."""
-    found = reasons(scores, bounds)
+    return remembered(scores, "judged", bounds, lambda: _judged(scores, reasons(scores, bounds)))
+
+
+def _judged(scores: Scores, found: list[Reason]) -> Judged:
     clips, us, total, bits = Counter[int](), Counter[int](), 0, []
     for some in scores.map(judge_part, found, step="counting", columns=columns_read(found)):
         clips.update(dict(zip(some["masks"], some["clips"], strict=True)))

@@ -1,5 +1,6 @@
 """What each score looks like, before and after a decision: quantiles, histograms, and how scores go together."""
 
+import operator
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -133,10 +134,10 @@ class _Counts(NamedTuple):
 
 
 def _counts(scores: Scores, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
-    totals = [[0] * len(_Counts._fields) for _ in axes]
+    totals: list[list[Any]] = [[0] * len(_Counts._fields) for _ in axes]
     columns = [axis.column for axis in axes]
     for counted in scores.map(_count_part, kept, axes, step="counting histograms", columns=columns):
-        totals = [[a + b for a, b in zip(*pair, strict=True)] for pair in zip(totals, counted, strict=True)]
+        totals = [list(map(operator.add, total, some)) for total, some in zip(totals, counted, strict=True)]
     return [_Counts._make(each) for each in totals]
 
 

@@ -11,7 +11,7 @@ Four kinds come last, and hold only for clips that nothing before them drops: `c
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial, reduce
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -30,6 +30,7 @@ from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.decisions.score_columns import _absent, over_blocks
 from curation.decisions.score_table import ScoreTable, high_column, listed_ids, low_column
 
+_T = TypeVar("_T")
 KEPT_BY_HAND, DROPPED_BY_HAND = "kept by hand", "dropped by hand"
 OCCASIONAL = (
     *(KEPT_BY_HAND, DROPPED_BY_HAND, PRUNED),
@@ -138,7 +139,7 @@ def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
         if bound.unscored:
             drops, low = bound.rule.on_error == "drop", low_column(score, bound.rule.frames)
             found.append(Reason(f"{name} unscored", name, True, drops, bit=len(found), column=low, test=_absent))
-    for text, name, where in _last(scores, bounds, list(found)):
+    for text, name, where in remembered(scores, "last reasons", bounds, partial(_last, scores, bounds, found[:])):
         add(text, name, "place", where)
     return found
 
@@ -175,18 +176,24 @@ def passes_and_breaks(scores: ScoreTable, rule: Rule, crop: bool) -> tuple[np.nd
     return ~broken & ~_absent(scores.column(low_column(score, rule.frames))), broken
 
 
+def remembered(scores: Scores, question: str, bounds: Sequence[Bound], answer: Callable[[], _T]) -> _T:
+    """The answer, kept for the latest bounds: a page or a report asks several questions about the same ones."""
+    if any(bound.within is not None or bound.rule.score == FOUND.name for bound in bounds):
+        return answer()  # a set of clips can change under its name
+    memo: dict[tuple[Bound, ...], _T] = scores.once(question, dict)
+    if (key := tuple(bounds)) not in memo:
+        memo.clear()
+        memo[key] = answer()
+    return memo[key]
+
+
 def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> list[tuple[str, str, ClipSet]]:
     """Text, filter and clips of the reasons that look at what `found` leaves."""
     of = {bound.rule.score: bound for bound in bounds}
     pruned = scores.once(PRUNED, lambda: clips_where(scores, _is_pruned, step="finding pruned clips"))
     if not (pruned or of.keys() & {COPIES, BALANCE, SPLIT}):
         return []
-    memo = scores.once("last reasons", dict)  # one answer: a page asks several questions about the same bounds
-    key = tuple(bounds)
     within = None if not bounds or bounds[0].within is None else ClipSet.at(scores.clips, [bounds[0].within])
-    reusable = within is None and FOUND.name not in of  # a set of clips can change under its name
-    if reusable and key in memo:
-        return list(memo[key])
     passing = _passing(scores, found)
     manual = with_ids(scores, of[BY_HAND.name].rule.keep if BY_HAND.name in of else ())
     last: list[tuple[str, str, ClipSet]] = []
@@ -210,9 +217,6 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
         for limit, where in _balance.dropped(scores, balance, drawn, manual, gone).items():
             drop(f"{BALANCE} {limit}", BALANCE, where)
     drop(PRUNED, PRUNED, gone)
-    if reusable:
-        memo.clear()
-        memo[key] = last
     return last
 
 

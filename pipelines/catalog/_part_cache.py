@@ -52,6 +52,7 @@ def sweep(storage: Storage, states: Collection[str] = ()) -> None:
     with suppress(OSError):
         spent = [name for name in storage.list(_FOLDER) if name.partition("-")[0] not in states]
         storage.each(storage.remove, [f"{_FOLDER}/{name}" for name in spent])
+        storage.remove_leftovers(_FOLDER)
 
 
 @cache

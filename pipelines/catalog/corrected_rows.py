@@ -21,12 +21,15 @@ from curation.dataset.segment import PRUNED
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import SCORED_ON
 from curation.scoring.dependencies import columns_of
+from pipelines.catalog._column_reader import read_columns
 from pipelines.catalog._corrected_speech import retimed_speech
 from pipelines.catalog.corrected_scores import read_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import CROP, FOOTAGE, Edits
+from workers import tasks
 
 JOINED = "joined"
+_FILES_PER_TASK = 64
 _OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
 """Scores that no correction makes stale: a trimmed copy is still a copy."""
 _RECTANGLES = {"picture_area": "crop", "crop_area": "clean"}
@@ -121,13 +124,20 @@ def corrected_clips(dataset: Dataset, columns: Sequence[str]) -> pa.Table:
 
 
 def _stored_rows(dataset: Dataset, schema: pa.Schema, clip_ids: Iterable[str]) -> dict[str, Row]:
-    wanted, found = pa.array(clip_ids, pa.string()), dict[str, Row]()
-    for name in dataset.part_files("clips"):
-        is_wanted = pc.is_in(dataset.clip_part(name, ["clip_id"], schema)["clip_id"], wanted)
-        if pc.any(is_wanted).as_py():
+    wanted, names = pa.array(clip_ids, pa.string()), dataset.part_files("clips")
+    groups = (names[start : start + _FILES_PER_TASK] for start in range(0, len(names), _FILES_PER_TASK))
+    found = tasks.each(_rows_in, ((dataset.storage.uri, group, schema, wanted) for group in groups))
+    return {row["clip_id"]: row for rows in found for row in rows}
+
+
+def _rows_in(root: str, names: list[str], schema: pa.Schema, wanted: pa.Array) -> list[Row]:
+    dataset, rows = Dataset(root), []
+    for name in names:
+        ids = read_columns(dataset.storage, name, pa.schema([schema.field("clip_id")]))["clip_id"]
+        if pc.any(pc.is_in(ids, wanted)).as_py():
             part = dataset.clip_part(name, schema=schema)
-            found |= {row["clip_id"]: row for row in part.filter(pc.is_in(part["clip_id"], wanted)).to_pylist()}
-    return found
+            rows += part.filter(pc.is_in(part["clip_id"], wanted)).to_pylist()
+    return rows
 
 
 def _corrected(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property, partial
 from itertools import accumulate, chain
@@ -71,7 +71,8 @@ class PartedScores:
         _part_cache.sweep(dataset.storage, set(self._states))
         self.known, self.filterable = scores_of(self._schema), filterable(self._schema)
         self.sets: Callable[[str], pa.Array] = partial(read_set, dataset, edits=edits)
-        self.joined_parts = next((each.corrections.joined_parts for each in self._files if each.corrections), [])
+        joined = (each.corrections.joined_parts for each in self._files if each.corrections)
+        self.joined_parts: Sequence[tuple[str, dict[str, Any]]] = next(joined, [])
         self.gates: list[str] = []
         self.labels: dict[str, list[str]] = {}
         self._provenance: dict[str, Provenance] = {}

@@ -19,7 +19,8 @@ from curation.dataset.segment import parquet_bytes
 from curation.decisions.columns import WITHOUT_COLUMN, filterable
 from curation.decisions.rules import RulesError
 from pipelines.catalog import corrected_scores
-from pipelines.catalog.clips import open_clips
+from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.clips import Clips
 from pipelines.catalog.corrected_rows import read_footage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import names, read_decision
@@ -138,7 +139,7 @@ class Carrier:
             rules: dict[str, Any] = json.loads(text) if text else dict(spec.decision.rules)
             return rules | {BY_HAND.name: dict(choices[name])} if name in choices else rules
 
-        clips = open_clips(self._merged)
+        clips = Clips(open_catalog(self._merged))
         for name in sorted({key.name for key in self._theirs if key.kind == _RULES} - {spec.decision.name}):
             try:
                 clips.decide(rules_of(name), name)

@@ -24,7 +24,7 @@ from pipelines.catalog import _decision_parts, parts
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, bounds_of, decision_parts, read_decision, read_rows
+from pipelines.catalog.decide import DatasetError, bounds_of, decision_parts, open_decision, read_decision, read_rows
 from pipelines.catalog.diff import diff
 from pipelines.catalog.parted_scores import PartedScores, whole_scores
 from pipelines.commands import _part_progress
@@ -32,6 +32,7 @@ from pipelines.commands.decide import decide_command
 from pipelines.job.removal.remove import remove_videos
 from pipelines.report.page import write_report
 from tests.pipelines.catalog.awkward import RULES, awkward_dataset
+from tests.pipelines.job.kill_points import before_each_change
 from tests.synthetic import exchange_scores
 
 FIXED = {"motion.coarse": {"min": 0.2}, "camera": {"not_in": ["zooming"]}}
@@ -176,6 +177,20 @@ def test_an_interrupted_save_leaves_the_earlier_decision_whole(large: Path) -> N
     assert {f"decisions/parts/{path.name}" for path in (large / "decisions/parts").iterdir()} == listed
     first, second = ({*open_clips(large, name).to_arrow(["clip_id"])[0]} for name in ("default", "other"))
     assert diff(dataset, "default", "other")["only_first"] == len(first - second) > 0
+
+
+def test_at_every_moment_of_a_save_there_is_the_old_decision_or_the_new(large: Path) -> None:
+    dataset, seen = Dataset(large), set()
+    old = open_clips(large).decide(FIXED)
+
+    def look() -> None:
+        with open_decision(dataset, "default") as (record, rows):
+            kept = sum(batch["keep"].true_count for batch in rows.iter_batches(columns=["keep"]))
+        seen.add((record["digest"], kept))
+
+    with before_each_change(look):
+        new = open_clips(large).decide({"motion.coarse": {"min": 0.5}})
+    assert seen == {(record["digest"], record["clips"]["kept"]) for record in (old, new)}
 
 
 def test_files_that_change_during_a_decision_are_refused(large: Path) -> None:

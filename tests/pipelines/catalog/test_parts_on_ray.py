@@ -1,0 +1,30 @@
+"""Decisions and statistics as tasks of a real Ray."""
+
+import shutil
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from pipelines.catalog.clips import open_clips
+from pipelines.catalog.parts import ClipPart
+from pipelines.report.page import write_report
+from tests.pipelines.catalog.awkward import RULES, awkward_dataset
+from tests.pipelines.catalog.test_parted_scores import in_parts, saved
+from workers.tasks import using
+
+pytestmark = [pytest.mark.xdist_group("ray"), pytest.mark.usefixtures("ray_cluster")]
+
+
+def test_ray_tasks_give_what_one_piece_gives_and_the_driver_reads_no_score(tmp_path: Path) -> None:
+    whole, rules = tmp_path / "whole", {name: forms[-1] for name, forms in RULES.items()}
+    ids = awkward_dataset(whole, 5, media=True)
+    open_clips(whole).crop_clip(ids[0], (0.0, 0.0, 0.5, 1.0))
+    parted = shutil.copytree(whole, tmp_path / "parted")
+    open_clips(whole).decide(rules)
+    expected = saved(whole)
+    with in_parts(), using(lambda: 2), patch.object(ClipPart, "read", autospec=True, side_effect=ClipPart.read) as read:
+        open_clips(parted).decide(rules)
+        assert not any("motion_coarse" in call.args[1] for call in read.call_args_list)
+        assert saved(parted) == expected
+        assert "data:image/jpeg" in Path(write_report(str(parted), "default")).read_text()
