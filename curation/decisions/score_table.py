@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+import uuid
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -104,7 +105,8 @@ def connect(*, memory_limit: str = "500MB", threads: int | None = None) -> duckd
         config={"autoinstall_known_extensions": "false", "autoload_known_extensions": "false"},
     )
     con.execute(f"SET memory_limit = {text(memory_limit)}")
-    con.execute(f"SET temp_directory = {text(os.path.join(tempfile.gettempdir(), f'clipmill-{os.getpid()}'))}")
+    spilled = os.path.join(tempfile.gettempdir(), f"clipmill-{uuid.uuid4().hex}")  # all use the same file names in it
+    con.execute(f"SET temp_directory = {text(spilled)}")
     con.execute("SET preserve_insertion_order = true")
     if threads is not None:
         con.execute(f"SET threads = {int(threads)}")

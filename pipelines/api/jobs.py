@@ -23,7 +23,7 @@ from pipelines.job.spec.adding import adding_to
 from pipelines.job.spec.changes import apply, resolve
 from pipelines.job.spec.presets import with_own_preset, with_preset
 from pipelines.job.status.failed_scores import failed_everywhere, failed_scores
-from pipelines.job.status.progress import Display, total_failure
+from pipelines.job.status.progress import Display, source_totals, total_failure
 
 Place = str | os.PathLike[str]
 AnyScorer = Scorer | type[Scorer] | str
@@ -152,7 +152,7 @@ def _named(scorers: Sequence[AnyScorer]) -> tuple[list[str], dict[str, Any]]:
 def _run(job: Callable[..., Dataset], spec: Spec, address: str | None, progress: bool) -> Clips:
     with Display() if progress else nullcontext(lambda _: None) as show:
         dataset = job(spec, address, show)
-    if reasons := total_failure(dataset.sources()):
+    if reasons := total_failure(source_totals(dataset)):
         raise JobFailed(f"no video could be used ({reasons}); see {dataset}/sources")
     failed = failed_scores(dataset)
     if problem := failed_everywhere(failed):

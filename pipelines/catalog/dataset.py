@@ -10,7 +10,7 @@ While a job runs, `sources/` grows by small files (`part-live-*.parquet`), `clip
 """
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +29,7 @@ COMPACTION = "clips/.compaction.json"
 NEXT = ".next-"
 """The plan of a compaction, and the prefix of its new files until it is done: see `pipelines.job.store.commit`."""
 NEW_FILES = {"clips": "rename", "sources": "sources"}
-"""By folder, the key of the plan that lists its new files. Only a merge replaces both folders at once."""
+"""By folder, the key of the plan that lists its new files."""
 SCORED = ".scored-"
 """Scores that `clipmill score` has measured and that are not yet among the clips' rows: see `pipelines.job.score`."""
 
@@ -44,9 +44,16 @@ class Dataset:
     def __str__(self) -> str:
         return self.storage.root
 
-    def sources(self) -> pa.Table:
-        """One row per source (`schema.SOURCES`), sorted by uri. Of two rows for a uri the one written last counts."""
-        table = pa.concat_tables([SOURCES.empty_table(), *self.source_parts(SOURCES.names)])
+    def sources(self, uris: Collection[str] | None = None) -> pa.Table:
+        """One row per source (`schema.SOURCES`), sorted by uri. Of two rows for a uri the one written last counts.
+
+        `uris`: only those of these sources, so that memory does not grow with the dataset.
+        """
+        tables = self.source_parts(SOURCES.names)
+        if uris is not None:
+            wanted = pc.field("source_uri").isin(pa.array(uris, pa.string()))
+            tables = (table.filter(wanted) for table in tables)
+        table = pa.concat_tables([SOURCES.empty_table(), *tables])
         written = pa.array(range(table.num_rows), pa.int64())
         order = [("source_uri", "ascending"), ("written", "ascending")]
         table = table.append_column("written", written).sort_by(order).drop_columns("written")
@@ -57,8 +64,15 @@ class Dataset:
     def source_parts(self, columns: list[str]) -> Iterator[pa.Table]:
         """These columns of the files of `sources/`, one after the other as they were written: where there are two rows
         for a uri, the later one counts. Columns that an older file lacks are empty."""
-        for name in sorted(self.part_files("sources"), key=lambda name: (name.startswith("part-live-"), name)):
-            yield self._read(f"sources/{name}", SOURCES, columns)
+        return (self.source_part(name, columns) for name in self.source_files())
+
+    def source_files(self) -> list[str]:
+        """Names of the files of `sources/`, in the order in which they were written."""
+        return sorted(self.part_files("sources"), key=lambda name: (name.startswith("part-live-"), name))
+
+    def source_part(self, name: str, columns: list[str]) -> pa.Table:
+        """These columns of one of them."""
+        return self._read(f"sources/{name}", SOURCES, columns)
 
     def clip_schema(self) -> pa.Schema:
         """`schema.CLIPS` and the extra columns of any file of `clips/`: users' scores and joined columns. Where files

@@ -1,19 +1,13 @@
 """`clipmill merge`: join partitions or unrelated datasets."""
 
 import shlex
-import signal
-import sys
 
 import click
 
 from pipelines.catalog.decide import read_decision
 from pipelines.catalog.formatting import clip_count, clock, count
-from pipelines.commands.curate import _interrupt, refuse
-from pipelines.commands.main import again
-from pipelines.job.errors import JobFailed, Refused
-from pipelines.job.execution.cluster import NO_RAY, ClusterError
+from pipelines.commands.curate import running
 from pipelines.job.merging.merge import Merged, Options, merge
-from pipelines.job.status.progress import Display
 
 
 @click.command("merge", context_settings={"help_option_names": ["-h", "--help"]})
@@ -33,18 +27,8 @@ def command(parts: tuple[str, ...], output: str, address: str | None, **options:
 
     Run it again after a part has changed, or to add parts. A merge that was stopped is resumed by the same command.
     """
-    signal.signal(signal.SIGTERM, _interrupt)
-    try:
-        with Display() as show:
-            merged = merge(parts, output, Options(**options), address, show)
-    except Refused as error:
-        refuse(str(error))
-    except ClusterError as error:
-        click.echo(f"clipmill: {error}", err=True)
-        sys.exit(NO_RAY)
-    except JobFailed as error:
-        click.echo(f"clipmill: {error}. Continue with: {again()}", err=True)
-        sys.exit(1)
+    with running() as show:
+        merged = merge(parts, output, Options(**options), address, show)
     click.echo("\n".join(_summary(merged)))
 
 

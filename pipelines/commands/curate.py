@@ -4,7 +4,8 @@ import json
 import shlex
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from types import FrameType
@@ -25,6 +26,7 @@ from pipelines.job.spec.presets import with_own_preset, with_preset
 
 if TYPE_CHECKING:
     from pipelines.catalog.dataset import Dataset
+    from pipelines.job.status.progress import Display
 
 
 _scorer_option = click.option(
@@ -163,38 +165,27 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     """
     from pipelines.catalog.decide import read_decision
     from pipelines.catalog.preview import clean_preview
-    from pipelines.job.curate import JobFailed, curate
-    from pipelines.job.execution.cluster import NO_RAY, ClusterError
-    from pipelines.job.preflight import Refused
+    from pipelines.job.curate import curate
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
     from pipelines.job.status.losses import dropped_lines, no_clip_lines
-    from pipelines.job.status.progress import Display, retry_advice, summary, total_failure
+    from pipelines.job.status.progress import retry_advice, source_totals, summary, total_failure
 
     work = work or (partial(curate, add=True) if add else curate)
     log_if_asked()
-    signal.signal(signal.SIGTERM, _interrupt)
     for note in spec.notes():
         click.echo(f"clipmill: {note}", err=True)
-    try:
-        with Display() as show:
-            dataset = work(spec, address, show)
-    except Refused as error:
-        refuse(str(error))
-    except ClusterError as error:
-        click.echo(f"clipmill: {error}", err=True)
-        sys.exit(NO_RAY)
-    except JobFailed as error:
-        click.echo(f"clipmill: {error}; {KEPT}. Continue with: {again()}", err=True)
-        sys.exit(1)
+    with running(kept=f"; {KEPT}") as show:
+        dataset = work(spec, address, show)
     console = Console(highlight=False)
     decided = read_decision(dataset, spec.decision.name)
     kept = (spec.decision.name, decided["clips"]["kept"], decided["seconds"]["kept"])
-    sources = dataset.sources()
+    candidates = decided["clips"]["candidates"], decided["seconds"]["candidates"]
+    sources = source_totals(dataset)
     failed = failed_scores(dataset)
-    for table in summary(sources, kept) + [failed_table(failed)] * bool(failed):
+    for table in summary(sources, kept, candidates) + [failed_table(failed)] * bool(failed):
         console.print(table)
         console.print()
-    for lines in filter(None, (no_clip_lines(sources), dropped_lines(dataset, spec.decision.name))):
+    for lines in filter(None, (no_clip_lines(dataset), dropped_lines(dataset, spec.decision.name))):
         click.echo("\n".join(lines) + "\n")
     if not decided["rules"] and (preview := clean_preview(dataset)):
         click.echo("\n".join(preview) + "\n")
@@ -212,6 +203,30 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     if problem := failed_everywhere(failed):
         retry = shlex.join(["clipmill", "score", spec.output, *(f"--scorer={each}" for each in spec.scorers)])
         click.echo(f"clipmill: {problem}; {KEPT}. Fix the cause, then run: {retry}", err=True)
+        sys.exit(1)
+
+
+@contextmanager
+def running(kept: str = "") -> "Iterator[Display]":
+    """Show the progress of the block's job, and turn its errors into one line and an exit code.
+
+    `kept`: what follows the message of a job that failed.
+    """
+    from pipelines.job.errors import JobFailed, Refused
+    from pipelines.job.execution.cluster import NO_RAY, ClusterError
+    from pipelines.job.status.progress import Display
+
+    signal.signal(signal.SIGTERM, _interrupt)
+    try:
+        with Display() as show:
+            yield show
+    except Refused as error:
+        refuse(str(error))
+    except ClusterError as error:
+        click.echo(f"clipmill: {error}", err=True)
+        sys.exit(NO_RAY)
+    except JobFailed as error:
+        click.echo(f"clipmill: {error}{kept}. Continue with: {again()}", err=True)
         sys.exit(1)
 
 

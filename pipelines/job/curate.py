@@ -44,6 +44,7 @@ from pipelines.job.store.commit import Committer, compact, duplicate_row, finish
 from pipelines.job.store.duplicates import near_duplicates_of
 from workers.wire import Kind
 
+_FEW_FILES = 10_000
 _LATE_COPIES = "some copies were recognised only after their download; this run does not use their captions and columns"
 
 Show = Callable[[Progress], None]
@@ -164,6 +165,8 @@ def _compact(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> No
             show(progress)
 
     tell("compacting")
+    if len(dataset.part_files("clips")) > _FEW_FILES:  # deduplication opens every file several times
+        compact(dataset)
     complete = near_duplicates_of(spec, dataset, show=tell)
     tell("compacting")
     compact(dataset, complete)

@@ -24,8 +24,8 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.duplicates.fingerprint import SIZE
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.store.commit import ROWS_PER_FILE
-from pipelines.job.store.duplicates import _COLUMNS, _find
+from pipelines.job.store.commit import ROWS_PER_FILE, compact
+from pipelines.job.store.duplicates import _find
 
 DIMENSIONS, THRESHOLD, PER_SOURCE = 512, 0.93, 10
 SPECTRUM = (np.arange(1, DIMENSIONS + 1) ** -0.35).astype(np.float32)
@@ -73,6 +73,7 @@ def write(dataset: Dataset, vectors: np.ndarray, rows: range, first_part: int) -
         random, mean = np.random.default_rng(part), vectors[some.start : some.stop].astype(np.float32)
         step = 0.2 * np.roll(mean, 1, axis=0)
         columns = {"clip_id": clip_ids(some), "source_id": [f"{row // PER_SOURCE:032x}" for row in some]}
+        columns |= {"start_pts": list(some), "media_file": ["pruned"] * len(some)}
         columns |= {"duration_s": random.uniform(2, 20, len(some)), "embedding_model": ["clip_vit_b32"] * len(some)}
         columns |= {
             "embedding": lists(np.hstack([each.astype(np.float16) for each in (mean - step, mean, mean + step)]))
@@ -81,19 +82,21 @@ def write(dataset: Dataset, vectors: np.ndarray, rows: range, first_part: int) -
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(parquet_bytes(pa.table(columns | {"fingerprint_model": ["fingerprint@1"] * len(some)})))
     ids = [f"{source:032x}" for source in range(rows.stop // PER_SOURCE)]
-    sources = pa.table({"source_id": ids, "source_uri": ids, "status": ["ok"] * len(ids)})
+    clips = np.full(len(ids), PER_SOURCE, np.int32)
+    sources = pa.table({"source_id": ids, "source_uri": ids, "status": ["ok"] * len(ids), "clips": clips})
     dataset.storage.write("sources/part-00000.parquet", parquet_bytes(conformed(sources, SOURCES)))
 
 
 def search(dataset: Dataset, work: Path) -> None:
     began, wall, steps = time.process_time(), time.monotonic(), {}
-    found = _find(dataset, True, lambda step, *_: steps.update({step: time.process_time() - began}))
+    complete = _find(dataset, True, lambda step, *_: steps.update({step: time.process_time() - began}))
     peak = int(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0]) / 2**20
-    print(
-        f"{len(found)} clips: {time.process_time() - began:.0f} s of CPU time, {time.monotonic() - wall:.0f} s", end=""
-    )
+    print(f"{time.process_time() - began:.0f} s of CPU time, {time.monotonic() - wall:.0f} s", end="")
     print(f" by the clock, peak {peak:.2f} GiB; done after", {step: round(at) for step, at in steps.items()})
-    pq.write_table(found, work / "found.parquet")
+    compact(dataset, complete)
+    found = dataset.clips(["clip_id", "nearest_clip", "duration_s"])
+    found = found.append_column("length", pc.round(found["duration_s"], 1))
+    pq.write_table(found.sort_by([("length", "descending"), ("clip_id", "ascending")]), work / "found.parquet")
 
 
 def check(work: Path, first_new: int = 0) -> None:
@@ -115,13 +118,7 @@ def check(work: Path, first_new: int = 0) -> None:
 
 
 def grow(dataset: Dataset, work: Path, clips: int) -> None:
-    found, parts = pq.read_table(work / "found.parquet"), dataset.part_files("clips")
-    for name in parts:
-        table = dataset.read_table(f"clips/{name}")
-        places = pc.index_in(table["clip_id"], found["clip_id"])
-        for column in _COLUMNS:
-            table = table.append_column(column, found[column].take(places))
-        dataset.storage.write(f"clips/{name}", parquet_bytes(table))
+    parts = dataset.part_files("clips")
     write(dataset, np.load(work / "vectors.npy", mmap_mode="r"), range(clips, clips * 101 // 100), len(parts))
     search(dataset, work)
     check(work, clips)

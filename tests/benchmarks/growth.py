@@ -29,7 +29,7 @@ from pipelines.job.curate import finish
 from pipelines.job.preflight import open_output
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store import commit, small_sources
+from pipelines.job.store import _clip_files, small_sources
 from pipelines.job.store.commit import Committer, compact
 from pipelines.job.store.duplicates import near_duplicates_of
 from tests.curation.clips.deliveries import cropped
@@ -83,7 +83,7 @@ def after_scoring(spec: Spec, dataset: Dataset) -> Counter[str]:
 
     with (
         patch.object(small_sources, "_pack", as_task(small_sources._pack)),
-        patch.object(commit, "_read_together", as_task(commit._read_together)),
+        patch.object(_clip_files, "_read_together", as_task(_clip_files._read_together)),
         patch("pipelines.catalog.dataset._schema_of", as_task(_schema_of)),
         patch.object(export, "write_shard", as_task(export.write_shard)),
     ):

@@ -1,11 +1,15 @@
-"""How long a job of ten million inputs takes to start and to carry on, and in how much memory.
+"""What many inputs cost the driver: to start, to resume, and as the top coordinator.
 
     python -m tests.benchmarks.many_sources --sources 10000000
+    python -m tests.benchmarks.many_sources --sources 300000 --coordinators 2
 
 For a CSV and a Parquet list: `prepare` (the list is read), the survey (what is done is left out) and the committer, for
 a new job and for one of which nine tenths are done, then all rounds are handed out. Nothing is decoded: the sources
-need not exist. Each case runs in a process of its own; seconds are the processor's, and the peak of its memory includes
+need not exist. Each case runs in a process of its own; seconds are CPU time, and the peak of its memory includes
 Python and its libraries.
+
+With --coordinators: a job on a real Ray, from reading the list to the last commit, beside a tenth of its size. The
+coordinators are real, but answer for their workers at once, so that two cores give thousands of sources a second.
 """
 
 import argparse
@@ -15,15 +19,22 @@ import time
 from collections.abc import Iterator
 from multiprocessing.queues import SimpleQueue
 from pathlib import Path
+from unittest.mock import patch
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.schema import SOURCES
-from pipelines.job.curate import prepare
+from pipelines.job._inputs import pending_work
+from pipelines.job.curate import _curate_sources, prepare
+from pipelines.job.execution.cluster import cluster
+from pipelines.job.execution.workplace import Workplace
+from pipelines.job.sources import inputs
 from pipelines.job.sources.survey import survey
 from pipelines.job.spec import parse_spec
+from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import ROWS_PER_FILE, Committer
+from tests.benchmarks.instant import Instant
 
 
 def uris(number: int) -> Iterator[list[str]]:
@@ -81,10 +92,40 @@ def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:
     answers.put(f"{found.pending} of {found.sources} pending: starts after {started:.1f} s ({parts}), {peak:.0f} MiB")
 
 
+def coordinate(folder: Path, sources: int, coordinators: int) -> None:
+    """Print the CPU time of this process, all of its threads, for each source."""
+    path = write_lists(folder, sources)["parquet"]
+    spec = parse_spec(
+        {"input": {"uris": [str(path)]}, "output": f"{folder}/out", "scores": {"text": "off"}}, "benchmark"
+    )
+    began, wall = time.process_time(), time.monotonic()
+    with patch.object(inputs, "LONG_LIST", 0):  # or a short list's files would be asked for their sizes
+        dataset, named = prepare(spec)
+    work = pending_work(spec, named, dataset, lambda _: None)
+    listing, progress = time.process_time() - began, Progress(sources=sources, later=sources)
+    with (
+        patch.object(Workplace, "shares", lambda *_: [Instant] * coordinators),
+        told(dataset.storage, lambda ended: describe(progress, ended)),
+        Workplace(spec, None, dataset, progress) as place,
+    ):
+        _curate_sources(spec, dataset, work, place, progress, lambda _: None)
+    spent, wall = time.process_time() - began, time.monotonic() - wall
+    assert progress.sources_done == len(dataset.committed_ids()) == sources
+    each, listed = (1000 * seconds / sources for seconds in (spent, listing))
+    print(f"{sources} sources in {wall:.0f} s: {each:.4f} ms each, of that {listed:.4f} for listing and survey")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--sources", type=int, default=10_000_000)
+    parser.add_argument("--coordinators", type=int)
     options = parser.parse_args()
+    if options.coordinators:
+        with cluster("local"):
+            for sources in (options.sources // 10, options.sources):
+                with tempfile.TemporaryDirectory(prefix="clipmill-") as name:
+                    coordinate(Path(name), sources, options.coordinators)
+        return
     context = multiprocessing.get_context("spawn")
     with tempfile.TemporaryDirectory(prefix="clipmill-") as name:
         lists = write_lists(Path(name), options.sources)

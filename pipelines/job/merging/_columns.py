@@ -19,6 +19,7 @@ from pipelines.job.merging._members import Member, reading
 from pipelines.job.sources.columns import widest
 
 _NEAR = "near_duplicate"
+NEAR_COLUMNS = (*written_columns([_NEAR]), "duplicate_of")
 _LOCATION = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
 _KINDS = {arrow: kind for kind, arrow in TYPES.items()}
 
@@ -88,8 +89,7 @@ class Combiner:
 
     def combined(self, clips: pa.Table, members: pa.ChunkedArray, copies: pa.Table, earlier: pa.Table) -> pa.Table:
         """The chosen rows, with what only `copies` in other parts have, and what the `earlier` merged dataset got."""
-        near = [*written_columns([_NEAR]), "duplicate_of"]
-        for name in near:  # a part knows only of its own clips
+        for name in NEAR_COLUMNS:  # a part knows only of its own clips
             clips = replaced(clips, name, pa.nulls(len(clips), clips.field(name).type))
         if len(copies):
             copies = _aligned(copies, clips)
@@ -102,7 +102,7 @@ class Combiner:
                 clips = _taken(clips, earlier, self._fields(column), self._stays(column, clips, members, earlier))
             clips = self._with_gaps_filled(clips, earlier)
             clips = _taken(clips, earlier, ["gate"], ~_valid(clips, "gate"))
-            clips = _taken(clips, earlier, near, _valid(earlier, "clip_id"))
+            clips = _taken(clips, earlier, NEAR_COLUMNS, _valid(earlier, "clip_id"))
             is_own = _true(pc.invert(pc.match_substring(earlier["media_file"], "/")))
             clips = _taken(clips, earlier, _LOCATION, is_own & self.copied)
         return clips

@@ -6,16 +6,20 @@ DuckDB compares the rows, and goes to the temporary folder where its memory ends
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import chain
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.schema import SOURCES
+from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import connect
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.job.merging._members import Member, reading
 from pipelines.job.sources.removed import Removed, is_removed
 from pipelines.job.store import commit
+from pipelines.job.store.files import names_after
+from workers.tasks import each
 
 _ID_DIGITS = 8  # of the id that tells two videos with one name apart
 
@@ -34,8 +38,14 @@ _CHOSEN = f"""
     )
     SELECT source_id, member, clips, is_unchanged, source_uri AS found_uri,
         if(row_number() OVER (PARTITION BY source_uri ORDER BY had_name DESC, member) = 1, source_uri, suffixed) AS uri,
+        had_name
+    FROM candidates
+"""
+
+_BUCKETS = """
+    CREATE OR REPLACE TABLE buckets AS SELECT source_id, uri, member, is_unchanged, clips,
         (sum(coalesce(clips, 0)) OVER (ORDER BY source_id) - coalesce(clips, 0))::BIGINT // $rows AS bucket
-    FROM candidates ORDER BY source_id
+    FROM chosen WHERE NOT ($only_new AND is_unchanged) ORDER BY source_id
 """
 
 _ROWS = """
@@ -54,12 +64,11 @@ _ROWS = """
 
 
 class MergedSources:
-    """The videos, in buckets: ranges of `source_id` with about one file of clips each.
+    """The videos of all members, each once.
 
     Attributes:
         removed: by the number of a member, how many videos it still has that are listed as removed.
         clips: by the number of a member, how many clips its sources should have.
-        starts: the first `source_id` of every bucket but the first.
     """
 
     def __init__(self, members: Sequence[Member], merged: Dataset, removed: Sequence[Removed]) -> None:
@@ -77,26 +86,40 @@ class MergedSources:
                 con.from_arrow(table.append_column("member", numbers)).insert_into("found")
         for table in merged.source_parts(["source_id", "source_uri", "input_hash", "status"]):
             con.from_arrow(table.filter(pc.field("status") == "ok").drop_columns("status")).insert_into("earlier")
-        con.execute(_CHOSEN, {"rows": commit.ROWS_PER_FILE})
-        firsts = con.execute("SELECT min(source_id) FROM chosen GROUP BY bucket ORDER BY bucket").fetchall()
-        self.starts: list[str] = [first for (first,) in firsts[1:]]
+        con.execute(_CHOSEN)
+
+    def keeps_all(self) -> bool:
+        """Whether every video of the merged dataset stays in it, with its name and description."""
+        kept = "SELECT count(*) FROM chosen WHERE is_unchanged AND had_name AND uri = found_uri"
+        ((same,),) = self._con.execute(f"SELECT ({kept}) = count(*) FROM earlier").fetchall()
+        return bool(same)
+
+    def divide(self, only_new: bool) -> tuple[list[str], int]:
+        """Put the videos into buckets: ranges of `source_id` with about one file of clips each.
+
+        Returns the first `source_id` of every bucket but the first, and the number of clips in all.
+        """
+        self._con.execute(_BUCKETS, {"rows": commit.ROWS_PER_FILE, "only_new": only_new})
+        sql = "SELECT min(source_id), coalesce(sum(clips), 0) FROM buckets GROUP BY bucket ORDER BY bucket"
+        buckets = self._con.execute(sql).fetchall()
+        return [first for first, _ in buckets[1:]], sum(clips for _, clips in buckets)
 
     def buckets(self) -> Iterator[pa.Table]:
         """Of each, its videos: `source_id`, `uri`, the `member` that gives their clips, and `is_unchanged` for those
         that the merged dataset has already. Without any video there is one that is empty."""
-        numbers = self._con.execute("SELECT DISTINCT bucket FROM chosen ORDER BY bucket").fetchall()
+        numbers = self._con.execute("SELECT DISTINCT bucket FROM buckets ORDER BY bucket").fetchall()
         for (number,) in numbers or [(0,)]:
-            sql = f"SELECT source_id, uri, member, is_unchanged FROM chosen WHERE bucket = {number}"
+            sql = f"SELECT source_id, uri, member, is_unchanged FROM buckets WHERE bucket = {number}"
             yield self._con.sql(sql).to_arrow_table()
 
-    def tables(self) -> Iterator[pa.Table]:
-        """The rows of `sources/`, sorted by uri; at least one table."""
-        is_empty = True
-        for batch in self._con.sql(_ROWS).to_arrow_reader(commit.ROWS_PER_FILE):
-            is_empty = False
-            yield _with_duplicates(pa.table(batch))
-        if is_empty:
-            yield SOURCES.empty_table()
+    def stage(self, merged: Dataset) -> list[str]:
+        """Write the rows of `sources/`, sorted by uri, with the prefix `NEXT`. Returns the names; at least one."""
+        rows = self._con.sql(_ROWS).to_arrow_reader(commit.ROWS_PER_FILE)
+        tables = chain([next(rows, None) or rows.schema.empty_table()], rows)
+        calls = (
+            (merged.storage.uri, name, pa.table(table)) for table, name in zip(tables, names_after([]), strict=False)
+        )
+        return list(each(_write, calls))
 
     def totals(self) -> tuple[int, int, int]:
         """The numbers of different videos, of their clips, and of further copies of these videos in other parts."""
@@ -117,6 +140,11 @@ class MergedSources:
 def _tables(member: Member) -> Iterator[pa.Table]:
     with reading(member):
         yield from member.dataset.source_parts(SOURCES.names)
+
+
+def _write(root: str, name: str, table: pa.Table) -> str:
+    Dataset(root).storage.write(f"sources/{NEXT}{name}", parquet_bytes(_with_duplicates(table)))
+    return name
 
 
 def _with_duplicates(table: pa.Table) -> pa.Table:

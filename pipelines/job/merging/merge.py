@@ -16,18 +16,18 @@ import pyarrow as pa
 
 from curation.dataset.entries import CAPTION
 from curation.dataset.parts import NAME, Parts, read_parts, write_parts
-from curation.dataset.segment import parquet_bytes
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
-from pipelines.catalog.dataset import NEXT, Dataset
+from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.snapshot import table_files
 from pipelines.job._second_pass import deferred
 from pipelines.job.curate import Show, finish, written
 from pipelines.job.errors import Refused
 from pipelines.job.execution.workplace import Workplace
+from pipelines.job.merging import _additions
 from pipelines.job.merging._clips import StagedClips, stage_clips
 from pipelines.job.merging._copy import with_own_media
 from pipelines.job.merging._manual import Carrier
@@ -227,7 +227,8 @@ def _write_tables(run: _Run, sources: MergedSources, spec: Spec) -> Parts:
     copied = run.before.copied or run.options.copy
     try:
         staged = stage_clips(members, dataset, sources, copied, run.count)
-        for member, rows, expected in zip(members, staged.rows, sources.clips, strict=True):
+        for member, files, expected in zip(members, staged.files, sources.clips, strict=True):
+            rows = sum(file.rows for file in files.values())
             if table_files(member.dataset) != member.files:
                 raise Refused(f"{member} changed while it was being read; merge again when it has finished")
             if rows < expected:
@@ -236,16 +237,15 @@ def _write_tables(run: _Run, sources: MergedSources, spec: Spec) -> Parts:
     except Refused:
         finish_compaction(dataset)  # deletes what is staged
         raise
-    storage.each(storage.remove, [f"sources/{name}" for name in storage.list("sources") if name.startswith(NEXT)])
-    source_files = []
-    for number, table in enumerate(sources.tables()):
-        source_files.append(f"part-{number:05d}.parquet")
-        storage.write(f"sources/{NEXT}{source_files[-1]}", parquet_bytes(table))
+    source_files = sources.stage(dataset)
     both = {part.key: part for part in (*run.before.parts, *(member.part for member in members))}
     write_parts(storage, Parts(tuple(both.values()), copied))  # the old rows and the new ones find their media
     storage.write("job.yaml", spec.as_yaml().encode())
+    storage.remove(_additions.NAME)
     replace_tables(dataset, staged.names, source_files)
-    parts = tuple(replace(member.part, models=models) for member, models in zip(members, staged.models, strict=True))
+    _additions.remember(dataset, members, staged.files)
+    models = (_additions.models_of(list(files.values())) for files in staged.files)
+    parts = tuple(replace(member.part, models=its) for member, its in zip(members, models, strict=True))
     write_parts(storage, Parts(parts, copied))
     return Parts(parts, copied)
 
@@ -282,15 +282,15 @@ def _compact(run: _Run, spec: Spec, copy: bool) -> None:
     duplicates = near_duplicates_of(spec, run.dataset, show=run.count)
     done = 0
 
-    def complete(clips: pa.Table) -> pa.Table:
+    def copied(clips: pa.Table) -> pa.Table:
         nonlocal done
 
         def show(fraction: float) -> None:
             run.count("copying media", done + int(fraction * len(clips)), max(run.progress.clips, done + len(clips)))
 
-        clips = with_own_media(run.dataset, duplicates(clips), show) if copy else duplicates(clips)
+        clips = with_own_media(run.dataset, duplicates(clips), show)
         done += len(clips)
         return clips
 
     run.step("compacting")
-    compact(run.dataset, complete)
+    compact(run.dataset, copied if copy else duplicates)

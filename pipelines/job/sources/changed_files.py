@@ -42,7 +42,7 @@ def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Calla
     touched, changed, finished = work.touched(), set(work.resized()), work.finished_downloads()
     if not (touched or changed or finished):
         return Changes([], [])
-    sources = dataset.sources()
+    sources = dataset.sources([*touched, *changed])
     rows, done = [], 0
     for some in in_threads(_compare, _batches(sources, touched, fps), _THREADS):
         rows += [row for row, is_same in some if is_same]

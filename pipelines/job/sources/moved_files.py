@@ -6,9 +6,6 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from typing import Any
 
-import pyarrow as pa
-import pyarrow.compute as pc
-
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archives
 from curation.fetch.identity import source_id
@@ -42,9 +39,8 @@ def moved_files(
     ]
     if not gone:
         return {}
-    every = dataset.sources()
-    sources = every.filter(pc.is_in(every["source_uri"], pa.array(gone, pa.string())))
-    originals = every.filter(pc.is_in(every["source_uri"], pc.drop_null(sources["duplicate_of"]).combine_chunks()))
+    sources = dataset.sources(gone)
+    originals = dataset.sources(sources["duplicate_of"].drop_null().to_pylist())
     content = {row["source_uri"]: row for row in originals.to_pylist()}
     old: dict[_Key, list[str]] = defaultdict(list)
     for row in sorted(sources.to_pylist(), key=lambda row: row["status"] == "duplicate"):

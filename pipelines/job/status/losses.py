@@ -2,9 +2,9 @@
 
 import shlex
 
-import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.schema import SOURCES
 from curation.decisions.decide import judge
 from curation.fetch.member import file_name
 from pipelines.catalog.cache import open_catalog
@@ -33,14 +33,18 @@ def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
     ]
 
 
-def no_clip_lines(sources: pa.Table) -> list[str]:
-    """The videos that gave no clip, each with its reason; the first few where there are many."""
-    empty = sources.filter(pc.equal(sources["clips"].fill_null(0), 0))
-    if not len(empty):
+def no_clip_lines(dataset: Dataset) -> list[str]:
+    """The videos of a finished dataset that gave no clip, each with its reason; the first few where there are many."""
+    number, named = 0, []
+    for name in dataset.source_files():
+        is_empty = pc.equal(dataset.source_part(name, ["clips"])["clips"].fill_null(0), 0)
+        number += (more := pc.sum(is_empty).as_py() or 0)
+        if more and len(named) < _NAMED_VIDEOS:
+            named += dataset.source_part(name, SOURCES.names).filter(is_empty)[: _NAMED_VIDEOS - len(named)].to_pylist()
+    if not number:
         return []
-    lines = [f"{count(len(empty))} {'video' if len(empty) == 1 else 'videos'} gave no clip:"]
-    for row in empty.slice(0, _NAMED_VIDEOS).to_pylist():
-        lines.append(f"  {file_name(row['source_uri'])}: {no_clip_words(row)}")
-    if len(empty) > _NAMED_VIDEOS:
-        lines.append(f"  and {count(len(empty) - _NAMED_VIDEOS)} more; the dashboard's Errors page lists them")
+    lines = [f"{count(number)} {'video' if number == 1 else 'videos'} gave no clip:"]
+    lines += [f"  {file_name(row['source_uri'])}: {no_clip_words(row)}" for row in named]
+    if number > _NAMED_VIDEOS:
+        lines.append(f"  and {count(number - _NAMED_VIDEOS)} more; the dashboard's Errors page lists them")
     return lines

@@ -1,8 +1,10 @@
 """What a person sees of a job: a live line while it runs, plain lines where nobody watches, a table at the end."""
 
+import math
 import os
 import sys
 import time
+from itertools import chain
 from types import TracebackType
 from typing import Any, Self, TextIO
 
@@ -13,11 +15,14 @@ from rich.live import Live
 from rich.progress_bar import ProgressBar
 from rich.table import Table
 
+from curation.dataset.schema import SOURCES
+from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.formatting import value
 from pipelines.job.status.live import Progress
 from pipelines.job.store.commit import TIMINGS
 
 _PLAIN_EVERY_S = 15.0
+_SHOWN_S = 0.05  # a smaller difference does not show in the summary
 
 
 def duration(seconds: float) -> str:
@@ -110,6 +115,15 @@ def _stderr() -> TextIO:
         return sys.stderr
 
 
+def source_totals(dataset: Dataset) -> pa.Table:
+    """What the functions below need of a finished dataset's sources, as a few rows of sums that stand for `videos`."""
+    summed = ["duration_s", "kept_s", "clips", *_LOSSES, *TIMINGS, "caption_tokens_in", "caption_tokens_out"]
+    columns, sums = ["status", "reason", *summed], [*((name, "sum") for name in summed), ([], "count_all")]
+    tables = chain([SOURCES.empty_table()], dataset.source_parts(columns))
+    totals = pa.concat_tables(table.group_by(["status", "reason"]).aggregate(sums) for table in tables)
+    return totals.rename_columns({f"{name}_sum": name for name in summed} | {"count_all": "videos"})
+
+
 def total_failure(sources: pa.Table) -> str | None:
     """The reasons, with their numbers, where every source of a dataset failed."""
     outcomes = _outcomes(sources)
@@ -138,12 +152,17 @@ _LOSSES = {
 }
 
 
-def summary(sources: pa.Table, kept_by_decision: tuple[str, int, float] | None = None) -> list[Table]:
+def summary(
+    sources: pa.Table,
+    kept_by_decision: tuple[str, int, float] | None = None,
+    candidates: tuple[int, float] | None = None,
+) -> list[Table]:
     """The final tables: sources by status and reason, yield in seconds, processor time by stage.
 
     Args:
-        sources: `Dataset.sources()`.
+        sources: `Dataset.sources()` or `source_totals`.
         kept_by_decision: (name, clips, seconds) that the default decision keeps.
+        candidates: the clips and seconds that it chose from, which are the stored ones with the manual corrections.
     """
     outcome = Table("sources", "number", "reason", title_justify="left", box=None)
     for status, reason, number in sorted(_outcomes(sources), key=lambda row: (row[0] != "ok", row)):
@@ -162,6 +181,8 @@ def summary(sources: pa.Table, kept_by_decision: tuple[str, int, float] | None =
     for column, name in _LOSSES.items():
         if lost := _sum(sources[column]):
             add(f"lost: {name}", lost)
+    if candidates is not None and not _are_stored(candidates, sources):
+        add(f"after corrections: {candidates[0]} clips", candidates[1])
     if kept_by_decision is not None:
         name, number, seconds = kept_by_decision
         add(f"kept by decision {name}: {number} clips", seconds)
@@ -183,11 +204,20 @@ def summary(sources: pa.Table, kept_by_decision: tuple[str, int, float] | None =
     return tables
 
 
+def _are_stored(candidates: tuple[int, float], sources: pa.Table) -> bool:
+    clips, seconds = candidates
+    return clips == _sum(sources["clips"]) and math.isclose(
+        seconds, _sum(sources["kept_s"]), rel_tol=1e-6, abs_tol=_SHOWN_S
+    )
+
+
 def _sum(column: pa.ChunkedArray) -> float:
     return float(pc.sum(column).as_py() or 0)
 
 
 def _outcomes(sources: pa.Table) -> list[tuple[str, str, int]]:
     """Every (status, reason) with the number of its sources."""
-    counts = sources.group_by(["status", "reason"]).aggregate([([], "count_all")]).to_pylist()
-    return [(row["status"], row["reason"] or "", row["count_all"]) for row in counts]
+    if "videos" not in sources.column_names:
+        sources = sources.append_column("videos", pa.repeat(1, len(sources)))
+    counts = sources.group_by(["status", "reason"]).aggregate([("videos", "sum")]).to_pylist()
+    return [(row["status"], row["reason"] or "", row["videos_sum"]) for row in counts]

@@ -12,20 +12,18 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import numpy as np
-import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
-from curation.dataset.extra_columns import conformed
-from curation.dataset.schema import CLIPS
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.scorers.duplicates import neighbours
 from curation.scorers.duplicates.groups import clip_vectors
+from pipelines.job.store.files import read_columns
 from workers.tasks import each
 
 _HOMES, _VISITORS = 200_000, 2_000_000  # of one bucket, on average: its memory, and its time
-_ROWS = 8192  # read at once
 _VISITORS_AT_ONCE = 100_000
+_PIECE = np.dtype([("start", np.int32), ("homes", np.int32), ("records", np.int32)])
+"""The records of one bucket in one batch's file, those at home there first."""
 
 Show = Callable[[str, int, int], None]
 """Is told a step's name, and how many of how many of its tasks are done."""
@@ -49,30 +47,13 @@ class Batch(NamedTuple):
     home: np.ndarray
 
 
-class _Piece(NamedTuple):
-    """Records of one bucket in one temporary file, those at home there first."""
+def matches(
+    storage: Storage, space: Space, batches: Sequence[Batch], clips: int, homes: int, show: Show
+) -> Iterator[np.ndarray]:
+    """Arrays of `neighbours.MATCH` with at most one match a clip, among them the best of each.
 
-    file: str
-    offset: int
-    homes: int
-    records: int
-    dimensions: int
-
-
-def read_columns(storage: Storage, name: str, columns: Sequence[str]) -> Iterator[pa.Table]:
-    """Columns of a file of `clips/`, without fetching the others. Those that it lacks are null."""
-    schema = pa.schema([CLIPS.field(column) for column in columns])
-    with storage.fs.open(storage.path(f"clips/{name}"), "rb") as stream:
-        file = pq.ParquetFile(stream, pre_buffer=False)
-        there = set(file.schema_arrow.names)
-        for batch in file.iter_batches(_ROWS, columns=[each for each in columns if each in there], use_threads=False):
-            yield conformed(pa.table(batch), schema)
-
-
-def matches(storage: Storage, space: Space, batches: Sequence[Batch], show: Show) -> Iterator[np.ndarray]:
-    """Arrays of `neighbours.MATCH`, among them the best of each clip. In every pair, at least one clip is a home."""
-    clips = sum(int((batch.rank >= 0).sum()) for batch in batches)
-    homes = sum(int(batch.home.sum()) for batch in batches)
+    `clips`, `homes`: how many the batches have. In every pair, at least one clip is a home.
+    """
     if clips < 2 or not homes:
         return
     buckets, centroids = 1, None
@@ -81,20 +62,23 @@ def matches(storage: Storage, space: Space, batches: Sequence[Batch], show: Show
         buckets = min(count, max(-(-homes // _HOMES), -(-clips // _VISITORS)))
         sample = _sample(storage, space, batches, count * neighbours.PER_CLUSTER)
         centroids = neighbours.centroids_in_groups(sample, count, buckets)
-    root, names = storage.uri, [f"clips/{TEMPORARY_PREFIX}similar-{number}" for number in range(len(batches))]
+    root, names = storage.uri, [_file(number) for number in range(len(batches))]
     try:
-        scattered = []
+        pieces, dimensions = np.zeros((buckets, len(batches)), _PIECE), 0
         calls = ((root, name, space, batch, centroids, buckets) for name, batch in zip(names, batches, strict=True))
-        for found in each(_scatter, calls):
-            scattered.append(found)
-            show(f"clustering {space.column}s", len(scattered), len(batches))
-        searches = ((root, space, pieces) for pieces in zip(*filter(None, scattered), strict=True))
-        with closing(each(_search, searches)) as results:
+        for number, (found, its_dimensions) in enumerate(each(_scatter, calls)):
+            pieces[:, number], dimensions = found, max(dimensions, its_dimensions)
+            show(f"clustering {space.column}s", number + 1, len(batches))
+        with closing(each(_search, ((root, space, some, dimensions) for some in pieces))) as results:
             for number, best in enumerate(results, start=1):
                 show(f"comparing {space.column}s", number, buckets)
                 yield best
     finally:
         storage.each(storage.remove, names)
+
+
+def _file(batch: int) -> str:
+    return f"clips/{TEMPORARY_PREFIX}similar-{batch}"
 
 
 def _vectors(storage: Storage, space: Space, files: Sequence[str], wanted: np.ndarray) -> Iterator[np.ndarray]:
@@ -112,7 +96,9 @@ def _sample(storage: Storage, space: Space, batches: Sequence[Batch], size: int)
     """Of the homes. The files are in the order of a hash of their sources, so the first ones are a random sample."""
     calls = []
     for batch in batches:
-        if size > 0 and batch.home.any():
+        if size <= 0:
+            break
+        if batch.home.any():
             calls.append((storage.uri, space, batch.files, batch.home & (np.cumsum(batch.home) <= size)))
             size -= int(batch.home.sum())
     return np.concatenate(list(each(_read, calls)))
@@ -124,49 +110,52 @@ def _read(root: str, space: Space, files: Sequence[str], wanted: np.ndarray) -> 
 
 def _scatter(
     root: str, name: str, space: Space, batch: Batch, centroids: np.ndarray | None, buckets: int
-) -> list[_Piece]:
-    """Write each clip once for every bucket that it probes. Returns where each bucket is; nothing without clips."""
-    storage, wanted = Storage(root), batch.rank >= 0
+) -> tuple[np.ndarray, int]:
+    """Write each clip once for every bucket that it probes. Returns the pieces, and the length of the vectors."""
+    storage, wanted, pieces = Storage(root), batch.rank >= 0, np.zeros(buckets, _PIECE)
     if not wanted.any():
-        return []
+        return pieces, 0
     vectors = _read(root, space, batch.files, wanted)
     clips = neighbours.records(vectors, batch.rank[wanted], batch.source[wanted], batch.home[wanted], centroids)
     probed = np.where(
         clips["probes"] < 0, -1, clips["probes"] * buckets // (1 if centroids is None else len(centroids))
     )
-    pieces = []
     with storage.new_file(name) as file:
         for bucket in range(buckets):
             home = clips["home"] & (probed[:, 0] == bucket)
             rows = np.concatenate([np.flatnonzero(home), np.flatnonzero((probed == bucket).any(axis=1) & ~home)])
-            pieces.append(_Piece(name, file.tell(), int(home.sum()), len(rows), vectors.shape[1]))
+            pieces[bucket] = file.tell() // clips.itemsize, home.sum(), len(rows)
             file.write(clips[rows].tobytes())
-    return pieces
+    return pieces, vectors.shape[1]
 
 
-def _search(root: str, space: Space, pieces: Sequence[_Piece]) -> np.ndarray:
-    storage, kind = Storage(root), neighbours.record_type(pieces[0].dimensions)
+def _search(root: str, space: Space, pieces: np.ndarray, dimensions: int) -> np.ndarray:
+    """`pieces`: of one bucket, by batch."""
+    storage, kind = Storage(root), neighbours.record_type(dimensions)
 
-    def read(ranges: Sequence[tuple[_Piece, int, int]]) -> np.ndarray:
-        found = np.empty(sum(end - first for _, first, end in ranges), kind)
+    def read(ranges: Sequence[tuple[int, int, int]]) -> np.ndarray:
+        found = np.empty(sum(records for _, _, records in ranges), kind)
         at = 0
-        for piece, first, end in ranges:
-            if end > first:
-                data = storage.read_range(
-                    piece.file, piece.offset + first * kind.itemsize, (end - first) * kind.itemsize
-                )
-                found[at : at + end - first], at = np.frombuffer(data, kind), at + end - first
+        for batch, start, records in ranges:
+            if records:
+                data = storage.read_range(_file(batch), start * kind.itemsize, records * kind.itemsize)
+                found[at : at + records], at = np.frombuffer(data, kind), at + records
         return found
 
-    at_home = read([(piece, 0, piece.homes) for piece in pieces])
-    homes = neighbours.Homes(at_home, space.floor)
-    found = [homes.compare(at_home)]
-    held: list[tuple[_Piece, int, int]] = []
+    at_home = read([(batch, start, homes) for batch, (start, homes, _) in enumerate(pieces.tolist())])
+    search = neighbours.Homes(at_home, space.floor)
+    found = [search.compare(at_home)]
+    held: list[tuple[int, int, int]] = []
     count = 0
-    for piece in pieces:
-        held.append((piece, piece.homes, piece.records))
-        count += piece.records - piece.homes
-        if count >= _VISITORS_AT_ONCE or piece is pieces[-1]:
-            found.append(homes.compare(read(held)))
+    for batch, (start, homes, records) in enumerate(pieces.tolist()):
+        held.append((batch, start + homes, records - homes))
+        count += records - homes
+        if count >= _VISITORS_AT_ONCE or batch == len(pieces) - 1:
+            found.append(search.compare(read(held)))
             held, count = [], 0
-    return np.concatenate([*found, homes.best[homes.best["other"] >= 0]])
+    return _best(np.concatenate([*found, search.best[search.best["other"] >= 0]]))
+
+
+def _best(found: np.ndarray) -> np.ndarray:
+    found = found[np.lexsort((found["other"], found["cosine"]))[::-1]]
+    return found[np.unique(found["rank"], return_index=True)[1]]

@@ -3,7 +3,8 @@
 The driver alone commits: a source's row goes into `sources/` when its report and a receipt for each of its segments
 are in. `compact` then merges the many small files of a run. Its result depends on which sources are committed and on
 nothing else, neither the order in which they finished nor how often the job was killed, except for the processor
-times in `sources/` (the columns `*_s` of `TIMINGS`), which are measurements.
+times in `sources/` (the columns `*_s` of `TIMINGS`), which are measurements. Only in a large dataset does the
+order of the rows also depend on the runs in which their sources came (`_clip_files`).
 
 A merge replaces several files, which no file system does at once. So the new files are first written under names that
 no reader looks at; then `clips/.compaction.json` says what is to be renamed and deleted. From there on a kill does not
@@ -15,27 +16,29 @@ import json
 import logging
 import re
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
-from heapq import merge
-from itertools import groupby, repeat
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.extra_columns import conformed, merged_schema
-from curation.dataset.schema import CLIPS, SOURCES
+from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
+from curation.dataset.storage import Storage
 from curation.dataset.timings import add_timings
 from curation.source import failed_row
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
 from pipelines.job.sources.contents import Contents
 from pipelines.job.sources.removed import Blocklist
 from pipelines.job.status.metrics import job_name
-from pipelines.job.store.small_sources import PACK, Piece, put_together
+from pipelines.job.store._clip_files import ClipFiles, unchanged
+from pipelines.job.store._clip_files import Complete as Complete
+from pipelines.job.store._source_files import SourceFiles
+from pipelines.job.store._spill import enough_room
+from pipelines.job.store.files import source_of
+from pipelines.job.store.small_sources import PACK
 from workers.tasks import each
 
 log = logging.getLogger("clipmill.job")
@@ -52,6 +55,7 @@ TIMINGS = (
     "scorers_s",
 )
 _SMALL_FILES = 64
+_RENAMES_AT_ONCE, _DELETIONS_AT_ONCE = 8, 20_000  # of one task
 ROWS_PER_FILE = 122_880  # one DuckDB row group, so that a query over millions of clips reads few large pieces
 
 
@@ -202,116 +206,34 @@ def duplicate_row(uri: str, original: str, size: int | None) -> dict[str, Any]:
     return row | {"status": "duplicate"}
 
 
-Complete = Callable[[pa.Table], pa.Table]
-"""Fills columns of clips in that do not come with their rows."""
-
-
-def compact(dataset: Dataset, complete: Complete = lambda clips: clips, spent: Sequence[str] = ()) -> None:
+def compact(dataset: Dataset, complete: Complete = unchanged, spent: Sequence[str] = ()) -> None:
     """Give a dataset whose sources are all committed its canonical files, and delete what belongs to no source.
 
     `spent`: files of `clips/` that `complete` has taken its columns from; they go when the new rows are there.
     """
     finish_compaction(dataset)
-    compact_sources(dataset)
-    _remove_orphans(dataset, _compact_clips(dataset, complete, spent))
+    with enough_room():
+        sources = SourceFiles(dataset)
+        clips = ClipFiles(dataset, sources.con, ROWS_PER_FILE)
+        replace_tables(dataset, clips.stage(complete), sources.stage(ROWS_PER_FILE), spent)
+    _remove_orphans(dataset, clips.media)
 
 
 def compact_sources(dataset: Dataset, without: pa.Array | None = None) -> None:
-    """One file, sorted by uri. Written before the small files go: a kill in between leaves rows twice, and
-    `Dataset.sources` takes one of them. `without`: uris whose rows are deleted."""
-    table = dataset.sources()
-    if without is not None:
-        table = table.filter(~pc.field("source_uri").isin(without))
-    for name, start in _numbered(table.num_rows):
-        dataset.storage.write(f"sources/{name}", parquet_bytes(table.slice(start, ROWS_PER_FILE).combine_chunks()))
-    keep = {name for name, _ in _numbered(table.num_rows)}
-    for name in dataset.part_files("sources"):
-        if name not in keep:
-            dataset.storage.remove(f"sources/{name}")
-
-
-def _numbered(rows: int) -> list[tuple[str, int]]:
-    """Canonical file names and the row that each starts with. An empty table is one empty file."""
-    return [(f"part-{k:05d}.parquet", k * ROWS_PER_FILE) for k in range(max(1, -(-rows // ROWS_PER_FILE)))]
-
-
-def _is_compacted(name: str) -> bool:
-    return len(name) == len("part-00000.parquet") and name[5:10].isdigit()
-
-
-def _compact_clips(dataset: Dataset, complete: Complete, spent: Sequence[str]) -> set[str]:
-    """Returns the files of `media/` that the rows point to."""
-    storage = dataset.storage
-    committed = dataset.committed_ids()
-    old = dataset.part_files("clips")
-    live = sorted(name for name in old if not _is_compacted(name))
-    schema = dataset.clip_schema()
-    stored = (dataset.clip_part(name, schema=schema) for name in old if _is_compacted(name))
-    calls = ((storage.uri, live[start : start + _SMALL_FILES], schema) for start in range(0, len(live), _SMALL_FILES))
-    pieces = _pieces(stored, committed), _pieces(each(_read_together, calls), committed)
-    new = {name.removeprefix("part-").rpartition("-")[0] for name in live}
-    names: list[str] = []
-    media: set[str] = set()
-    for number, table in enumerate(_rechunk(put_together(storage, _once(*pieces), new))):
-        names.append(f"part-{number:05d}.parquet")
-        whole = complete(table)
-        media.update(pc.unique(whole["media_file"]).to_pylist())  # `complete` may have moved clips
-        storage.write(f"clips/{NEXT}{names[-1]}", parquet_bytes(conformed(whole, merged_schema([whole.schema]))))
-    plan = {"rename": names, "delete": [*(name for name in old if name not in names), *spent]}
-    storage.write(COMPACTION, json.dumps(plan).encode())
+    """The same for `sources/` alone, which then has one row for each uri. `without`: uris whose rows are deleted."""
     finish_compaction(dataset)
-    return media
+    with enough_room():
+        replace_tables(dataset, None, SourceFiles(dataset, without).stage(ROWS_PER_FILE))
 
 
-def _once(stored: Iterator[Piece], live: Iterator[Piece]) -> Iterator[Piece]:
-    """Both in order. Live rows of a stored source are those of a copy that was recognised only after it was read."""
-    both = merge(zip(repeat(0), stored), zip(repeat(1), live), key=lambda pair: (pair[1][0][0], pair[0]))
-    for _, same in groupby(both, lambda pair: pair[1][0][0]):
-        yield from (piece for _, piece in next(groupby(same, lambda pair: pair[0]))[1])
+def replace_tables(dataset: Dataset, clips: list[str] | None, sources: list[str], spent: Sequence[str] = ()) -> None:
+    """Make these files the dataset's only tables, all at once. Those that are new are there with the prefix `NEXT`.
 
-
-def _read_together(root: str, names: list[str], schema: pa.Schema) -> pa.Table:
-    """A task, because a file of one segment takes longer to open than its source takes the driver otherwise."""
-    dataset = Dataset(root)
-    return pa.concat_tables(dataset.storage.each(partial(dataset.clip_part, schema=schema), names)).combine_chunks()
-
-
-def _pieces(tables: Iterator[pa.Table], committed: set[str]) -> Iterator[Piece]:
-    """The rows of these tables by source, in order."""
-    for table in tables:
-        ids = table["source_id"].to_pylist()
-        start = 0
-        for end in range(1, len(ids) + 1):
-            if end == len(ids) or ids[end] != ids[start]:
-                if ids[start] in committed:
-                    piece = table.slice(start, end - start)
-                    yield (ids[start], piece["start_pts"][0].as_py()), piece
-                start = end
-
-
-def _rechunk(pieces: Iterator[pa.Table]) -> Iterator[pa.Table]:
-    """The same rows in tables of ROWS_PER_FILE, the last one shorter; one empty table for none."""
-    held: list[pa.Table] = []
-    rows = written = 0
-    for piece in pieces:
-        held.append(piece)
-        rows += piece.num_rows
-        while rows >= ROWS_PER_FILE:
-            table = pa.concat_tables(held)
-            yield table.slice(0, ROWS_PER_FILE).combine_chunks()
-            held, rows, written = [table.slice(ROWS_PER_FILE)], rows - ROWS_PER_FILE, written + 1
-    if rows or not written:
-        yield pa.concat_tables(held or [CLIPS.empty_table()]).combine_chunks()
-
-
-def replace_tables(dataset: Dataset, clips: list[str], sources: list[str]) -> None:
-    """Make these files, which are there with the prefix `NEXT`, the dataset's only tables, all at once."""
-    plan = {
-        "rename": clips,
-        "delete": sorted(set(dataset.part_files("clips")).difference(clips)),
-        "sources": sources,
-        "delete_sources": sorted(set(dataset.part_files("sources")).difference(sources)),
-    }
+    `clips`: None leaves that table as it is. `spent`: further files of `clips/` to delete.
+    """
+    plan = {"sources": sources, "delete_sources": sorted(set(dataset.part_files("sources")).difference(sources))}
+    if clips is not None:
+        plan |= {"rename": clips, "delete": [*sorted(set(dataset.part_files("clips")).difference(clips)), *spent]}
     dataset.storage.write(COMPACTION, json.dumps(plan).encode())
     finish_compaction(dataset)
 
@@ -319,28 +241,45 @@ def replace_tables(dataset: Dataset, clips: list[str], sources: list[str]) -> No
 def finish_compaction(dataset: Dataset) -> None:
     """Carry out a compaction that is written down; without one, delete files that an earlier one left half done."""
     storage = dataset.storage
+    staged = {f"{folder}/{name}" for folder in NEW_FILES for name in storage.list(folder) if name.startswith(NEXT)}
     if (plan := dataset.compaction()) is not None:
-        for folder, key in NEW_FILES.items():
-            for name in plan.get(key, ()):
-                if storage.exists(f"{folder}/{NEXT}{name}"):
-                    storage.rename(f"{folder}/{NEXT}{name}", f"{folder}/{name}")
-        storage.each(storage.remove, [f"clips/{name}" for name in plan["delete"]])
-        storage.each(storage.remove, [f"sources/{name}" for name in plan.get("delete_sources", ())])
+        new = {f"{folder}/{NEXT}{name}" for folder, key in NEW_FILES.items() for name in plan.get(key, ())}
+        _in_tasks(storage, _rename, sorted(staged & new), _RENAMES_AT_ONCE)
+        _delete(storage, [f"clips/{name}" for name in plan.get("delete", ())])
+        _delete(storage, [f"sources/{name}" for name in plan.get("delete_sources", ())])
         storage.remove(COMPACTION)
-    for name in storage.list("clips"):
-        if name.startswith(NEXT):
-            storage.remove(f"clips/{name}")
+        staged -= new
+    _delete(storage, sorted(staged))
+
+
+def _in_tasks(storage: Storage, work: Callable[[str, list[str]], None], names: list[str], at_once: int) -> None:
+    list(each(work, ((storage.uri, names[start : start + at_once]) for start in range(0, len(names), at_once))))
+
+
+def _rename(root: str, names: list[str]) -> None:
+    """A task, because an object is renamed by copying it. After an earlier attempt it may be gone."""
+    storage = Storage(root)
+    for name in filter(storage.exists, names):
+        storage.rename(name, name.replace(NEXT, "", 1))
+
+
+def _delete(storage: Storage, names: list[str]) -> None:
+    _in_tasks(storage, _delete_now, names, _DELETIONS_AT_ONCE)
+
+
+def _delete_now(root: str, names: list[str]) -> None:
+    storage = Storage(root)
+    storage.each(storage.remove, names)
 
 
 def _remove_unfinished(dataset: Dataset) -> None:
     """Delete the rows of sources that an earlier run left unfinished. Another version may split such a source into
     fewer segments, and the surplus ones would count as its clips."""
     live = [name for name in dataset.part_files("clips") if re.fullmatch(r"part-[0-9a-f]{32}-\d+\.parquet", name)]
-    source_of = {name: name.removeprefix("part-").rpartition("-")[0] for name in live}
-    unfinished = set(source_of.values())
+    unfinished = set(map(source_of, live))
     for table in dataset.source_parts(["source_id", "status"]) if live else ():
         unfinished.difference_update(table.filter(pc.field("status") == "ok")["source_id"].to_pylist())
-    dataset.storage.each(dataset.storage.remove, [f"clips/{name}" for name in live if source_of[name] in unfinished])
+    _delete(dataset.storage, [f"clips/{name}" for name in live if source_of(name) in unfinished])
 
 
 def _remove_orphans(dataset: Dataset, media: set[str]) -> None:
@@ -348,7 +287,7 @@ def _remove_orphans(dataset: Dataset, media: set[str]) -> None:
     storage = dataset.storage
     tars = [name for name in storage.list("media") if name.endswith(".tar")]  # one that a person has renamed stays
     spent = [name for name in tars if name.startswith(("part-", PACK)) and name not in media]
-    storage.each(storage.remove, [f"media/{name}" for name in spent])
+    _delete(storage, [f"media/{name}" for name in spent])
     for folder in ("clips", "media", "sources"):
         storage.remove_leftovers(folder)
 

@@ -7,182 +7,154 @@
 
 The similarity is the cosine of the image embeddings, or at least `COPY` for a copy that the fingerprints show. It
 depends on every clip of the dataset, so it is filled in when all sources are committed. The columns are the only state:
-in a large dataset, only new clips and those whose nearest clip has gone are searched for again. The driver holds a few
-hundred bytes a clip, and no vectors.
+in a large dataset, only new clips and those whose nearest clip has gone are searched for again. Tasks read the files
+and compare the vectors. The driver ranks the clips and joins the matches in DuckDB, whose memory is bounded.
 """
 
-from collections.abc import Iterator, Sequence
-from itertools import chain
+from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import duckdb
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from curation.dataset.schema import CLIPS
-from curation.dataset.storage import Storage
 from curation.scorers.duplicates import neighbours
-from curation.scorers.duplicates.fingerprint import COPY, SAME, as_similarity
-from curation.scorers.duplicates.groups import threshold_of
+from curation.scorers.duplicates.fingerprint import as_similarity
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Spec
-from pipelines.job.store._similar import Batch, Show, Space, matches, read_columns
-from pipelines.job.store.commit import Complete, _is_compacted
+from pipelines.job.store._clip_files import Complete, NewValues, unchanged
+from pipelines.job.store._duplicate_columns import SPACES, facts, with_values
+from pipelines.job.store._similar import Batch, Show, Space, matches
+from pipelines.job.store._source_files import SourceFiles
+from pipelines.job.store._spill import enough_room, insert, number
+from pipelines.job.store.files import is_compacted
 from workers.tasks import each
 
-_COLUMNS = (
-    "near_duplicate",
-    "near_duplicate_error",
-    "near_duplicate_model",
-    "duplicate_of",
-    "nearest_clip",
-    "nearest_by",
-)
-_SPACES = (Space("embedding", 3, 0.0), Space("fingerprint", 1, SAME))
-_READ = (
-    *("clip_id", "source_id", "duration_s", "width", "height", "picture_area", "gate", *_COLUMNS),
-    "embedding_scored_on",
-    *(f"{space.column}_{what}" for space in _SPACES for what in ("model", "error")),
-)
 _DIGITS = 4  # so that the last bits of a matrix product do not show in the dataset
 _LIVE_FILES = 256  # of one task; each has one segment
-_NONE = pa.scalar(None, pa.string())
+
+# Segments of a source that is stored already are those of a copy, which the compaction drops.
+_CLIPS = """
+    CREATE VIEW clips AS FROM facts SEMI JOIN committed USING (source_id)
+    WHERE batch < {stored} OR source_id NOT IN (SELECT source_id FROM facts WHERE batch < {stored} AND {has_segments})
+"""
+_NAMED_AND_GONE = """
+    SELECT count(*) FROM (SELECT unnest([nearest_clip, duplicate_of]) AS clip_id FROM clips WHERE is_compared)
+    ANTI JOIN (FROM clips WHERE is_compared) USING (clip_id) WHERE clip_id IS NOT NULL
+"""
+_RANKED = """
+    CREATE TABLE ranked AS SELECT row_number() OVER () - 1 AS rank, * FROM (
+        SELECT * EXCLUDE (is_embedded, length, pixels) FROM clips WHERE is_compared
+        ORDER BY is_embedded DESC, length DESC, pixels DESC, clip_id
+    )
+"""
+# A small dataset is compared anew, so that it does not depend on the order in which its videos came.
+_KNOWN = """
+    CREATE TABLE known AS
+    SELECT own.batch, own.place, own.rank, (hash(own.source_id) >> 1)::BIGINT AS source, own.embedding, own.fingerprint,
+        nearest.rank AS other, own.near_duplicate AS cosine,
+        own.nearest_clip IS NOT NULL AND coalesce(nearest.is_changed OR nearest.rank >= own.rank, true) AS is_lost,
+        own.is_changed OR is_lost OR {is_small} AS is_new
+    FROM ranked own LEFT JOIN ranked nearest ON own.nearest_clip = nearest.clip_id
+    ORDER BY own.batch, own.place;
+    CREATE TABLE found AS SELECT rank, other, cosine, cosine AS rounded, 0 AS step FROM known
+    WHERE NOT is_new AND other IS NOT NULL
+"""
+_BEST = """
+    CREATE TABLE best AS SELECT rank, other, rounded FROM found
+    QUALIFY row_number() OVER (PARTITION BY rank ORDER BY cosine DESC, step) = 1;
+    CREATE TABLE copies AS SELECT rank, other AS kept FROM best JOIN ranked USING (rank) WHERE rounded >= threshold;
+    DROP TABLE found;
+    DROP TABLE known
+"""
+_COPIES_OF_COPIES = "SELECT count(*) FROM copies own SEMI JOIN copies further ON own.kept = further.rank"
+_FOLLOW_COPIES = """
+    CREATE OR REPLACE TABLE copies AS SELECT own.rank, coalesce(further.kept, own.kept) AS kept
+    FROM copies own LEFT JOIN copies further ON own.kept = further.rank
+"""
+_NEW_VALUES = """
+    CREATE TABLE new_values AS
+    SELECT own.source_id, own.clip_id, if(own.has_error, NULL, coalesce(best.rounded, 0)) AS similarity,
+        kept.clip_id AS kept_id, nearest.clip_id AS nearest_id
+    FROM ranked own LEFT JOIN best USING (rank) LEFT JOIN copies USING (rank)
+    LEFT JOIN ranked nearest ON best.other = nearest.rank LEFT JOIN ranked kept ON copies.kept = kept.rank
+    WHERE own.is_changed OR own.is_stale OR own.near_duplicate IS DISTINCT FROM similarity
+        OR own.duplicate_of IS DISTINCT FROM kept_id OR own.nearest_clip IS DISTINCT FROM nearest_id
+    UNION ALL SELECT source_id, clip_id, NULL, NULL, NULL FROM clips WHERE is_stale AND NOT is_compared
+    ORDER BY source_id
+"""
 
 
 def near_duplicates_of(spec: Spec, dataset: Dataset, *, show: Show = lambda *_: None) -> Complete:
     """What `compact` calls for every table of clips. Does nothing where the job has neither embeddings nor
     fingerprints, or wants none of this."""
-    found = _find(dataset, "similarity" in spec.choices(), show) if spec.models.near_duplicates else None
-
-    def complete(clips: pa.Table) -> pa.Table:
-        if found is None or not clips.num_rows:
-            return clips
-        ends = pc.min_max(clips["source_id"])  # a compaction goes through the sources in order: few rows are looked up
-        near = found.filter((pc.field("source_id") >= ends["min"]) & (pc.field("source_id") <= ends["max"]))
-        near = near.combine_chunks()
-        places = pc.index_in(clips["clip_id"], value_set=near["clip_id"].combine_chunks()).combine_chunks()
-        for name in _COLUMNS:
-            column = near[name].take(places)
-            clips = clips.set_column(clips.schema.get_field_index(name), CLIPS.field(name), column)
-        return clips
-
-    return complete
+    with enough_room():
+        return _find(dataset, "similarity" in spec.choices(), show) if spec.models.near_duplicates else unchanged
 
 
-def _find(dataset: Dataset, embeds: bool, show: Show) -> pa.Table | None:
-    """Ids and the columns of every clip that has been looked at; None if they are up to date."""
-    files = _batches(dataset.part_files("clips"))
-    tables = list(each(_facts, ((dataset.storage.uri, some) for some in files)))
-    if not tables:
-        return None
-    clips = _ranked(pa.concat_tables(tables), dataset.committed_ids())
-    fingerprints = clips["fingerprint_model"].null_count < len(clips)
-    if not (embeds or fingerprints) or _is_current(clips):
-        return None
-    cosine, other, new = _known(clips)
-    source = np.asarray(pc.dictionary_encode(clips["source_id"].combine_chunks()).indices, np.int64)
-    ends = np.cumsum([len(table) for table in tables])
-    rank_of = np.full(ends[-1], -1)  # by row of the files
-    for space, members in _spaces(clips):
-        rank_of[clips["row"]] = np.where(members, np.arange(len(clips)), -1)
-        copies = space.column == "fingerprint"  # two clips of one source are different footage
-        batches = [
-            Batch(some, rank, source[rank] if copies else np.full(len(rank), -1), new[rank] & (rank >= 0))
-            for some, rank in zip(files, np.split(rank_of, ends[:-1]), strict=True)
-        ]
-        for found in matches(dataset.storage, space, batches, show):
-            found = np.sort(found, order=["cosine", "other"], kind="stable")  # of a clip's matches the last one stays
-            value = np.minimum(1, as_similarity(found["cosine"]) if copies else found["cosine"])
-            better = value > cosine[found["rank"]]
-            cosine[found["rank"][better]], other[found["rank"][better]] = value[better], found["other"][better]
-    return _columns(clips, np.round(cosine, _DIGITS), other)
+@dataclass(frozen=True)
+class _Batches(Sequence[Batch]):
+    """The files with the clips that have vectors of one model, each fetched when it is asked for."""
+
+    con: duckdb.DuckDBPyConnection
+    files: list[list[str]]
+    rows: list[int]
+    space: Space
+    model: int
+
+    def __len__(self) -> int:
+        return len(self.files)
+
+    def __getitem__(self, batch: int) -> Batch:  # type: ignore[override]
+        files, rows = self.files[batch], self.rows[batch]
+        sql = f"SELECT place, rank, source, is_new FROM known WHERE batch = ? AND {self.space.column} = ?"
+        known = self.con.execute(sql, [batch, self.model]).fetchnumpy()
+        rank, source, home = np.full(rows, -1), np.full(rows, -1), np.zeros(rows, bool)
+        rank[known["place"]], home[known["place"]] = known["rank"], known["is_new"]
+        if self.space.column == "fingerprint":  # two clips of one source are different footage
+            source[known["place"]] = known["source"]
+        return Batch(files, rank, source, home)
 
 
-def _batches(names: list[str]) -> list[list[str]]:
-    live = [name for name in names if not _is_compacted(name)]
-    some = [live[start : start + _LIVE_FILES] for start in range(0, len(live), _LIVE_FILES)]
-    return [*([name] for name in names if _is_compacted(name)), *some]
+def _find(dataset: Dataset, embeds: bool, show: Show) -> Complete:
+    names = dataset.part_files("clips")
+    if not names:
+        return unchanged
+    stored, live = [name for name in names if is_compacted(name)], [name for name in names if not is_compacted(name)]
+    files = [[name] for name in stored] + [live[at : at + _LIVE_FILES] for at in range(0, len(live), _LIVE_FILES)]
+    con, rows = SourceFiles(dataset).con, list[int]()
+    for table in each(facts, ((dataset.storage.uri, some) for some in files)):
+        insert(con, "facts", table, batch=len(rows))
+        rows.append(len(table))
+    con.execute(_CLIPS.format(stored=len(stored), has_segments=bool(live)))
+    if not _has_work(con, embeds):
+        return unchanged
+    con.execute(_RANKED)
+    con.execute(_KNOWN.format(is_small=number(con, "SELECT count(*) FROM ranked") <= neighbours.EXACT_UP_TO))
+    step = 0
+    for space in SPACES:  # only vectors of one model are comparable
+        sql = f"SELECT {space.column} AS model, count(*), count_if(is_new) FROM known GROUP BY model ORDER BY model"
+        for model, clips, homes in (row for row in con.execute(sql).fetchall() if row[0] is not None):
+            for found in matches(dataset.storage, space, _Batches(con, files, rows, space, model), clips, homes, show):
+                insert(con, "found", _as_table(found, space), step=(step := step + 1))
+    con.execute(_BEST)
+    while number(con, _COPIES_OF_COPIES):
+        con.execute(_FOLLOW_COPIES)
+    con.execute(f"{_NEW_VALUES}; DROP VIEW clips; DROP TABLE facts; DROP TABLE ranked; DROP TABLE best")
+    return NewValues(con, with_values)
 
 
-def _facts(root: str, files: Sequence[str]) -> pa.Table:
-    storage = Storage(root)
-    tables = chain.from_iterable(storage.each(lambda name: list(read_columns(storage, name, _READ)), files))
-    return pa.concat_tables([CLIPS.empty_table().select(_READ), *tables]).combine_chunks()
+def _has_work(con: duckdb.DuckDBPyConnection, embeds: bool) -> bool:
+    """False if every clip has its columns from its vectors, and every clip that they name is still there."""
+    sql = "SELECT bool_or(has_fingerprint), bool_or(is_stale) FROM clips WHERE is_compared"
+    ((fingerprints, is_stale),) = con.execute(sql).fetchall()
+    return bool((embeds or fingerprints) and (is_stale or number(con, _NAMED_AND_GONE)))
 
 
-def _ranked(clips: pa.Table, committed: set[str]) -> pa.Table:
-    """The clips that have been looked at, in the order of preference, with their `row` in the files and with the
-    `model`, `error` and `by` that their columns must have."""
-    embedded = pc.is_valid(clips["embedding_model"])
-    # A clip that a gate stopped is never exported, so it cannot stand for its copies.
-    model = pc.coalesce(
-        clips["embedding_model"], pc.if_else(pc.is_valid(clips["gate"]), _NONE, clips["fingerprint_model"])
-    )
-    models = [pc.fill_null(clips[f"{space.column}_model"], "") for space in _SPACES]
-    crop = pc.fill_null(clips["embedding_scored_on"], "")  # with another one, the same model gives another vector
-    pixels = pc.multiply(pc.fill_null(clips["picture_area"], 1), pc.multiply(clips["width"], clips["height"]))
-    more = {
-        "row": pa.array(np.arange(len(clips))),
-        "model": model,
-        "error": pc.if_else(embedded, clips["embedding_error"], clips["fingerprint_error"]),
-        "by": pc.utf8_trim_whitespace(pc.binary_join_element_wise(*models, crop, " ")),
-        "embedded": embedded,  # those that the cheap filters dropped are not
-        "length": pc.round(clips["duration_s"], 1),  # a copy's differs by a frame
-        "pixels": pixels,
-    }
-    for name, column in more.items():
-        clips = clips.append_column(name, column)
-    counts = pc.and_(pc.is_valid(model), pc.is_in(clips["source_id"], pa.array(sorted(committed), pa.string())))
-    order = [*((name, "descending") for name in ("embedded", "length", "pixels")), ("clip_id", "ascending")]
-    return clips.filter(counts).sort_by(order)
-
-
-def _same(clips: pa.Table, first: str, second: str) -> np.ndarray:
-    return np.asarray(pc.equal(pc.fill_null(clips[first], ""), pc.fill_null(clips[second], "")))
-
-
-def _is_current(clips: pa.Table) -> bool:
-    """Whether every clip has its columns from its vectors, and every clip that they name is still there."""
-    current = _same(clips, "model", "near_duplicate_model") & _same(clips, "error", "near_duplicate_error")
-    current &= _same(clips, "by", "nearest_by") | np.asarray(pc.is_null(clips["fingerprint_model"]))  # as released
-    named = pa.chunked_array([*clips["duplicate_of"].chunks, *clips["nearest_clip"].chunks], pa.string()).drop_null()
-    return bool(current.all()) and pc.all(pc.is_in(named, clips["clip_id"])).as_py() is not False
-
-
-def _known(clips: pa.Table) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """By rank: the similarity and the rank of the nearest clip as far as they still hold, and where they do not."""
-    changed = ~(_same(clips, "by", "nearest_by") & _same(clips, "error", "near_duplicate_error"))
-    other = np.array(pc.fill_null(pc.index_in(clips["nearest_clip"], clips["clip_id"]), -1), np.int64)
-    lost = np.asarray(pc.is_valid(clips["nearest_clip"])) & ((other < 0) | changed[other])
-    # A small dataset is compared anew, so that it does not depend on the order in which its videos came.
-    new = changed | lost | (other >= np.arange(len(clips))) | (len(clips) <= neighbours.EXACT_UP_TO)
-    cosine = np.asarray(pc.fill_null(clips["near_duplicate"], 0))
-    return np.where(new, np.float32(0), cosine), np.where(new, -1, other), new
-
-
-def _spaces(clips: pa.Table) -> Iterator[tuple[Space, np.ndarray]]:
-    """Only vectors of one model are comparable."""
-    for space in _SPACES:
-        usable = pc.and_(pc.is_null(clips["error"]), pc.is_null(clips[f"{space.column}_error"]))
-        models = pc.if_else(usable, clips[f"{space.column}_model"], _NONE)
-        for model in sorted(pc.unique(models).drop_null().to_pylist()):
-            yield space, np.asarray(pc.fill_null(pc.equal(models, model), False))
-
-
-def _columns(clips: pa.Table, cosine: np.ndarray, other: np.ndarray) -> pa.Table:
-    threshold = np.full(len(clips), COPY, np.float32)
-    for model in pc.unique(clips["embedding_model"]).drop_null().to_pylist():
-        threshold[np.asarray(pc.fill_null(pc.equal(clips["embedding_model"], model), False))] = threshold_of(model)
-    duplicate = cosine >= threshold
-    kept = np.where(duplicate, other, np.arange(len(clips)))
-    while (kept[kept] != kept).any():  # the nearest clip may be a duplicate itself
-        kept = kept[kept]
-    ids = clips["clip_id"]
-    columns = {
-        "near_duplicate": pa.array(cosine, pa.float32(), mask=np.asarray(pc.is_valid(clips["error"]))),
-        "near_duplicate_error": clips["error"],
-        "near_duplicate_model": clips["model"],
-        "duplicate_of": ids.take(pa.array(kept, mask=~duplicate)),
-        "nearest_clip": ids.take(pa.array(other, mask=other < 0)),
-        "nearest_by": clips["by"],
-    }
-    return pa.table({"clip_id": ids, "source_id": clips["source_id"]} | columns)
+def _as_table(found: np.ndarray, space: Space) -> pa.Table:
+    cosine = as_similarity(found["cosine"]) if space.column == "fingerprint" else found["cosine"]
+    cosine = np.minimum(1, cosine).astype(np.float32)
+    columns = {"rank": found["rank"], "other": found["other"], "cosine": cosine, "rounded": np.round(cosine, _DIGITS)}
+    return pa.table({name: np.ascontiguousarray(values) for name, values in columns.items()})

@@ -17,7 +17,7 @@ from curation.dataset.timings import add_timings
 from pipelines.catalog.corrected_scores import add_scores
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.job.store._dependent_scores import without_outdated
-from pipelines.job.store.commit import ROWS_PER_FILE, compact
+from pipelines.job.store.commit import compact, compact_sources
 
 
 def take_in(dataset: Dataset) -> None:
@@ -52,16 +52,15 @@ def _add_times(dataset: Dataset, spent: dict[str, dict[str, float]]) -> None:
     by_source: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for name, seconds in spent.items():
         by_source[name[len(SCORED) :].partition("-")[0]].update(seconds)
-    table = dataset.sources()
-    table = table.filter(pc.is_in(table["source_id"], pa.array(by_source, pa.string())))
-    for number, start in enumerate(range(0, table.num_rows, ROWS_PER_FILE)):
-        rows = table.slice(start, ROWS_PER_FILE).to_pylist()
+    scored = pc.field("source_id").isin(pa.array(by_source, pa.string()))
+    for number, table in enumerate(dataset.source_parts(SOURCES.names)):  # compacted: one row for each source
+        rows = table.filter(scored).to_pylist()
         for row in rows:
             add_timings(row, by_source[row["source_id"]])
-        # As a job writes its sources; the next compaction merges them with the others.
-        dataset.storage.write(
-            f"sources/part-live-{number:06d}.parquet", parquet_bytes(pa.Table.from_pylist(rows, SOURCES))
-        )
+        if rows:  # as a job writes its sources
+            data = parquet_bytes(pa.Table.from_pylist(rows, SOURCES))
+            dataset.storage.write(f"sources/part-live-{number:06d}.parquet", data)
+    compact_sources(dataset)
 
 
 def _replaced(clips: pa.Table, scored: pa.Table) -> pa.Table:

@@ -43,15 +43,18 @@ _Group = tuple[pa.Table, list[dict[str, Any]]]
 """Rows of `clips/`, and those of them whose clips are to move into one new file."""
 
 
-def put_together(storage: Storage, pieces: Iterable[Piece], new: Collection[str]) -> Iterator[pa.Table]:
+def put_together(
+    storage: Storage, pieces: Iterable[Piece], new: Collection[str], tars: Collection[str] | None = None
+) -> Iterator[pa.Table]:
     """The rows of the pieces, which come in order; those of small sources point into shared files, which are written.
 
     Args:
         new: ids of the sources that no compaction has seen.
+        tars: the files of `media/` that may be packed; by default all.
     """
     window: list[_Group] = []
     rows = 0
-    for group in _groups(storage, pieces, new):
+    for group in _groups(storage, pieces, new, set(storage.list("media") if tars is None else tars)):
         window.append(group)
         rows += group[0].num_rows
         if rows >= _MOST_ROWS:
@@ -60,8 +63,8 @@ def put_together(storage: Storage, pieces: Iterable[Piece], new: Collection[str]
     yield from _packed(storage, window)
 
 
-def _groups(storage: Storage, pieces: Iterable[Piece], new: Collection[str]) -> Iterator[_Group]:
-    there, only_new = set(storage.list("media")), _only_new(storage)
+def _groups(storage: Storage, pieces: Iterable[Piece], new: Collection[str], there: set[str]) -> Iterator[_Group]:
+    only_new = _only_new(storage)
     held: list[pa.Table] = []
     small: set[str] = set()  # ids of those that are held
     size = rows = 0

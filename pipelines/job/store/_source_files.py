@@ -1,0 +1,117 @@
+"""Which rows of `sources/` count, and their compaction. Only tasks read whole rows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+import pyarrow as pa
+
+from curation.dataset.schema import SOURCES
+from curation.dataset.segment import parquet_bytes
+from pipelines.catalog.dataset import NEXT, Dataset
+from pipelines.catalog.parts import SMALL_FILES
+from pipelines.job.store._spill import insert, number, spilling
+from pipelines.job.store.files import is_compacted, names_after
+from workers.tasks import each
+
+_KEYS = ["source_uri", "source_id", "status", "clips"]
+_FILES_AT_ONCE = 8
+
+# Of two rows for a uri the later one counts. Hashes find the few uris that have several.
+_OUTDATED = """
+    CREATE TABLE outdated AS
+    SELECT file, place FROM rows
+    WHERE hash(source_uri) IN (SELECT hash(source_uri) FROM rows GROUP BY ALL HAVING count(*) > 1)
+    QUALIFY row_number() OVER (PARTITION BY source_uri ORDER BY file DESC, place DESC) > 1
+"""
+_COMMITTED = """
+    CREATE TABLE committed AS
+    SELECT source_id, greatest(max(clips), 1) AS clips FROM rows ANTI JOIN outdated USING (file, place)
+    WHERE status = 'ok' GROUP BY source_id ORDER BY source_id
+"""
+
+
+class SourceFiles:
+    """`sources/` as it is now.
+
+    Attributes:
+        con: has the table `committed`: the `source_id` of each source whose clips count, sorted, and its number of
+            `clips`, at least 1.
+    """
+
+    def __init__(self, dataset: Dataset, without: pa.Array | None = None) -> None:
+        """`without`: uris whose rows do not count."""
+        self._dataset, self._names, self.con = dataset, dataset.source_files(), spilling()
+        self._rows: list[int] = []
+        insert(self.con, "rows", _numbered(SOURCES.empty_table().select(_KEYS)), file=0)
+        starts = range(0, len(self._names), _FILES_AT_ONCE)
+        for tables in each(_keys, ((dataset.storage.uri, self._names[at : at + _FILES_AT_ONCE]) for at in starts)):
+            for table in tables:
+                insert(self.con, "rows", table, file=len(self._rows))
+                self._rows.append(len(table))
+        self.con.execute(_OUTDATED)
+        if without is not None:
+            insert(self.con, "unwanted", pa.table({"source_uri": without}))
+            self.con.execute("INSERT INTO outdated SELECT file, place FROM rows SEMI JOIN unwanted USING (source_uri)")
+        self.con.execute(f"{_COMMITTED}; DROP TABLE rows")
+
+    def stage(self, rows_per_file: int) -> list[str]:
+        """Write the compacted files with the prefix `NEXT`. Returns the names of all, also of those that stay.
+
+        A small table is sorted anew. Of a large one, only the new rows and the files that lose a row are written.
+        """
+        root, files = self._dataset.storage.uri, range(len(self._names))
+        if sum(self._rows) - number(self.con, "SELECT count(*) FROM outdated") <= SMALL_FILES * rows_per_file:
+            table, names = _current(root, self._outdated(files)), names_after([])
+            starts = range(0, max(1, len(table)), rows_per_file)
+            return [_write(root, next(names), table.slice(start, rows_per_file)) for start in starts]
+        stored = [name for name in self._names if is_compacted(name)]
+        losing = {file for (file,) in self.con.execute("SELECT DISTINCT file FROM outdated").fetchall()}
+        groups = {name: [file] for file, name in enumerate(self._names) if file in losing and is_compacted(name)}
+        groups |= dict(zip(names_after(stored), self._live_groups(rows_per_file), strict=False))
+        written = each(_rewrite, ((root, name, self._outdated(group)) for name, group in groups.items()))
+        return sorted({*stored, *written})
+
+    def _live_groups(self, rows_per_file: int) -> Iterator[list[int]]:
+        group, rows = list[int](), 0
+        for file in (file for file, name in enumerate(self._names) if not is_compacted(name)):
+            group.append(file)
+            rows += self._rows[file]
+            if rows >= rows_per_file:
+                yield group
+                group, rows = [], 0
+        if group:
+            yield group
+
+    def _outdated(self, files: Sequence[int]) -> dict[str, np.ndarray]:
+        """By the name of each file, its rows that do not count."""
+        ends = [min(files, default=0), max(files, default=0)]
+        found = self.con.execute("FROM outdated WHERE file BETWEEN ? AND ?", ends).fetchnumpy()
+        return {self._names[file]: found["place"][found["file"] == file] for file in files}
+
+
+def _numbered(table: pa.Table) -> pa.Table:
+    return table.append_column("place", pa.array(np.arange(len(table), dtype=np.int32)))
+
+
+def _keys(root: str, names: Sequence[str]) -> list[pa.Table]:
+    dataset = Dataset(root)
+    return [_numbered(dataset.source_part(name, _KEYS)) for name in names]
+
+
+def _current(root: str, outdated: dict[str, np.ndarray]) -> pa.Table:
+    dataset, tables = Dataset(root), [SOURCES.empty_table()]
+    for name, places in outdated.items():
+        table = dataset.source_part(name, SOURCES.names)
+        tables.append(table.filter(~np.isin(np.arange(len(table)), places)) if len(places) else table)
+    return pa.concat_tables(tables).sort_by("source_uri")
+
+
+def _write(root: str, name: str, table: pa.Table) -> str:
+    Dataset(root).storage.write(f"sources/{NEXT}{name}", parquet_bytes(table.combine_chunks()))
+    return name
+
+
+def _rewrite(root: str, name: str, outdated: dict[str, np.ndarray]) -> str:
+    return _write(root, name, _current(root, outdated))

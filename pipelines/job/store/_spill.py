@@ -1,0 +1,54 @@
+"""DuckDB for a few columns of every source or clip. What does not fit into its memory goes to the temporary folder."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import duckdb
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.decisions.score_table import connect
+from curation.machine import cpu_count
+
+_MEMORY = "1GB"
+_MOST_THREADS = 4  # each needs a part of the memory that cannot be spilled
+
+
+def spilling() -> duckdb.DuckDBPyConnection:
+    return connect(memory_limit=_MEMORY, threads=min(_MOST_THREADS, cpu_count()))
+
+
+@contextmanager
+def enough_room() -> Iterator[None]:
+    """Raises OSError if the temporary folder is full."""
+    try:
+        yield
+    except (duckdb.OutOfMemoryException, duckdb.IOException, duckdb.TransactionException) as error:
+        reason = str(error).splitlines()[0]
+        raise OSError(f"no temporary space ({reason}); name another folder with TMPDIR") from error
+
+
+def insert(con: duckdb.DuckDBPyConnection, name: str, rows: pa.Table, **constants: int) -> None:
+    """Append the rows to a table, which the first call creates. Each of `constants` is one more column."""
+    for column, value in constants.items():
+        rows = rows.append_column(column, pa.repeat(pa.scalar(value, pa.int32()), len(rows)))
+    con.register("inserted", rows)
+    con.execute(f"CREATE TABLE IF NOT EXISTS {name} AS FROM inserted LIMIT 0; INSERT INTO {name} FROM inserted")
+    con.unregister("inserted")
+
+
+def number(con: duckdb.DuckDBPyConnection, sql: str) -> int:
+    """The one value of a query; 0 for null."""
+    return int(con.execute(sql).fetchall()[0][0] or 0)
+
+
+def of_sources(con: duckdb.DuckDBPyConnection, name: str, ids: pa.Array) -> pa.Table:
+    """The rows with these `source_id`s. The table is sorted by that column, so only their range is read."""
+    ends = pc.min_max(ids)
+    con.register("asked", pa.table({"source_id": ids}))
+    sql = f"FROM {name} SEMI JOIN asked USING (source_id) WHERE source_id BETWEEN ? AND ?"
+    rows = con.sql(sql, params=[ends["min"].as_py(), ends["max"].as_py()]).to_arrow_table()
+    con.unregister("asked")
+    return rows

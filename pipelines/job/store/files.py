@@ -1,0 +1,38 @@
+"""Names of a table's files, and reading some of their columns."""
+
+from collections.abc import Iterator, Sequence
+from itertools import count
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from curation.dataset.extra_columns import conformed
+from curation.dataset.schema import CLIPS
+from curation.dataset.storage import Storage
+
+_ROWS = 8192  # read at once
+
+
+def is_compacted(name: str) -> bool:
+    return len(name) == len("part-00000.parquet") and name[5:10].isdigit()
+
+
+def names_after(names: Sequence[str]) -> Iterator[str]:
+    """For compacted files that follow these."""
+    first = 1 + max((int(name[5:10]) for name in names if is_compacted(name)), default=-1)
+    return (f"part-{number:05d}.parquet" for number in count(first))
+
+
+def source_of(name: str) -> str:
+    """The `source_id` in the name of a segment's file."""
+    return name.removeprefix("part-").rpartition("-")[0]
+
+
+def read_columns(storage: Storage, name: str, columns: Sequence[str]) -> Iterator[pa.Table]:
+    """Columns of a file of `clips/`, without fetching the others. Those that it lacks are null."""
+    schema = pa.schema([CLIPS.field(column) for column in columns])
+    with storage.fs.open(storage.path(f"clips/{name}"), "rb") as stream:
+        file = pq.ParquetFile(stream, pre_buffer=False)
+        there = set(file.schema_arrow.names)
+        for batch in file.iter_batches(_ROWS, columns=[each for each in columns if each in there], use_threads=False):
+            yield conformed(pa.table(batch), schema)

@@ -1,0 +1,158 @@
+"""What merging, deduplicating and compacting many clips cost the driver and the tasks, at first and after 1 % more.
+
+    python -m tests.benchmarks.large_tables WORK --clips 1200000
+
+Two parts with two clips a video are merged and deduplicated, and then a third part of a hundredth of their size is
+added. The rows have ids and lengths, but no scores, vectors or media. Tasks run in this process and are timed apart,
+and the peak memory includes theirs. The search of the vectors, which `duplicates` measures, is replaced: every clip
+gets a random nearest clip, and a tenth are copies. Last, the driver's part in compacting the segments of a job is
+timed on empty files.
+"""
+
+import argparse
+import hashlib
+import shutil
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import numpy as np
+import pyarrow as pa
+
+from curation.dataset.extra_columns import conformed
+from curation.dataset.schema import CLIPS, SOURCES
+from curation.dataset.segment import parquet_bytes
+from curation.scorers.duplicates.neighbours import MATCH
+from pipelines.catalog.dataset import Dataset
+from pipelines.job.curate import _compact
+from pipelines.job.merging import merge
+from pipelines.job.preflight import open_output
+from pipelines.job.spec import Spec, parse_spec
+from pipelines.job.status.live import Progress
+from pipelines.job.store import _clip_files, commit, duplicates
+from pipelines.job.store.commit import ROWS_PER_FILE
+from workers import tasks
+
+PER_VIDEO, SEGMENTS = 2, 50_000
+IN_TASKS = [0.0]
+
+
+def timed_apart(function: Callable[..., Any], calls: Iterable[tuple[Any, ...]], _: int) -> Iterator[Any]:
+    for call in calls:
+        before, began = IN_TASKS[0], time.process_time()
+        result = function(*call)
+        IN_TASKS[0] = before + time.process_time() - began  # which includes the tasks of this task
+        yield result
+
+
+@contextmanager
+def timed(step: str, clips: int, unit: str = "clip") -> Iterator[None]:
+    before, began = IN_TASKS[0], time.process_time()
+    yield
+    in_tasks = IN_TASKS[0] - before
+    driver, peak = time.process_time() - began - in_tasks, Path("/proc/self/status").read_text().split("VmHWM:")[1]
+    each = f"driver {1e6 * driver / clips:.2f}, tasks {1e6 * in_tasks / clips:.2f} us a {unit}"
+    print(f"  {step}: {each}; peak so far {int(peak.split()[0]) / 2**20:.2f} GiB", flush=True)
+
+
+def spec_of(root: Path) -> Spec:
+    return parse_spec({"input": {"uris": ["x"]}, "output": str(root), "scores": {"text": "off"}}, "benchmark")
+
+
+def write_sources(dataset: Dataset, videos: range) -> np.ndarray:
+    """Returns the uris and ids, sorted by id."""
+    pairs = np.array([(f"s3://videos/{k:012d}.mp4", hashlib.md5(b"%d" % k).hexdigest()) for k in videos], "S32")
+    for number, start in enumerate(range(0, len(pairs), ROWS_PER_FILE)):
+        uris, ids = pairs[start : start + ROWS_PER_FILE].T.astype(str)
+        rows = {"source_uri": uris, "source_id": ids, "status": ["ok"] * len(ids)}
+        rows["clips"] = np.full(len(ids), PER_VIDEO, np.int32)
+        rows |= {name: np.random.default_rng(number).random(len(ids)) for name in ("duration_s", "kept_s", "cuts_s")}
+        dataset.storage.write(f"sources/part-{number:05d}.parquet", parquet_bytes(conformed(pa.table(rows), SOURCES)))
+    return pairs[np.argsort(pairs[:, 1])]
+
+
+def write_part(root: Path, videos: range) -> str:
+    dataset = Dataset(open_output(spec_of(root)).root)
+    pairs, step = write_sources(dataset, videos), ROWS_PER_FILE // PER_VIDEO
+    for number, start in enumerate(range(0, len(pairs), step)):
+        uris, ids = np.repeat(pairs[start : start + step], PER_VIDEO, axis=0).T.astype(str)
+        times = np.arange(len(ids)) % PER_VIDEO
+        rows = {"source_uri": uris, "source_id": ids, "start_pts": times, "media_file": ["pruned"] * len(ids)}
+        rows["clip_id"] = [hashlib.md5(f"{each} {k}".encode()).hexdigest() for each, k in zip(ids, times, strict=True)]
+        rows |= {"duration_s": np.random.default_rng(number).uniform(2, 20, len(ids))}
+        rows["fingerprint_model"] = ["fingerprint@1"] * len(ids)
+        dataset.storage.write(f"clips/part-{number:05d}.parquet", parquet_bytes(conformed(pa.table(rows), CLIPS)))
+    return str(root)
+
+
+def random_matches(_: Any, __: Any, batches: Any, *___: Any) -> Iterator[np.ndarray]:
+    random = np.random.default_rng(0)
+    for batch in batches:
+        ranks = batch.rank[batch.home & (batch.rank > 0)]
+        found = np.zeros(len(ranks), MATCH)
+        found["rank"], found["other"] = ranks, random.integers(0, ranks)
+        found["cosine"] = np.where(random.random(len(ranks)) < 0.1, 1.0, 0.5)
+        yield found
+
+
+def merged(parts: list[str], output: Path, clips: int) -> None:
+    """`merge` up to its decision."""
+
+    def tables(run: Any, spec: Spec) -> None:
+        with timed("merge: choosing the videos", clips):
+            sources = merge._chosen_sources(run)
+        with timed("merge: writing the tables", clips):
+            merge._write_tables(run, sources, spec)
+        del sources
+        with timed("deduplication", clips):
+            complete = duplicates.near_duplicates_of(spec, run.dataset)
+        before = run.dataset.storage.stamps("clips")
+        with timed("compaction", clips):
+            commit.compact(run.dataset, complete)
+        now = run.dataset.storage.stamps("clips")
+        print(f"  it rewrote {sum(before[name] != now[name] for name in now)} of {len(now)} files")
+
+    with patch.object(merge, "_merge", tables), patch.object(duplicates, "matches", random_matches):
+        merge.merge(parts, str(output), merge.Options())
+
+
+def segments(root: Path) -> None:
+    dataset, spec = Dataset(open_output(spec_of(root)).root), spec_of(root)
+    pairs = write_sources(dataset, range(SEGMENTS))
+    for folder, suffix in (("clips", "parquet"), ("media", "tar")):
+        (root / folder).mkdir()
+        for source in pairs[:, 1].astype(str):
+            (root / folder / f"part-{source}-0000.{suffix}").touch()
+    with (
+        patch.object(commit, "ROWS_PER_FILE", SEGMENTS // 10),
+        patch.object(_clip_files, "_write_range", lambda *_: []),
+        patch("pipelines.catalog.dataset._schema_of", lambda *_: CLIPS),
+        timed(f"compacting {SEGMENTS} segments", SEGMENTS, "segment"),
+    ):
+        _compact(spec, dataset, Progress(), lambda _: None)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("work", type=Path, help="a new folder, which is deleted afterwards")
+    parser.add_argument("--clips", type=int, default=1_200_000)
+    options = parser.parse_args()
+    work, videos = options.work, options.clips // PER_VIDEO
+    work.mkdir(parents=True)
+    try:
+        with patch.object(tasks, "in_threads", timed_apart):
+            parts = [write_part(work / f"part-{k}", range(k, videos, 2)) for k in range(2)]
+            print(f"{options.clips} clips:")
+            merged(parts, work / "all", options.clips)
+            print("1 % more, for each clip of all:")
+            merged([write_part(work / "more", range(videos, videos * 101 // 100))], work / "all", options.clips)
+            segments(work / "segments")
+    finally:
+        shutil.rmtree(work)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,62 @@
+"""A whole job with three coordinators on three Ray nodes, from and to SeaweedFS, with a kill and a Ctrl-C."""
+
+import os
+import signal
+from pathlib import Path
+from typing import Any
+
+import fsspec
+import pytest
+import ray
+
+import clipmill
+from pipelines.job import _coordinators
+from pipelines.job.curate import curate
+from pipelines.job.status.live import Progress
+from tests.benchmarks.cluster import nodes
+from tests.pipelines.job.in_process import in_process
+from tests.pipelines.job.jobs import job, write_short_films
+from tests.pipelines.job.test_merge import outcome
+
+NODES, VIDEOS = 3, 24
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_the_dataset_is_that_of_one_process(s3_bucket: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    videos, store = write_short_films(tmp_path / "videos", VIDEOS), fsspec.filesystem("s3")
+    store.put(f"{videos}/", f"{s3_bucket}/videos", recursive=True)
+    keys = {"decision": {"rules": {"motion.coarse": {"drop_lowest": "30%"}}}, "shards": {"clips": 5}}
+    spec = job(f"{s3_bucket}/videos", f"{s3_bucket}/many", resources={"coordinators": NODES, "cpus": NODES}, **keys)
+    take, places, seen = _coordinators.Coordinators._take, list[tuple[str, int]](), list[Progress]()
+
+    def place(_: Any) -> tuple[str, int]:
+        return ray.get_runtime_context().get_node_id(), os.getpid()
+
+    def take_and_kill(self: Any, share: Any, *arguments: Any) -> None:
+        take(self, share, *arguments)
+        if not places and seen and seen[-1].sources_done >= 3 and share.held:
+            places.extend(ray.get([each.handle.__ray_call__.remote(place) for each in (share, *self._shares)]))
+            os.kill(places[0][1], signal.SIGKILL)
+
+    def show(progress: Progress) -> None:
+        seen.append(progress)
+        if progress.warnings and progress.sources_done > VIDEOS // 2:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(_coordinators.Coordinators, "_take", take_and_kill)
+    with nodes(NODES, 2):
+        with pytest.raises(KeyboardInterrupt):
+            curate(spec, show=show)
+        stopped = seen[-1]
+        assert stopped.warnings == ["a coordinator died and was restarted; its unfinished videos start again"]
+        assert len({node for node, _ in places}) > 1
+        curate(
+            job(f"{s3_bucket}/videos", spec.output, resources={"coordinators": 2, "cpus": 2}, **keys), show=seen.append
+        )
+        assert (seen[-1].earlier, seen[-1].sources_done) == (stopped.sources_done, VIDEOS)
+    with in_process():
+        curate(job(f"{s3_bucket}/videos", f"{s3_bucket}/one", **keys))
+    assert outcome(spec.output) == outcome(f"{s3_bucket}/one")
+    assert len(clipmill.open(spec.output)) == VIDEOS
+    assert outcome(spec.output)["shards"]
