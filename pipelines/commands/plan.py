@@ -73,7 +73,7 @@ def plan_command(
     show(found, rates.video_s, decision)
     if within_h is not None and found.total_hours > within_h:
         click.echo(
-            f"warning: the driver's own work does not fit into {days:g} days; divide it with `curate --partition`"
+            f"warning: the work of single processes does not fit into {days:g} days, however many nodes there are"
         )
 
 
@@ -90,22 +90,22 @@ def show(plan: Plan, video_s: float, decision: str | None = None) -> None:
     console.print(table)
     console.print()
     total = f"{count(plan.video_hours)} h of video, {count(plan.cpu_hours)} CPU hours"
-    console.print(f"{total}, by the rates of {video_s / 3600:.2f} h of video", soft_wrap=True)
+    console.print(f"projection: {total}, by the rates of {video_s / 3600:.2f} h of video", soft_wrap=True)
     console.print(f"as the spec is     {_span(plan.hours)} on {plan.nodes} nodes; {plan.bottleneck} is the bottleneck")
     if plan.hours > 1.5 * plan.balanced_hours:
         actors = {group.name: group.balanced for group in plan.groups}[plan.bottleneck]
         key = _KEYS.get(plan.bottleneck, f"resources.scorers.{plan.bottleneck}.actors")
         console.print(f"                   first set {key} to {actors}", soft_wrap=True)
+    if plan.partitions > 1:
+        console.print(f"partitions         {plan.partitions} at once (`curate --partition`), then `merge`")
     console.print()  # the rows from here on add up
     console.print(f"actors as balanced {_span(plan.balanced_hours)}" + _price(plan))
     if plan.driver_hours > plan.balanced_hours:
-        waiting = plan.driver_hours - plan.balanced_hours
-        partitions = math.ceil(plan.driver_hours / plan.balanced_hours)
-        said = f"{_span(waiting)} for one driver to dispatch the videos; none with {partitions} partitions at once"
-        console.print(f"waiting            {said}", soft_wrap=True)
-    for number, (step, hours) in enumerate(plan.after):
-        where = "on the driver" if step.on_driver else f"({count(round(step.cpu_hours))} CPU hours)"
-        console.print(f"{'' if number else 'after scoring':<19}{step.name}: {_span(hours)} {where}")
+        console.print(f"waiting            {_span(plan.driver_hours - plan.balanced_hours)} for the driver to commit")
+    for title, on_driver in (("in tasks", False), ("on one process", True)):
+        for number, (step, hours) in enumerate(each for each in plan.after if each[0].on_driver == on_driver):
+            work = "" if on_driver else f" ({count(round(step.cpu_hours))} CPU hours)"
+            console.print(f"{'' if number else title:<19}{step.name}: {_span(hours)}{work}")
     cost = "" if plan.total_cost is None else f", costs {count(plan.total_cost)}"
     console.print(f"in all             {_span(plan.total_hours)}{cost}")
     kept = "" if decision is None else f", kept by decision {decision}"
@@ -125,6 +125,8 @@ _KEYS = {"text": "scores.text.actors", "sources": "resources.source_actors"} | {
 def _span(hours: float) -> str:
     if hours >= 2 * HOURS_PER_YEAR:
         return f"{count(round(hours / HOURS_PER_YEAR))} years"
+    if hours < 1:
+        return f"{60 * hours:.0f} min"
     return f"{hours / 24:.1f} days" if hours >= 48 else f"{hours:.1f} h"
 
 

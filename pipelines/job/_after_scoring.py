@@ -1,18 +1,31 @@
-"""What the steps after scoring cost, for `clipmill plan`.
+"""What the steps around scoring cost, for `clipmill plan`.
 
 A sample cannot tell: on a few hundred clips these steps take only their time to start. So the unit costs are those of
-tests/benchmarks/{growth,duplicates,cluster}.py on a core of an AMD EPYC (Zen 4), and the sample gives the amounts.
+tests/benchmarks/{many_sources,large_tables,growth,duplicates,many_clips}.py on one core, and the sample gives the
+amounts.
 """
 
 import math
 from dataclasses import dataclass
 
+from curation.scorers.duplicates.neighbours import cluster_count
 from pipelines.job.spec import Spec
 
-DRIVER_S_PER_SOURCE = 5.2e-3
-"""While sources are scored: dispatch and commit."""
-_DRIVER_S_PER_CLIP = 0.6e-3  # tables, decision, samples of the shards, report
+DRIVER_S_PER_SOURCE = 0.03e-3
+"""While sources are scored: batches to the coordinators, and commits."""
+_SOURCES_PER_RUN = 10_000_000  # its driver holds the names of its segments' files
+
+# On a single process.
+_LIST_S_PER_SOURCE = 3.5e-6
+_SEGMENT_S_PER_SOURCE = 92e-6
+_CHOOSE_S_PER_SOURCE, _MERGE_S_PER_SOURCE = 5e-6, 9e-6
+_RANK_S_PER_CLIP, _JOIN_S_PER_CLIP, _COMPACT_S_PER_CLIP = 3.2e-6, 3.2e-6, 1.7e-6
+_TRAIN_S_PER_CLUSTER_SQUARED = {"fingerprint": 1e-6, "embedding": 4e-6}
+_DECIDE_S_PER_CLIP, _INDEX_S_PER_CLIP = 1e-6, 1e-6
+
+# In tasks.
 _READ_S_PER_SOURCE = 21e-3
+_TABLES_S_PER_CLIP, _DECISION_S_PER_CLIP = 22e-6, 7.5e-6
 _PACK_S_PER_BYTE, _SHARD_S_PER_BYTE = 3.3e-9, 3.8e-9
 _CROP_S_PER_PIXEL = 20e-9
 _SEARCH_S_PER_CLIP = {"fingerprint": 50e-6, "embedding": 300e-6}  # of 100,000 clips; beyond a million, times a root
@@ -27,15 +40,41 @@ class Step:
     on_driver: bool = False
 
 
+def partitions_for(sources: float) -> int:
+    """How many runs with `--partition` so many videos need. They run at the same time, and are merged."""
+    return max(1, math.ceil(sources / _SOURCES_PER_RUN))
+
+
 def steps(spec: Spec, sources: float, clips: float, small_bytes: float, kept_bytes: float, pixels: float) -> list[Step]:
     """The steps that this job has. `pixels`: of the clips that `crop: auto` would re-encode."""
-    compared = {"fingerprint": spec.scores.motion != "off", "embedding": "similarity" in spec.choices()}
-    search_s = sum(cost for column, cost in _SEARCH_S_PER_CLIP.items() if compared[column])
-    seconds = {
-        "deduplication": spec.models.near_duplicates * clips * search_s * math.sqrt(max(1, clips / 1e6)),
-        "merging and packing": sources * _READ_S_PER_SOURCE + small_bytes * _PACK_S_PER_BYTE,
-        "shards": spec.shards.write * kept_bytes * _SHARD_S_PER_BYTE,
-        "cropping": (spec.shards.write and spec.decision.crop == "auto") * pixels * _CROP_S_PER_PIXEL,
+    partitions, shards = partitions_for(sources), spec.shards.write
+    has = {"fingerprint": spec.scores.motion != "off", "embedding": "similarity" in spec.choices()}
+    compared = [column for column in has if has[column] and spec.models.near_duplicates]
+    # Each partition deduplicates and decides for itself, and the merge does so again.
+    sizes = [clips] if partitions == 1 else [clips / partitions, clips]
+    search_s = sum(_SEARCH_S_PER_CLIP[column] * math.sqrt(max(1, size / 1e6)) for column in compared for size in sizes)
+    in_tasks = {
+        "packing and tables": sources * _READ_S_PER_SOURCE
+        + small_bytes * _PACK_S_PER_BYTE
+        + clips * _TABLES_S_PER_CLIP,
+        "deduplication": clips * search_s,
+        "decision, report": len(sizes) * clips * _DECISION_S_PER_CLIP,
+        "shards": shards * kept_bytes * _SHARD_S_PER_BYTE,
+        "cropping": (shards and spec.decision.crop == "auto") * pixels * _CROP_S_PER_PIXEL,
     }
-    found = [Step(name, each / 3600) for name, each in seconds.items() if each]
-    return [*found, Step("tables, decision, report", clips * _DRIVER_S_PER_CLIP / 3600, on_driver=True)]
+    in_turn, merged = sum(sizes), sources if partitions > 1 else 0  # what one driver after another sees
+    pairs = sum(cluster_count(round(size)) ** 2 for size in sizes)
+    on_driver = {
+        "reading the list of inputs": sources * _LIST_S_PER_SOURCE,
+        "listing the segments": sources / partitions * _SEGMENT_S_PER_SOURCE,
+        "merge, choosing the videos": merged * _CHOOSE_S_PER_SOURCE,
+        "merge, sorting the sources": merged * _MERGE_S_PER_SOURCE,
+        "ranking the clips": bool(compared) * in_turn * _RANK_S_PER_CLIP,
+        **{f"clusters of {column}s": pairs * _TRAIN_S_PER_CLUSTER_SQUARED[column] for column in compared},
+        "joining the matches": bool(compared) * in_turn * _JOIN_S_PER_CLIP,
+        "compaction": in_turn * _COMPACT_S_PER_CLIP,
+        "percentiles, statistics": in_turn * _DECIDE_S_PER_CLIP,
+        "index of the shards": shards * clips * _INDEX_S_PER_CLIP,
+    }
+    found = [Step(name, seconds / 3600) for name, seconds in in_tasks.items() if seconds]
+    return found + [Step(name, seconds / 3600, on_driver=True) for name, seconds in on_driver.items() if seconds]

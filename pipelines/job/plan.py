@@ -24,7 +24,7 @@ from curation.scoring.plan import by_stage
 from pipelines.catalog.corrected_rows import corrected_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import read_decision, read_rows
-from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, steps
+from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.execution.balance import Load, targets
 from pipelines.job.execution.pools import balanced_stages, scoring_pools
@@ -108,9 +108,10 @@ class Plan:
         balanced_hours: wall hours with every group's `balanced` actors.
         cost: of the balanced plan; None without a price.
         tokens: that the captions' server reads and writes; `tokens_cost` is theirs alone.
-        after: the steps after scoring, which the figures above leave out, each with its wall hours.
+        after: the steps around scoring, which the figures above leave out, each with its wall hours.
         total_hours, total_cost: of the balanced plan with these steps, and no faster than the driver can dispatch.
-        driver_hours: CPU hours of the driver while sources are scored.
+        driver_hours: CPU hours of each partition's driver while sources are scored.
+        partitions: how many runs with `--partition` share the nodes; 1 for a single job.
     """
 
     video_hours: float
@@ -131,6 +132,7 @@ class Plan:
     total_hours: float = 0.0
     total_cost: float | None = None
     driver_hours: float = 0.0
+    partitions: int = 1
 
 
 _SOURCES = ("probe", "cuts", "clips", "scores")
@@ -266,7 +268,8 @@ def make_plan(
         if (prices := node.price_of_tokens) is not None:
             tokens_cost = (tokens[0] * prices[0] + tokens[1] * prices[1]) / 1e6
     timed = tuple((step, step.cpu_hours / (1 if step.on_driver else nodes * node.cpus)) for step in after)
-    driver_hours = video_hours * rates.sources * DRIVER_S_PER_SOURCE
+    partitions = partitions_for(3600 * video_hours * rates.sources)
+    driver_hours = video_hours * rates.sources * DRIVER_S_PER_SOURCE / partitions
     total_hours = max(balanced_hours, driver_hours) + sum(hours for _, hours in timed)
     return Plan(
         video_hours=video_hours,
@@ -287,6 +290,7 @@ def make_plan(
         total_hours=total_hours,
         total_cost=None if node.price_per_hour is None else total_hours * nodes * node.price_per_hour,
         driver_hours=driver_hours,
+        partitions=partitions,
     )
 
 

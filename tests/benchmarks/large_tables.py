@@ -6,7 +6,7 @@ Two parts with two clips a video are merged and deduplicated, and then a third p
 added. The rows have ids and lengths, but no scores, vectors or media. Tasks run in this process and are timed apart,
 and the peak memory includes theirs. The search of the vectors, which `duplicates` measures, is replaced: every clip
 gets a random nearest clip, and a tenth are copies. Last, the driver's part in compacting the segments of a job is
-timed on empty files.
+timed on empty files, and the training of the search's clusters on random vectors.
 """
 
 import argparse
@@ -25,7 +25,7 @@ import pyarrow as pa
 from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
-from curation.scorers.duplicates.neighbours import MATCH
+from curation.scorers.duplicates.neighbours import MATCH, PER_CLUSTER, centroids_in_groups
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import _compact
 from pipelines.job.merging import merge
@@ -36,8 +36,8 @@ from pipelines.job.store import _clip_files, commit, duplicates
 from pipelines.job.store.commit import ROWS_PER_FILE
 from workers import tasks
 
-PER_VIDEO, SEGMENTS = 2, 50_000
-IN_TASKS = [0.0]
+PER_VIDEO, SEGMENTS, CLUSTERS = 2, 50_000, 1024
+IN_TASKS, RANKED = [0.0], [0.0]  # CPU seconds of all tasks; of the driver when the search began
 
 
 def timed_apart(function: Callable[..., Any], calls: Iterable[tuple[Any, ...]], _: int) -> Iterator[Any]:
@@ -90,6 +90,7 @@ def write_part(root: Path, videos: range) -> str:
 
 def random_matches(_: Any, __: Any, batches: Any, *___: Any) -> Iterator[np.ndarray]:
     random = np.random.default_rng(0)
+    RANKED[0] = time.process_time() - IN_TASKS[0]
     for batch in batches:
         ranks = batch.rank[batch.home & (batch.rank > 0)]
         found = np.zeros(len(ranks), MATCH)
@@ -107,8 +108,10 @@ def merged(parts: list[str], output: Path, clips: int) -> None:
         with timed("merge: writing the tables", clips):
             merge._write_tables(run, sources, spec)
         del sources
+        began = time.process_time() - IN_TASKS[0]
         with timed("deduplication", clips):
             complete = duplicates.near_duplicates_of(spec, run.dataset)
+        print(f"  of that, ranking the clips: driver {1e6 * (RANKED[0] - began) / clips:.2f} us a clip")
         before = run.dataset.storage.stamps("clips")
         with timed("compaction", clips):
             commit.compact(run.dataset, complete)
@@ -135,6 +138,13 @@ def segments(root: Path) -> None:
         _compact(spec, dataset, Progress(), lambda _: None)
 
 
+def clusters() -> None:
+    for dimensions in (128, 512):
+        sample = np.random.default_rng(0).standard_normal((CLUSTERS * PER_CLUSTER, dimensions), np.float32)
+        with timed(f"training {CLUSTERS} clusters of {dimensions} dimensions", CLUSTERS**2, "cluster squared"):
+            centroids_in_groups(sample, CLUSTERS, 8)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("work", type=Path, help="a new folder, which is deleted afterwards")
@@ -150,6 +160,7 @@ def main() -> None:
             print("1 % more, for each clip of all:")
             merged([write_part(work / "more", range(videos, videos * 101 // 100))], work / "all", options.clips)
             segments(work / "segments")
+            clusters()
     finally:
         shutil.rmtree(work)
 

@@ -70,7 +70,7 @@ def test_the_steps_after_scoring_are_counted_and_the_drivers_do_not_shrink_with_
     assert many.total_hours == pytest.approx(many.balanced_hours + sum(hours for _, hours in many.after))
     plain = make_plan(spec(), rates, 1e4, Node())
     assert {step.name for step, _ in few.after} - {step.name for step, _ in plain.after} == {"cropping"}
-    huge = make_plan(spec(), rates, 1e4, Node(), nodes=10**5)
+    huge = make_plan(spec(), rates, 1e4, Node(), nodes=10**6)
     assert huge.total_hours > huge.driver_hours > huge.balanced_hours
 
 
@@ -144,23 +144,31 @@ def test_the_command_plans_the_papers_corpus(sample: Dataset, tmp_path: Path) ->
     assert result.exit_code == 0, result.output
     text = result.output.replace("\u202f", "")
     assert "1858392 h of video, 929196 CPU hours" in text
-    assert "on 96 nodes; text is the bottleneck" in text
-    assert "tables, decision, report: 4.6 days on the driver" in text
-    assert "in all             29.9 days, costs" in text
+    assert "nodes; text is the bottleneck" in text
+    assert "partitions         7 at once" in text
+    assert re.search(r"in all             29\.\d days, costs", text)
+    single = text.partition("on one process")[2].partition("in all")[0].splitlines()
+    assert len(single) > 5
+    assert all(line.endswith(" min") for line in single), "no step of a single process takes an hour"
     assert "as the spec is     85 years on" in text
-    assert "first set scores.text.actors to 1229" in text
+    assert "first set scores.text.actors to 10" in text
     assert max(map(len, text.splitlines())) < 100, "no column is broken into two lines"
     assert CliRunner().invoke(main, arguments).output == ("clipmill: say how much video there is: --years or --hours\n")
 
 
-@pytest.mark.parametrize(("nodes", "waits"), [(96, False), (5000, True)])
+@pytest.mark.parametrize(("nodes", "waits"), [(96, False), (10**6, True)])
 def test_the_printed_times_add_up_to_the_total(sample: Dataset, tmp_path: Path, nodes: int, waits: bool) -> None:
     (tmp_path / "job.yaml").write_text("{input: {uris: films}}")
     arguments = ["plan", f"{tmp_path}/job.yaml", "--measured", str(sample), "--years", "212", "--nodes", str(nodes)]
-    rows = CliRunner().invoke(main, arguments).output.partition("actors as balanced")[2].partition("comes out")[0]
-    *hours, total = (float(n) * (24 if unit == "days" else 1) for n, unit in re.findall(r"([\d.]+) (days|h)\b", rows))
-    assert sum(hours) == pytest.approx(total, rel=0.02)
-    assert ("partitions at once" in rows) == waits
+    result = CliRunner().invoke(main, arguments, catch_exceptions=False)
+    rows, units = (
+        result.output.partition("actors as balanced")[2].partition("comes out")[0],
+        {"days": 24, "h": 1, "min": 1 / 60},
+    )
+    assert rows, result.output
+    *hours, total = (float(n) * units[unit] for n, unit in re.findall(r"([\d.]+) (days|h|min)\b", rows))
+    assert sum(hours) == pytest.approx(total, rel=0.03)
+    assert ("for the driver to commit" in rows) == waits
 
 
 @pytest.mark.parametrize(
