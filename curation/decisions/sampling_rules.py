@@ -7,7 +7,7 @@ validation_split: {fraction: 5%}
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Any
 
@@ -36,6 +36,14 @@ class Balance:
     def as_data(self) -> dict[str, Any]:
         data = {key: value for key, value in vars(self).items() if value}
         return data | {"content": self.content} if self.clusters else data  # which `clusters` alone would imply
+
+    def scaled(self, fraction: float) -> "Balance":
+        """The same for a sample with this fraction of the clips."""
+        amount, unit = _amount(self.budget) if self.budget else (Fraction(0), "%")
+        if unit == "%":
+            return self
+        part = max(1, round(amount * _SECONDS.get(unit, 1) * fraction))
+        return replace(self, budget=f"{part} s" if unit in _SECONDS else part)
 
     def limit(self, clips: int) -> tuple[int | None, int | None]:
         """The budget in clips or in microseconds, where so many clips are there to draw from."""

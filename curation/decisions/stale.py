@@ -59,15 +59,26 @@ def stale_warnings(
         parts: gives these columns of the exported clips, a table at a time.
         schema: of the dataset's clips.
     """
+    found = count_stale(parts(columns_to_read(recorded(schema))), schema, crop_limit)
+    return stale_words(*found, dataset, decision)
+
+
+def count_stale(parts: Iterable[pa.Table], schema: pa.Schema, crop_limit: float | None) -> tuple[int, Counter[str]]:
+    """How many of these clips have a stale score, and how many by score."""
     checked = recorded(schema)
     affected, scores = 0, Counter[str]()
-    for clips in parts(columns_to_read(checked)):
+    for clips in parts:
         any_stale = np.zeros(clips.num_rows, bool)
         for score, stale in stale_scores(clips, checked, crop_limit).items():
             with_value = stale & np.asarray(pc.is_null(clips[f"{score}_error"])) if score in checked else stale
             scores[score] += int(with_value.sum())
             any_stale |= with_value
         affected += int(any_stale.sum())
+    return affected, scores
+
+
+def stale_words(affected: int, scores: Counter[str], dataset: str, decision: str) -> list[str]:
+    """`stale_warnings`, given what `count_stale` found."""
     if not affected:
         return []
     command = f"clipmill score {shlex.quote(dataset)} --decision {shlex.quote(decision)}"

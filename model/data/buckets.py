@@ -49,5 +49,9 @@ def sizes(height: int, width: int, multiple: int, *, by_aspect: bool) -> list[tu
 def nearest_size(width: np.ndarray, height: np.ndarray, choices: list[tuple[int, int]]) -> np.ndarray:
     """The bucket whose aspect ratio is nearest to each clip's, (N,) int64."""
     aspect = np.log(np.maximum(width, 1) / np.maximum(height, 1))
-    targets = np.log([w / h for h, w in choices])
-    return np.abs(aspect[:, None] - targets[None]).argmin(1)
+    nearest, least = np.zeros(len(aspect), np.int64), np.full(len(aspect), np.inf)
+    for number, target in enumerate(np.log([w / h for h, w in choices])):
+        distance = np.abs(aspect - target)
+        nearest += (distance < least) * (number - nearest)  # without branches: millions of sizes come here
+        np.minimum(least, distance, out=least)
+    return nearest

@@ -18,16 +18,18 @@ from model.data.table import SampleTable
 def unnamed(table: SampleTable, weights: Mapping[str, float]) -> dict[str, int]:
     """How many clips have a caption of each kind that is not in `weights` and is therefore never drawn. A clip that has
     none of the kinds with a weight gives its others (`ClipDataset`), and does not count."""
-    clips, found = Counter[str](), Counter[str]()
+    found = Counter[str]()
     for _, block in table.blocks(["labels"]):
         values, codes = block.groups["labels"]
-        for captions, count in zip(values["captions"].to_pylist(), np.bincount(codes).tolist(), strict=False):
-            clips[captions or ""] += count
-    for captions, count in (+clips).items():
-        there = captions.split()
-        if any(weights.get(kind) for kind in there):
-            found.update({kind: count for kind in there if kind in CAPTION_COLUMNS and kind not in weights})
-    return {kind: found[kind] for kind in CAPTION_COLUMNS if kind in found}
+        left_out = [_left_out((captions or "").split(), weights) for captions in values["captions"].to_pylist()]
+        for kinds, count in zip(left_out, np.bincount(codes).tolist() if any(left_out) else [], strict=False):
+            found.update(dict.fromkeys(kinds, count))
+    return {kind: found[kind] for kind in CAPTION_COLUMNS if found[kind]}
+
+
+def _left_out(there: list[str], weights: Mapping[str, float]) -> list[str]:
+    is_drawn = any(weights.get(kind) for kind in there)
+    return [kind for kind in there if is_drawn and kind in CAPTION_COLUMNS and kind not in weights]
 
 
 def advice(table: SampleTable, weights: Mapping[str, float]) -> str:

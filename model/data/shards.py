@@ -97,6 +97,8 @@ def find_shards(urls: Iterable[str]) -> list[str]:
     for url in urls:
         try:
             fs, path = fsspec.core.url_to_fs(url)
+            is_local = isinstance(fs, LocalFileSystem)
+            path = os.path.abspath(path) if is_local else path
             if _is_glob(path):
                 paths = _glob(fs, path)
             elif fs.isdir(path):
@@ -109,7 +111,7 @@ def find_shards(urls: Iterable[str]) -> list[str]:
             raise ShardError(
                 f"{url}: no shard there. Name a .tar, a folder of .tar files or a glob: what `clipmill export` writes"
             )
-        found += map(os.path.abspath if isinstance(fs, LocalFileSystem) else fs.unstrip_protocol, paths)
+        found += paths if is_local else map(fs.unstrip_protocol, paths)
     return sorted(set(found))
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import logging
 import os
+import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -75,7 +76,7 @@ class SampleTable:
         summaries = [found for folder, numbers in folders.items() if (found := _open_summary(folder, numbers))]
         others = np.setdiff1d(np.arange(len(urls)), np.concatenate([[], *(each.numbers for each in summaries)]))
         if len(others) >= FROM_SHARDS:
-            folder = urls[others[0]].rpartition("/")[0]
+            folder = shlex.quote(urls[others[0]].rpartition("/")[0])
             log.warning("reading %d indexes; `clipmill train index --summary %s` avoids that", len(others), folder)
         with ThreadPoolExecutor(_AT_ONCE) as pool:
             tables = pool.map(lambda number: open_shard(urls[number]).table, others)
@@ -108,7 +109,7 @@ class SampleTable:
         folder = self.urls[shard].rpartition("/")[0]
         return ShardError(
             f"{self.urls[shard]}: changed since {shard_summary.NAME} was written. Restore the shard, or run "
-            f"`clipmill train index --summary {folder}` if the new content is meant"
+            f"`clipmill train index --summary {shlex.quote(folder)}` if the new content is meant"
         )
 
     def shard_of(self, sample: int) -> int:

@@ -8,7 +8,8 @@ from typing import Any
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import Edits
-from pipelines.catalog.snapshot import Snapshot, current_files
+from pipelines.catalog.sample import SAMPLED_ABOVE, Sample, compacted
+from pipelines.catalog.snapshot import Snapshot, current_files, table_files
 
 
 class Catalog:
@@ -47,6 +48,33 @@ class Catalog:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return open_catalog, (self.dataset.storage.uri,)
+
+
+class SampledCatalog(Catalog):
+    """A dataset's catalog for pages: its snapshots are of a `Sample` if the dataset is huge, else those of `whole`."""
+
+    def __init__(self, whole: Catalog) -> None:
+        self.whole, self.dataset, self.edits, self.lock = whole, whole.dataset, whole.edits, whole.lock
+        self._snapshot = None
+        self._made_of: tuple[Any, ...] = ()
+
+    def now(self) -> Snapshot:
+        with self.lock:
+            files = table_files(self.dataset)
+            stamps = {name: files[name] for name in compacted(files)}
+            if sum(name.startswith("clips/") for name in stamps) <= SAMPLED_ABOVE:
+                self._snapshot = None
+                return self.whole.now()
+            known, made_of = self._snapshot, (stamps, self.edits.refresh().corrections_stamp)
+            if known is None or made_of != self._made_of:
+                sample = known.sample if known and stamps == self._made_of[0] else Sample(self.dataset, stamps)
+                known = self._snapshot = Snapshot(self.dataset, self.edits, self.lock, sample)
+                self._made_of = made_of
+            return known
+
+    def close(self) -> None:
+        super().close()
+        self.whole.close()
 
 
 _OPEN: weakref.WeakValueDictionary[tuple[str, str], Catalog] = weakref.WeakValueDictionary()

@@ -20,7 +20,7 @@ from curation.errors import CannotDecode
 from curation.fetch.identity import clip_id as id_of
 from pipelines.catalog import _transcript_edits, listing
 from pipelines.catalog._corrected_decisions import judge_again
-from pipelines.catalog.cache import Catalog
+from pipelines.catalog.cache import Catalog, open_catalog
 from pipelines.catalog.corrected_rows import JOINED, Row, read_footage
 from pipelines.catalog.decide import DatasetError, locked
 from pipelines.catalog.edits import CAPTION, CROP, FOOTAGE, TAG, Change, Edits, Values
@@ -115,8 +115,9 @@ def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle) -> Corrected:
 
 def undo(catalog: Catalog, number: int) -> Change | None:
     """Take back a change that is a correction. Its footage goes back as a whole or not at all."""
-    with _locked(catalog) as snapshot:
-        edits = snapshot.edits
+    with catalog.lock, locked(catalog.dataset):
+        finish_correction(catalog)
+        edits = catalog.edits.refresh()
         rows = [row for row in edits.read_change(f"{number:08d}.parquet").to_pylist() if row["field"] == FOOTAGE]
         is_undone = all(edits.value(FOOTAGE, row["clip_id"]) == row["before"] for row in rows)
         changed = [row["clip_id"] for row in rows if edits.value(FOOTAGE, row["clip_id"]) != row["value"]]
@@ -143,6 +144,7 @@ def neighbours(snapshot: Snapshot, clip_id: str) -> tuple[str | None, str | None
 
 def update_decisions(catalog: Catalog, parents: Mapping[str, str] | None = None) -> None:
     """Judge the clips that were ever corrected again, in every saved decision."""
+    catalog = open_catalog(catalog.dataset)  # the caller's may show a sample
     if catalog.edits.refresh().corrected:
         with catalog.lock, locked(catalog.dataset):
             judge_again(catalog.dataset, whole_scores(catalog), catalog.edits.corrected, parents or {})

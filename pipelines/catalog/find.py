@@ -13,6 +13,7 @@ import shlex
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from dataclasses import dataclass, field, replace
 from threading import Lock
 from typing import Any, BinaryIO
@@ -135,7 +136,7 @@ class Finder:
             if choice is None or name_of(choice) != self._model:
                 raise WeightsUnavailable(f"job.yaml names {'no model' if choice is None else name_of(choice)}")
             with ThreadPoolExecutor(1) as pool:
-                pool.submit(self._vectors)
+                pool.submit(copy_context().run, self._vectors)  # with the caller's cluster
                 self._towers = load(choice) if images else load_texts(choice)
 
     def _vectors(self) -> Nearest:

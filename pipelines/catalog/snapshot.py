@@ -30,6 +30,7 @@ from pipelines.catalog.corrected_rows import CorrectedRows, Row
 from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
 from pipelines.catalog.decide import DatasetError, check_is_dataset
 from pipelines.catalog.edits import Edits
+from pipelines.catalog.sample import Sample
 from pipelines.catalog.sets import read_set
 
 _T = TypeVar("_T")
@@ -81,19 +82,27 @@ class Snapshot:
     Whoever runs a query on `scores` or `table` holds `lock`: they have one DuckDB connection each.
     """
 
-    def __init__(self, dataset: Dataset, edits: Edits | None = None, lock: threading.RLock | None = None) -> None:
-        """Raises DatasetError if there is no such dataset, SchemaError if its tables cannot be read."""
-        self.dataset = dataset
+    def __init__(
+        self,
+        dataset: Dataset,
+        edits: Edits | None = None,
+        lock: threading.RLock | None = None,
+        sample: Sample | None = None,
+    ) -> None:
+        """With `sample`, only its rows. Raises DatasetError if there is no such dataset, SchemaError if its tables
+        cannot be read."""
+        self.dataset, self.sample = dataset, sample
         self.edits = edits or Edits(dataset)
         self.lock = lock or threading.RLock()
         self.files = current_files(dataset, self.edits)
-        self._clips, self._sources = _tables(dataset)
+        tables = sample or dataset
+        self._clips, self._sources = _tables(tables)
         self._joined_parts: list[tuple[str, Row]] = []
         if _CORRECTIONS in self.files:
             self._folder = _temporary_folder(dataset)
             with readable(dataset):
-                corrections = CorrectedRows(dataset, self.edits)
-                self._clips = _corrected(dataset, self._clips, corrections, self._folder.name)
+                corrections = CorrectedRows(tables, self.edits)
+                self._clips = _corrected(tables, self._clips, corrections, self._folder.name)
                 self._joined_parts = corrections.joined_parts
         self._identities = [] if isinstance(self._clips, pa.Table) else list(map(_identity, self._clips))
         self._kept: dict[str, Any] = {}
@@ -145,16 +154,8 @@ class Snapshot:
     def connect(self, places: np.ndarray | None = None) -> duckdb.DuckDBPyConnection:
         """A new connection whose relation `clips` has these rows, by default all. Where captions or transcripts were
         edited, it has the column `caption_edited` or `transcript_edited`."""
-        con, query = self.read_table().con, "SELECT * FROM stored"
-        for name, edited in (("edited", self.edits.refresh().captions()), ("transcripts", self.edits.transcripts())):
-            if len(edited):
-                con.register(name, edited)
-                query += f" LEFT JOIN {name} USING (clip_id)"
-        if places is not None:
-            con.register("selected", pa.table({"place": pa.array(places, pa.int64())}))
-            query += " WHERE place IN (SELECT place FROM selected)"
-        con.execute("ALTER VIEW clips RENAME TO stored")
-        con.execute(f"CREATE VIEW clips AS {query}")
+        con = self.read_table().con
+        join_edits(con, (self.edits.refresh().captions(), self.edits.transcripts()), places)
         return con
 
     def take(self, places: np.ndarray, columns: Sequence[str]) -> pa.Table:
@@ -182,10 +183,29 @@ class Snapshot:
     def is_readable(self) -> bool:
         """Whether its rows can still be read: they are in memory, or no file of them was replaced or deleted.
         After a correction they are never those of now."""
+        if self.sample:  # every thumbnail asks, and listing thousands of files takes long
+            is_corrected = self.edits.refresh().corrections_stamp != self.files.get(_CORRECTIONS, ())
+            return not is_corrected and self._identities == list(
+                map(_identity, self._clips if self._identities else ())
+            )
         now = current_files(self.dataset, self.edits)
         if now.get(_CORRECTIONS) != self.files.get(_CORRECTIONS):
             return False
         return not self._identities or self.files.items() <= now.items()
+
+
+def join_edits(con: duckdb.DuckDBPyConnection, edited: Sequence[pa.Table], places: np.ndarray | None = None) -> None:
+    """Give the relation `clips` the columns of those `edited` tables that have rows, and only the rows at `places`."""
+    query = "SELECT * FROM stored"
+    for number, table in enumerate(edited):
+        if len(table):
+            con.register(f"edited_{number}", table)
+            query += f" LEFT JOIN edited_{number} USING (clip_id)"
+    if places is not None:
+        con.register("selected", pa.table({"place": pa.array(places, pa.int64())}))
+        query += " WHERE place IN (SELECT place FROM selected)"
+    con.execute("ALTER VIEW clips RENAME TO stored")
+    con.execute(f"CREATE VIEW clips AS {query}")
 
 
 def _identity(path: str) -> tuple[int, ...]:
@@ -203,6 +223,9 @@ def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Tabl
     if dataset.storage.is_local and all(_COMPACTED.fullmatch(name) for name in [*parts, *source_parts]):
         clips = [dataset.storage.path(f"clips/{name}") for name in parts]
         if not any(map(_has_renamed_column, clips)):
+            if isinstance(dataset, Sample):
+                with readable(dataset):
+                    return clips, dataset.sources()
             return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
     with readable(dataset):
         return dataset.clips(), dataset.sources()

@@ -2,34 +2,40 @@
 
 Every clip is compared: a million take a tenth of a second on one core, which is why no approximate index is kept. What
 takes long is to read the embeddings of a large dataset, so their vectors stay in the user's cache folder, a byte a
-number, and are mapped into memory as needed. Such a file belongs to the tables that it was made from: where those
-change, it is made again.
+number, and are mapped into memory as needed. There is one such file for each file of `clips/`. It is made by a task,
+and made again when that file's embeddings change.
 """
 
 from __future__ import annotations
 
 import hashlib
-import json
 import os
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+import time
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from itertools import repeat
+from itertools import chain
 from pathlib import Path
-from typing import Any, Protocol
+from typing import NamedTuple, Protocol
 
 import duckdb
 import numpy as np
+import pyarrow.parquet as pq
 
 from curation.decisions.score_table import ScoreTable, connect, view_clips
 from curation.scorers.duplicates.groups import clip_vectors
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.snapshot import ClipTable
+from workers.tasks import each, in_threads, threads
 
 _TAKES_LONG = 100_000  # clips from which a person is told that vectors are being read
 _READ = 1 << 14  # clips at once, each with an embedding of some 5 KB
 _COMPARED = 1 << 10  # clips at once: their vectors fit into a core's cache
-_SHARE = 1 << 17  # clips that one thread compares
+_HELD = 64  # files of vectors that stay mapped
+_PROGRESS_S = 10.0
+_DECIDE_VECTORS = ("clip_id", "correction", "embedding", "embedding_model", "embedding_scored_on")
+_HASHED = 1 << 16  # bytes of a chunk of embeddings; the other columns say what they were computed from
 _FRAMES = 3
 
 
@@ -85,84 +91,143 @@ def nearest(scores: Clips, model: str, name: str, say: Callable[[str], None]) ->
     """What finds the clips of this model that are like a vector.
 
     Args:
-        name: of the dataset, for its file of vectors.
+        name: of the dataset, for its files of vectors.
         say: told what takes a while.
     """
     if not scores.files:  # its rows are in memory, and may be others in a minute
-        return _Compared(np.concatenate(list(_rows(scores, model))))
-    path = _cache() / f"{_key(scores, model, name)}.npy"
-    if not path.exists():
-        if scores.starts[-1] > _TAKES_LONG:
-            say(f"reading the embeddings of {scores.starts[-1]} clips, once until the dataset changes")
+        return _Compared([_Part(0, rows) for rows in _rows(scores, model)])
+    prefix = _digest(_place(name))
+    cached = [_cache() / f"{prefix}-{Path(path).stem}-{_key(path, model)}.npy" for path in scores.files]
+    missing = [number for number, path in enumerate(cached) if not path.exists()]
+    clips = int(np.diff(scores.starts)[missing].sum())
+    if clips > _TAKES_LONG:
+        say(f"reading the embeddings of {clips} clips, once until they change")
+    # The files of corrected clips are on this machine only.
+    shared = [number for number in missing if Path(scores.files[number]).parent.name == "clips"]
+    own = sorted(set(missing).difference(shared))
+    made = chain(
+        each(_rows_of_file, ((scores.files[number], model) for number in shared)),
+        (_rows_of_file(scores.files[number], model) for number in own),
+    )
+    parts = [_Part(int(start), path) for start, path in zip(scores.starts, cached, strict=False)]
+    failure, said_at = None, time.monotonic()
+    for done, (number, rows) in enumerate(zip([*shared, *own], made, strict=True), 1):
         try:
-            _keep(path, scores, model)
+            _keep(cached[number], rows)
         except OSError as error:
-            say(f"they are read for each search, as they cannot be kept: {error}")
-            return _Compared(np.concatenate(list(_rows(scores, model))))
-    return _Compared(np.load(path, mmap_mode="r"))
+            parts[number], failure = parts[number]._replace(source=rows), error
+        if time.monotonic() > said_at + _PROGRESS_S:
+            say(f"embeddings: {done} of {len(missing)} files")
+            said_at = time.monotonic()
+    if failure:
+        say(f"they are read for each search, as they cannot be kept: {failure}")
+    elif missing:
+        _delete_outdated(prefix, cached)
+    return _Compared(parts)
+
+
+class _Part(NamedTuple):
+    """Rows as `_rows` makes them, or their file. Their places count from `start`."""
+
+    start: int
+    source: np.ndarray | Path
+
+    def rows(self) -> np.ndarray:
+        """A file is mapped for one use: thousands would exhaust the process's file descriptors."""
+        if not isinstance(self.source, Path):
+            return self.source
+        try:
+            return np.asarray(np.load(self.source, mmap_mode="r"))
+        except FileNotFoundError:
+            raise DatasetError("the clips or their search index have changed; search again") from None
 
 
 class _Compared:
-    """Rows as `_rows` makes them, in order of their places."""
+    """Parts in order of their places."""
 
-    def __init__(self, rows: np.ndarray) -> None:
-        self._rows = rows
+    def __init__(self, parts: Sequence[_Part]) -> None:
+        # Once mapped, a file can be deleted, so a few are held.
+        self._parts = [part._replace(source=part.rows()) for part in parts] if len(parts) <= _HELD else parts
 
     def search(self, vector: np.ndarray, most: int) -> tuple[np.ndarray, np.ndarray]:
-        likeness = np.empty(len(self._rows), np.float32)
-        with ThreadPoolExecutor(os.cpu_count()) as pool:
-            list(pool.map(self._compare, repeat(vector), repeat(likeness), range(0, len(likeness), _SHARE)))
-        best = np.sort(np.argpartition(-likeness, min(most, len(likeness) - 1))[:most])
-        best = best[np.argsort(-likeness[best], kind="stable")]
-        return self._rows["place"][best].astype(np.int64), likeness[best]
-
-    def _compare(self, vector: np.ndarray, likeness: np.ndarray, start: int) -> None:
-        """Write the cosines of one thread's share."""
-        numbers = np.empty((_COMPARED, len(vector)), np.float32)
-        for at in range(start, min(start + _SHARE, len(likeness)), _COMPARED):
-            rows, out = self._rows[at : at + _COMPARED], likeness[at : at + _COMPARED]
-            numbers[: len(rows)] = rows["codes"]
-            np.vecdot(numbers[: len(rows)], vector, out=out)
-            out *= rows["scale"]
+        found = [(np.empty(0, np.int64), np.empty(0, np.float32))]
+        for best in in_threads(_nearest_in, ((part, vector, most) for part in self._parts), threads()):
+            found.append(best)
+            if sum(len(places) for places, _ in found) > 2 * most:
+                found = [_best(*map(np.concatenate, zip(*found, strict=True)), most)]
+        return _best(*map(np.concatenate, zip(*found, strict=True)), most)
 
     def vector(self, place: int) -> np.ndarray | None:
-        low, high = 0, len(self._rows)
-        while low < high:  # numpy's search would read every place first
-            middle = (low + high) // 2
-            low, high = (middle + 1, high) if self._rows["place"][middle] < place else (low, middle)
-        if low == len(self._rows) or self._rows["place"][low] != place:
-            return None
-        return np.asarray(self._rows["codes"][low] * self._rows["scale"][low], np.float32)
+        for part in reversed([part for part in self._parts if part.start <= place]):
+            rows = part.rows()
+            at = bisect_left(rows["place"], place - part.start)  # numpy's search would read every place first
+            if at < len(rows) and rows["place"][at] == place - part.start:
+                return np.asarray(rows["codes"][at] * rows["scale"][at], np.float32)
+            if at:
+                break
+        return None
+
+
+def _nearest_in(part: _Part, vector: np.ndarray, most: int) -> tuple[np.ndarray, np.ndarray]:
+    """The places and cosines of at least the `most` nearest, in no order."""
+    rows = part.rows()
+    numbers, likeness = np.empty((_COMPARED, len(vector)), np.float32), np.empty(len(rows), np.float32)
+    for at in range(0, len(rows), _COMPARED):
+        some, out = rows[at : at + _COMPARED], likeness[at : at + _COMPARED]
+        numbers[: len(some)] = some["codes"]
+        np.vecdot(numbers[: len(some)], vector, out=out)
+        out *= some["scale"]
+    best = np.flatnonzero(likeness >= (np.partition(likeness, -most)[-most] if len(rows) > most else -np.inf))
+    return rows["place"][best].astype(np.int64) + part.start, likeness[best]
+
+
+def _best(places: np.ndarray, likeness: np.ndarray, most: int) -> tuple[np.ndarray, np.ndarray]:
+    """The nearest first; of equal ones, the earlier in the list."""
+    order = np.argsort(-likeness, kind="stable")[:most]
+    return places[order], likeness[order]
 
 
 def _rows(scores: Clips, model: str) -> Iterator[np.ndarray]:
     """`vectors_of` as rows of `place`, `scale` and `codes`, whose product is the vector."""
     for places, vectors in vectors_of(scores, model):
-        rows = np.empty(len(places), [("place", "<u4"), ("scale", "<f4"), ("codes", "i1", vectors.shape[1:])])
+        rows = np.empty(len(places), _row_type(vectors.shape[1]))
         codes = np.rint(vectors * (127 / np.maximum(np.abs(vectors).max(axis=1, keepdims=True), 1e-12)))
         rows["place"], rows["codes"] = places, codes
         rows["scale"] = 1 / np.maximum(np.linalg.norm(codes, axis=1), 1e-12)  # unit vectors again
         yield rows
 
 
-def _keep(path: Path, scores: Clips, model: str) -> None:
-    """Write the rows as an array of numpy's, in place of those of the dataset as it was. Raises OSError."""
+def _row_type(numbers: int) -> np.dtype:
+    return np.dtype([("place", "<u4"), ("scale", "<f4"), ("codes", "i1", (numbers,))])
+
+
+def _rows_of_file(path: str, model: str) -> np.ndarray:
+    """A task: `_rows` of one file of `clips/`."""
+    with closing(connect(threads=threads())) as con:
+        view_clips(con, [path])
+        pieces = list(_rows(ClipTable(con, [], np.zeros(0)), model))
+    return np.concatenate(pieces) if pieces else np.empty(0, _row_type(1))
+
+
+def _keep(path: Path, rows: np.ndarray) -> None:
+    """Raises OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    for old in path.parent.glob(f"{path.name.partition('-')[0]}-*"):
-        old.unlink(missing_ok=True)
-    with _connection(scores) as con:
-        (count,) = con.execute(f"SELECT count(*) {_THERE}", [model]).fetchone() or (0,)
     unfinished = path.with_suffix(f".{os.getpid()}")
     try:
         with open(unfinished, "wb") as file:
-            for number, rows in enumerate(_rows(scores, model)):
-                if not number:
-                    header: dict[str, Any] = {"descr": np.lib.format.dtype_to_descr(rows.dtype)}
-                    np.lib.format.write_array_header_1_0(file, header | {"fortran_order": False, "shape": (count,)})
-                file.write(rows.tobytes())
+            np.save(file, rows)
         unfinished.replace(path)
     finally:
         unfinished.unlink(missing_ok=True)
+
+
+def _delete_outdated(prefix: str, current: Sequence[Path]) -> None:
+    """Other vectors of the same files, and the one file that earlier releases kept. A sample leaves the others."""
+    names = {path.name for path in current}
+    stems = {prefix, *(name.rpartition("-")[0] for name in names)}
+    for path in _cache().glob(f"{prefix}-*"):
+        if path.name.rpartition("-")[0] in stems and path.name.partition(".")[0] + ".npy" not in names:
+            path.unlink(missing_ok=True)
 
 
 def _cache() -> Path:
@@ -170,10 +235,17 @@ def _cache() -> Path:
     return Path(root) / "clipmill" / "search"
 
 
-def _key(scores: Clips, model: str, name: str) -> str:
-    """The dataset's part, by which older files of it are known, and that of its tables."""
-    files = [(path, os.stat(path).st_mtime_ns, os.stat(path).st_size) for path in scores.files]
-    return f"{_digest(_place(name))}-{_digest(json.dumps([model, files]))}"
+def _key(path: str, model: str) -> str:
+    """Of a file's embeddings, without reading them all: it stays when other columns change, as by deduplication."""
+    metadata, digest = pq.read_metadata(path), hashlib.sha256(model.encode())
+    columns = [metadata.schema.column(number).path.partition(".")[0] for number in range(metadata.num_columns)]
+    with open(path, "rb") as file:
+        for group in map(metadata.row_group, range(metadata.num_row_groups)):
+            for chunk, column in ((group.column(n), name) for n, name in enumerate(columns) if name in _DECIDE_VECTORS):
+                file.seek(chunk.dictionary_page_offset or chunk.data_page_offset)
+                size = chunk.total_compressed_size
+                digest.update(b"%d" % size + file.read(min(size, _HASHED) if column == "embedding" else size))
+    return digest.hexdigest()[:16]
 
 
 def _place(name: str) -> str:

@@ -11,7 +11,8 @@ from pipelines.catalog.dataset import Dataset
 @click.command("dashboard")
 @click.argument("datasets", nargs=-1, required=True, metavar="DATASET...")
 @click.option("--port", type=click.IntRange(0, 65535), default=8080, show_default=True, help="0: any free port.")
-def dashboard_command(datasets: tuple[str, ...], port: int) -> None:
+@click.option("--all-clips", is_flag=True, help="Open a huge dataset whole, in memory, instead of a sample of it.")
+def dashboard_command(datasets: tuple[str, ...], port: int, all_clips: bool = False) -> None:
     """Serve a page on which the thresholds of each DATASET are chosen, saved and exported.
 
     It listens on 127.0.0.1 only. From elsewhere, forward the port: ssh -L 8080:127.0.0.1:8080 HOST
@@ -35,4 +36,4 @@ def dashboard_command(datasets: tuple[str, ...], port: int) -> None:
     from pipelines.dashboard.server import serve  # takes seconds, for which nobody waits to be refused
 
     click.echo(f"http://127.0.0.1:{port}/   (Ctrl-C ends it)")
-    serve(datasets, port=port)
+    serve(datasets, port=port, all_clips=all_clips)

@@ -36,7 +36,6 @@ from pipelines.catalog.formatting import size as file_size
 from pipelines.catalog.given_rules import preset_rules, rules_of_data
 from pipelines.catalog.parted_scores import whole_scores
 from pipelines.commands import _sampling, trainer_folder
-from pipelines.commands._on_cluster import on_cluster
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.film_bar import FilmBar
 from pipelines.export.shards.layout import LAYOUTS
@@ -235,6 +234,7 @@ def export_command(
     context = click.get_current_context()
     for_shards = {"shard_size", "shard_clips", "layout", "verify", "codec", "fps", "header_crop"}
     to_trainer = trainer_folder.is_wanted(context, for_shards)
+    context.with_resource(in_parts(address))
     if _is_outdated(where, name):
         click.echo(
             f"warning: the dataset has other clips or scores than when decision {name!r} was made; this exports what "
@@ -243,8 +243,6 @@ def export_command(
         )
     if words := by_hand_words(read_decision(where, name)):
         click.echo(f"decision {name}: {words}")
-    if address:
-        context.with_resource(on_cluster(address))
     if to_trainer:
         trainer_folder.run(where, name, for_trainer)
         return

@@ -41,6 +41,7 @@ _MIN_SIMILARITY = click.option(
 @_MIN_SIMILARITY
 @click.option("--save", "name", metavar="NAME", help="Save the results above the cut-off as a set and a decision.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per clip.")
+@click.option("--address", metavar="ADDRESS", help="Build the search index on this Ray cluster.")
 @plainly
 def command(
     dataset: str,
@@ -52,6 +53,7 @@ def command(
     name: str | None,
     as_json: bool,
     min_similarity: float | None = None,
+    address: str | None = None,
 ) -> None:
     """Search DATASET by text (WORDS), by a clip or by an image; the most similar clips come first.
 
@@ -64,6 +66,10 @@ def command(
     """
     if name is not None:
         check_name(name)
+    if address:
+        from pipelines.commands._on_cluster import on_cluster
+
+        click.get_current_context().with_resource(on_cluster(address))
     opened = open_clips(dataset)
     snapshot = opened.catalog.now()
     finder = finder_of(snapshot, say=lambda line: click.echo(line, err=True))

@@ -13,11 +13,10 @@ from curation.decisions.decide import marked
 from curation.decisions.rules import Rule, RulesError, parse_rule, write_share
 from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.page import background, dressed, html, may_change
-from pipelines.dashboard.save_dialog import SaveDialog
+from pipelines.dashboard.page import background, dressed, html
+from pipelines.dashboard.save_dialog import SaveDialog, save_decision
 from pipelines.dashboard.view import View, view_of
 from pipelines.report import figures
 
@@ -141,14 +140,9 @@ class BalancePage:
         SaveDialog(self.data.dataset, self.name, self._save)
 
     async def _save(self, name: str) -> bool:
-        if not may_change():
-            return False
-        try:
-            made = await background(self.data.save, self.view.rules, name, self._began)
-        except (DatasetError, SchemaError, RulesError, OSError) as error:
-            ui.notify(str(error), type="negative", multi_line=True)
+        made = await save_decision(self.data, self.view.rules, name, self._began)
+        if made is None:
             return False
         self.name, self._began, self.view = name, made, view_of(self.data, made, self.view.show)
-        ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
         await self.refresh()
         return True

@@ -18,6 +18,7 @@ from pipelines.catalog import editing, formatting, listing
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Change
 from pipelines.catalog.find import Found, Question, read_picture
+from pipelines.catalog.parted_scores import whole_scores
 from pipelines.dashboard import _scoring
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard._corrections import CORRECTIONS, correct, footage_of
@@ -191,9 +192,12 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         _check_may_change(request)
         with opened(name) as data, data.lock:
             try:
-                return JSONResponse(_apply(Browser(data, read_view(data, request.query_params)), change))
+                answer = _apply(Browser(data, read_view(data, request.query_params)), change)
             except editing.Conflict as conflict:
                 return JSONResponse({"detail": str(conflict), "caption": conflict.caption}, 409)
+            if data.sample and change.listing and change.action not in (*CORRECTIONS, "undo") and "message" in answer:
+                answer["message"] += "; clips outside the sample were not changed"
+            return JSONResponse(answer)
 
     return router
 
@@ -271,7 +275,9 @@ def _choose(browser: Browser, choices: dict[str, Any]) -> dict[str, Any]:
     view, message = browser.view, editing.choice_words(choices)
     if view.saved or not (view.rules.rules or browser.data.decisions()):
         name = view.saved or "default"
-        _, before, warning = editing.choose(browser.data.dataset, browser.data.reopen(), name, choices)
+        shown = browser.data.reopen()
+        scores = whole_scores(browser.data.clips.catalog) if browser.data.sample else shown
+        _, before, warning = editing.choose(browser.data.dataset, scores, name, choices)
         answer = {"decision": name, "message": "; ".join(filter(None, (f"{message} in decision {name}", warning)))}
     else:
         rules, before = editing.with_manual(view.rules, choices)

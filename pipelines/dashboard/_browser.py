@@ -162,6 +162,7 @@ class Browser:
             "listing": key,
             "total": len(result.places),
             "all": self.scores.clips,
+            "sample": self.data.sample_words(),
             "duration": formatting.clock(self.scores.columns.us[result.places].sum() / 1e6),
             "notes": result.notes,
             "cutoff": result.cutoff,

@@ -55,7 +55,7 @@ def correct(
     rectangle: correcting.Rectangle,
 ) -> correcting.Corrected:
     """One of `CORRECTIONS`. A split's second part begins at `start_s`."""
-    catalog, needed = data.clips.catalog, 2 if action == "join" else 1
+    catalog, needed = data.shown, 2 if action == "join" else 1
     if len(clip_ids) != needed:
         raise DatasetError(f"{action} takes {needed} of the clips, not {len(clip_ids)}")
     if action == "join":

@@ -71,7 +71,7 @@ def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View)
 def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: View, base: str) -> None:
     """Build the page. A clip that is not there gives a sentence."""
     if found is None:
-        notice(f"This dataset has no clip {clip_id}.", bad=True)
+        notice(f"This {'sample' if dataset.sample else 'dataset'} has no clip {clip_id}.", bad=True)
         return
     row, link = found.row, f"{base}/d/{dataset.name}"
     with ui.element("div").classes("clip-page"):

@@ -1,13 +1,14 @@
 """The datasets that a dashboard shows. Nothing else on the machine can be named by a request.
 
 Each is a `pipelines.catalog.clips.Clips`. Pages name clips by their places, so they stay on one snapshot of it until
-`reopen`: under a running job, every request would have another.
+`reopen`: under a running job, every request would have another. Of a huge dataset that snapshot is a sample
+(`pipelines.catalog.sample`); decisions are still saved on all clips.
 """
 
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
 
@@ -19,15 +20,17 @@ from curation.decisions import distributions, reasons, statistics
 from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import Bound, judged_score
-from curation.decisions.rules import Rules, parse_rules
+from curation.decisions.rules import Rule, Rules, parse_rules
 from curation.decisions.score_columns import over_blocks, spread
 from curation.decisions.score_table import ScoreTable, high_column, low_column
 from pipelines.catalog import formatting
-from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.cache import SampledCatalog, open_catalog
 from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, outdated
 from pipelines.catalog.find import Finder, Found, Question, finder_of, told
+from pipelines.catalog.parts import Show, showing
+from pipelines.catalog.sample import Sample
 from pipelines.catalog.sets import save_set
 from pipelines.catalog.snapshot import Snapshot, table_files
 from pipelines.report.page import sources_of
@@ -60,10 +63,12 @@ class Side(NamedTuple):
 class OpenDataset:
     """One dataset, ready for questions. Every method may be called from any thread; questions wait for each other."""
 
-    def __init__(self, name: str, dataset: Dataset) -> None:
+    def __init__(self, name: str, dataset: Dataset, *, all_clips: bool = False) -> None:
+        """`all_clips`: never show a sample."""
         self.name = name
         self.dataset = dataset
         self.clips = Clips(open_catalog(dataset))
+        self.shown = self.clips.catalog if all_clips else SampledCatalog(self.clips.catalog)
         self.lock = self.clips.catalog.lock
         self._snapshot: Snapshot | None = None
 
@@ -76,7 +81,7 @@ class OpenDataset:
         """Let go of the memory; the next question opens it again."""
         with self.lock:
             self._snapshot = None
-            self.clips.catalog.close()
+            self.shown.close()
 
     def decisions(self) -> list[str]:
         """Names of the decisions there are."""
@@ -97,13 +102,28 @@ class OpenDataset:
         """The snapshot's scores. Raises DatasetError or SchemaError."""
         return self.snapshot.all_scores
 
+    @property
+    def sample(self) -> Sample | None:
+        """What the pages show, if that is not the whole dataset."""
+        return self.snapshot.sample
+
+    def sample_words(self) -> str:
+        """The label of every page that shows a sample; empty for a whole dataset."""
+        if self.sample is None:
+            return ""
+        shown, whole = formatting.count(self.scores.clips), formatting.count(self.sample.all_clips)
+        return (
+            f"Sample: {shown} of {whole} clips ({formatting.percent(self.sample.fraction)}). Counts, charts, lists and "
+            "searches are of the sample. Saving a decision applies it to all clips, and counts them exactly."
+        )
+
     def reopen(self) -> ScoreTable:
         """Go on to the dataset as it is now. Raises DatasetError or SchemaError."""
         return self._advance().all_scores
 
     def _advance(self) -> Snapshot:
         with self.lock:
-            snapshot = self.clips.catalog.now()
+            snapshot = self.shown.now()
             if snapshot is not self._snapshot:
                 snapshot.all_scores.prepare()
                 self._intake(snapshot)  # now, while its files are there
@@ -125,11 +145,17 @@ class OpenDataset:
             bounds = self.bounds(rules, recorded)
             result = decisions.outcome(self.scores, bounds)
             shares = {bound.rule.score: self._shares(bound) for bound in bounds}
-            old = recorded is not None and outdated(self.scores, bounds, recorded)
+            old = recorded is not None and self._is_outdated(bounds, recorded)
             intake = self._intake(self.snapshot)
         found = statistics.funnel(intake, result)
         filters, joint = statistics.filters(result, bounds), statistics.joint(result)
         return WhatIf(bounds, result, found, filters, joint, old, shares)
+
+    def _is_outdated(self, bounds: Sequence[Bound], recorded: dict[str, Any]) -> bool:
+        """A sample only tells that clips were added or removed, and more of them than splits and joins explain."""
+        if self.sample is None:
+            return outdated(self.scores, bounds, recorded)
+        return bool(abs(recorded["clips"]["candidates"] - self.sample.all_clips) > len(self.snapshot.edits.corrected))
 
     def _shares(self, bound: Bound) -> tuple[float | None, float | None]:
         """What share of the scored clips, in percent, lies below and above a bound; a search in sorted values."""
@@ -149,10 +175,20 @@ class OpenDataset:
         Raises RulesError; where clips are chosen by hand also DatasetError, see `_check_files`.
         """
         with self.lock:
-            found = bounds_of(self.scores, recorded) if recorded else decisions.resolve(self.scores, rules)
+            if recorded:
+                found = [replace(each, rule=self._as_shown(each.rule)) for each in bounds_of(self.scores, recorded)]
+            else:
+                found = decisions.resolve(self.scores, replace(rules, rules=tuple(map(self._as_shown, rules.rules))))
             if any(bound.rule.score == BY_HAND.name for bound in found):
                 self._check_files()  # which say where the chosen clips are
             return found
+
+    def _as_shown(self, rule: Rule) -> Rule:
+        """A sample gets its fraction of a budget, and of a number of validation videos."""
+        if self.sample is None:
+            return rule
+        balance = rule.balance and rule.balance.scaled(self.sample.fraction)
+        return replace(rule, balance=balance, videos=rule.videos and max(1, round(rule.videos * self.sample.fraction)))
 
     def score_summaries(self, bounds: Sequence[Bound], more: Sequence[str] = ()) -> dict[str, dict[str, Any]]:
         """`curation.decisions.distributions.score_summary` of every score, on axes that do not move with the bounds;
@@ -238,12 +274,14 @@ class OpenDataset:
         finally:
             writer.close()
 
-    def save(self, rules: Rules, name: str, began: dict[str, Any] | None = None) -> dict[str, Any]:
-        """Record a decision on the clips of now. Raises RulesError, DatasetError or SchemaError.
+    def save(
+        self, rules: Rules, name: str, began: dict[str, Any] | None = None, show: Show = lambda step, done, parts: None
+    ) -> dict[str, Any]:
+        """Record a decision on all clips of now, also from a sample. Raises RulesError, DatasetError or SchemaError.
 
         `began`: the saved decision that the page started from. Manual choices made elsewhere since then stay.
         """
-        with self.lock:
+        with self.lock, showing(show):
             known = self.reopen().filterable
             seen = parse_rules(began, scores=known) if began and began["name"] == name else None
             return self.clips.decide(rules, name, seen=seen)
@@ -280,6 +318,11 @@ class OpenDataset:
             clip_ids: of those clips, as they were shown. After `reopen`, their places are other clips'.
             shown: the rules under which they were shown. The decision crops as those do, but has no other filter.
         """
+        if self.sample:
+            raise DatasetError(
+                "this view has only the sample's clips, so it cannot be saved: save filters on the page Decide, or a "
+                "search with `clipmill find --save`"
+            )
         ids = [row["clip_id"] for row in self.told(found)] if clip_ids is None else clip_ids
         rules = save_set(self.dataset, name, ids, found.likeness)
         if shown and shown.crop:
@@ -332,7 +375,8 @@ class Registry:
     which is its own affair. A dataset that is no longer listed cannot be named any more.
     """
 
-    def __init__(self, roots: Iterable[str] | Callable[[], Mapping[str, str]]) -> None:
+    def __init__(self, roots: Iterable[str] | Callable[[], Mapping[str, str]], *, all_clips: bool = False) -> None:
+        self._all_clips = all_clips
         if callable(roots):
             self._listed = roots
         else:
@@ -348,7 +392,7 @@ class Registry:
                 self._known.pop(name).close()
             for name, root in listed.items():
                 if name not in self._known:
-                    self._known[name] = OpenDataset(name, Dataset(root))
+                    self._known[name] = OpenDataset(name, Dataset(root), all_clips=self._all_clips)
             return [self._known[name] for name in listed]
 
     def __iter__(self) -> Iterator[OpenDataset]:

@@ -23,7 +23,7 @@ from pipelines.catalog.reason_words import menu_words
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.export_dialog import Cancelled, Export
 from pipelines.dashboard.page import background, dressed, figure, html, may_change, part
-from pipelines.dashboard.save_dialog import SaveDialog
+from pipelines.dashboard.save_dialog import SaveDialog, save_decision
 from pipelines.dashboard.score_card import ScoreCard
 from pipelines.dashboard.trainer_dialog import TrainerDialog
 from pipelines.dashboard.view import View, read_view, view_of
@@ -62,7 +62,8 @@ class DecidePage:
             ui.button("Save as", on_click=self._ask_name).props("unelevated no-caps").mark("save")
             self.export = ui.button("Export shards", on_click=self._export).props("outline no-caps")
             self.to_trainer = ui.button("Export for a trainer", on_click=self.ask_trainer).props("outline no-caps")
-            with ui.button("Download").props("outline no-caps icon-right=arrow_drop_down"), ui.menu():
+            download = "Download sample" if self.data.sample else "Download"
+            with ui.button(download).props("outline no-caps icon-right=arrow_drop_down"), ui.menu():
                 ui.menu_item("CSV", on_click=lambda: self._download("csv"))
                 ui.menu_item("Parquet", on_click=lambda: self._download("parquet"))
             self.note = ui.label().classes("note").style("color: var(--dropped); font-weight: 600")
@@ -212,6 +213,7 @@ class DecidePage:
         seconds = {row["step"]: row["seconds"] for row in rows if row["kind"] == "level"}
         share = seconds["kept"] / seconds["sources"] if seconds["sources"] else None
         what = {"candidates": clips, "in_s": seconds["sources"], "share": share}
+        what |= {"is_sample": self.data.sample is not None, "saved": self.view.recorded}
         self.summary.content = part("summary", what, figures.steps_of_share(rows), rows)
         self.funnel.content = figure("funnel", rows)
         self.joint_panel.set_visibility(len(self.what.joint["filters"]) > 1)
@@ -243,7 +245,7 @@ class DecidePage:
         then = self.view.recorded["clips"]
         if not outdated:
             return ""
-        if then["candidates"] == clips:
+        if then["candidates"] == clips and not self.data.sample:
             return "saved when the clips had other scores; save again to decide on those of now"
         held, kept = formatting.count(then["candidates"]), formatting.count(then["kept"])
         return f"saved when there were {held} clips, of which it keeps {kept}; save again to include the rest"
@@ -378,19 +380,11 @@ class DecidePage:
         SaveDialog(self.data.dataset, self.name, self._save)
 
     async def _save(self, name: str) -> bool:
-        if not may_change():
+        made = await save_decision(self.data, self.view.rules, name, self._began)
+        if made is None:
             return False
-        working = ui.notification(f"saving {name} …", spinner=True, timeout=None)
-        try:
-            made = await background(self.data.save, self.view.rules, name, self._began)
-        except (DatasetError, SchemaError, RulesError, OSError) as error:
-            ui.notify(str(error), type="negative", multi_line=True)
-            return False
-        finally:
-            working.dismiss()
         self.view = view_of(self.data, made, self.view.show)
         self.saved.set_options({each: each for each in self.data.decisions()}, value=name)
-        ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
         await self.refresh()
         return True
 

@@ -7,6 +7,7 @@ from nicegui import ui
 
 from pipelines.catalog import formatting
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.parts import showing
 from pipelines.dashboard.page import background
 from pipelines.export.shards.write import Exported, export
 
@@ -21,6 +22,7 @@ class Export:
     def __init__(self, dataset: Dataset, name: str) -> None:
         self.dataset, self.name = dataset, name
         self._done: Exported | None = None
+        self._step = ""
         self._stop = threading.Event()
 
     async def run(self) -> dict[str, Any]:
@@ -33,10 +35,20 @@ class Export:
         timer = ui.timer(0.3, self._show)
         dialog.open()
         try:
-            return await background(export, self.dataset, self.name, show=self.note)
+            return await background(self._export)
         finally:
             timer.cancel()
             dialog.close()
+
+    def _export(self) -> dict[str, Any]:
+        with showing(self._note_step):
+            return export(self.dataset, self.name, show=self.note)
+
+    def _note_step(self, step: str, done: int, parts: int) -> None:
+        """Of a large dataset, before and after its shards are written. Raises Cancelled."""
+        self._step = f"{step}, {formatting.count(done)} of {formatting.count(parts)}" if done < parts else ""
+        if self._stop.is_set():
+            raise Cancelled
 
     def cancel(self) -> None:
         """Let the export end after the shard that is being written."""
@@ -51,6 +63,8 @@ class Export:
     def _show(self) -> None:
         if self._stop.is_set():
             self._words.text = "stopping after this shard …"
+        elif self._step:
+            self._words.text = self._step
         elif (done := self._done) is not None and done.total:
             self._bar.value = (done.clips + done.errors) / done.total
             failed = f", {formatting.count(done.errors)} could not be" if done.errors else ""

@@ -154,7 +154,7 @@ def routes(registry: Registry) -> APIRouter:
         whole = pa.schema([*TABLE, *map(where.scores.clip_schema.field, shown)], TABLE.metadata)
         where.write_decided(bounds, shown, (_CsvWriter if kind == "csv" else pq.ParquetWriter)(path, whole))
         media_type = "text/csv; charset=utf-8" if kind == "csv" else "application/vnd.apache.parquet"
-        name = f"{view.saved or 'decision'}.{kind}"
+        name = f"{view.saved or 'decision'}{'-sample' if where.sample else ''}.{kind}"
         return FileResponse(path, media_type=media_type, filename=name, background=BackgroundTask(os.unlink, path))
 
     return router

@@ -85,7 +85,7 @@ class LivePage:
         self.seen = [*self.seen, (time.monotonic() - self.began, found.clips, found.seconds)][-_POINTS:]
         self.state.content = part("progress", found.share) + part("facts", found.facts())
         self.speed.text = found.words or f"Seen from this page: {self._speed()}"
-        self.chart.set_visibility(found.running and len(self.seen) > 1)
+        self.chart.set_visibility(found.running and len(self.seen) > 1 and not found.is_sample)
         self.chart.options.update(self._options())
         self.queue_panel.set_visibility(bool(found.job and found.job.waiting))
         if found.job:
@@ -121,7 +121,7 @@ class LivePage:
             if took
         ]
         growing = any(len(name.rpartition("/")[2]) != len("part-00000.parquet") for name in self.data.files())
-        return _Seen(job, growing, ok, failed, scores.clips, scores.seconds, cost, lately)
+        return _Seen(job, growing, ok, failed, scores.clips, scores.seconds, cost, lately, bool(self.data.sample))
 
 
 @dataclass
@@ -136,6 +136,7 @@ class _Seen:
     seconds: float
     cost: list[tuple[str, str]]
     lately: list[tuple[Any, ...]]
+    is_sample: bool = False
 
     @property
     def running(self) -> bool:
@@ -163,11 +164,15 @@ class _Seen:
 
     def facts(self) -> list[tuple[str, str]]:
         """(what, value) for the tiles at the top."""
-        failed = f", {formatting.count(self.failed)} could not be read" if self.failed else ""
-        clips = [("clips", formatting.count(self.clips)), ("of video in clips", formatting.clock(self.seconds))]
+        among = " in the sample" if self.is_sample else ""
+        failed = f", {formatting.count(self.failed)}{among} could not be read" if self.failed else ""
+        clips = [
+            (f"clips{among}", formatting.count(self.clips)),
+            (f"of video in clips{among}", formatting.clock(self.seconds)),
+        ]
         if self.job is None:
             state = ("a job is writing", "running") if self.growing else ("no job is writing", "finished")
-            return [state, (f"sources read{failed}", formatting.count(self.ok)), *clips]
+            return [state, (f"sources read{among}{failed}", formatting.count(self.ok)), *clips]
         job = self.job
         rate = f"{job.video_s / job.elapsed_s:.1f}" if job.elapsed_s and job.video_s else "–"
         doing = job.stage if job.running else "stopped" if job.ended is not None else "silent"

@@ -1,14 +1,18 @@
 """The dialog that names a decision, and says what it would replace before it does."""
 
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 from nicegui import ui
 
 from curation.dataset.schema import BY_HAND
+from curation.decisions.rules import Rules, RulesError
+from curation.decisions.score_table import SchemaError
 from pipelines.catalog import formatting
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, names, read_decision
-from pipelines.dashboard.page import background
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.page import background, may_change
 
 
 class SaveDialog:
@@ -35,8 +39,38 @@ class SaveDialog:
         name = self._name.value or ""
         if name != self._told and (there := await background(replaced, self._dataset, name)):
             self._told, self._replaces.text, self._go.text = name, there, "Replace"
-        elif await self._save(name):
-            self._dialog.close()
+        elif self._go.enabled:  # Enter, too, waits for a save that takes minutes
+            self._go.disable()
+            try:
+                if await self._save(name):
+                    self._dialog.close()
+            finally:
+                self._go.enable()
+
+
+async def save_decision(
+    dataset: OpenDataset, rules: Rules, name: str, began: dict[str, Any] | None
+) -> dict[str, Any] | None:
+    """`OpenDataset.save`, with its progress and its result on the page. None if the decision was not saved."""
+    if not may_change():
+        return None
+    working = ui.notification(f"saving {name} …", spinner=True, timeout=None)
+    progress = [working.message]
+
+    def note(step: str, done: int, parts: int) -> None:  # in the saving thread
+        progress[0] = f"saving {name} on all clips: {step}, {formatting.count(done)} of {formatting.count(parts)} files"
+
+    timer = ui.timer(0.3, lambda: setattr(working, "message", progress[0]))
+    try:
+        made = await background(dataset.save, rules, name, began, note)
+    except (DatasetError, SchemaError, RulesError, OSError) as error:
+        ui.notify(str(error), type="negative", multi_line=True)
+        return None
+    finally:
+        timer.cancel()
+        working.dismiss()
+    ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
+    return made
 
 
 def replaced(dataset: Dataset, name: str) -> str:

@@ -57,7 +57,7 @@ def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", 
     )
 
 
-def serve(roots: Sequence[str], *, host: str = "127.0.0.1", port: int = 8080) -> None:
+def serve(roots: Sequence[str], *, host: str = "127.0.0.1", port: int = 8080, all_clips: bool = False) -> None:
     """Serve the dashboard until interrupted. On a loopback address only requests that name this machine are answered,
     so that no page elsewhere can reach it through a name of its own."""
     import uvicorn
@@ -65,7 +65,7 @@ def serve(roots: Sequence[str], *, host: str = "127.0.0.1", port: int = 8080) ->
     app = FastAPI(title="Clipmill", docs_url=None, redoc_url=None, openapi_url=None)
     if host in ("127.0.0.1", "localhost", "::1"):
         app.add_middleware(TrustedHostMiddleware, allowed_hosts=_LOCAL)
-    registry = Registry(roots)
+    registry = Registry(roots, all_clips=all_clips)
     attach(app, registry, runs_jobs=True)
     threading.Thread(target=_open_all, args=(registry,), daemon=True).start()
     uvicorn.run(app, host=host, port=port, log_level="warning")
@@ -109,6 +109,8 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
         finally:
             if waiting is not None:
                 waiting.delete()
+        if dataset.sample:
+            notice(dataset.sample_words()).classes("sample")
         if not scores.clips and here in ("", "/balance", "/compare", "/statistics"):
             notice(_nothing(dataset))
             return None
@@ -139,6 +141,8 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
                         scores = await background(dataset.reopen)
                         clips = f"{formatting.count(scores.clips)} clip{'s' if scores.clips != 1 else ''}"
                         text = f"{clips}, {formatting.clock(scores.seconds)}"
+                        if dataset.sample:
+                            text = f"{formatting.count(dataset.sample.all_clips)} clips, shown as a sample"
                     except (DatasetError, SchemaError, OSError) as error:
                         text = str(error)
                     ui.label(text).classes("hint")
@@ -171,7 +175,9 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
     @ui.page("/d/{name}/compare", response_timeout=_PATIENCE_S)
     async def compare(request: Request, name: str, first: str | None = None, second: str | None = None) -> None:
         dataset = await opened(name, "/compare")
-        if dataset is not None:
+        if dataset is not None and dataset.sample:
+            notice("Decisions are compared on all clips, not on a sample: run `clipmill diff DATASET FIRST SECOND`.")
+        elif dataset is not None:
             page = ComparePage(dataset, first, second, await asked(dataset, request), base)
             await ui.context.client.connected()
             if hasattr(page, "body"):

@@ -34,8 +34,13 @@ def open_kept(dataset: str | Dataset, name: str) -> Kept:
     clips = open_clips(dataset, check_name(name))
     record = clips.record
     assert record is not None
-    if gone := record["clips"]["kept"] - len(clips):
-        raise DatasetError(
-            f"{dataset}: decision {name!r} keeps {gone} clips that the dataset no longer has: decide again"
-        )
+    check_none_gone(dataset, record, len(clips))
     return Kept(clips, record)
+
+
+def check_none_gone(dataset: str | Dataset, record: dict[str, Any], found: int) -> None:
+    """Raises DatasetError if a decision keeps more clips than were `found` in the dataset."""
+    if gone := record["clips"]["kept"] - found:
+        raise DatasetError(
+            f"{dataset}: decision {record['name']!r} keeps {gone} clips that the dataset no longer has: decide again"
+        )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, field
 from typing import Any
 
 import duckdb
@@ -14,19 +14,37 @@ import pyarrow as pa
 from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
 from curation.dataset import schema
-from curation.decisions.crop import limit_of
-from curation.decisions.score_table import quote
 from pipelines.catalog.media import BLOCK
 from pipelines.export.shards.video_format import as_json
 
 POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
 NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint", CORRECTION, *MANUAL_CROP)
+RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip")
+"""Columns that change when other clips are added. In appended shards they are null, or no shard would stay."""
 ADDED = (
     pa.field("decision", pa.string()),
     pa.field("crop_box", pa.list_(pa.int64())),
     pa.field("shard_format", pa.string()),
 )
 """Keys of a sample's JSON that are no columns of the dataset."""
+
+
+@dataclass(frozen=True)
+class SampleFormat:
+    """All that a sample depends on besides its row.
+
+    Attributes:
+        texts: columns that are "" where they have no value.
+        is_any_cropped: some clip of the export has a manual crop.
+        append: the layout, in which the columns `RELATIVE` are null.
+    """
+
+    decision: str
+    crop_limit: float | None
+    video: OutputFormat
+    texts: tuple[str, ...]
+    is_any_cropped: bool
+    append: bool
 
 
 @dataclass
@@ -39,6 +57,8 @@ class Sample:
     delivery: Delivery
     shard: int | None = None
     """The shard that has it already, where it is to stay."""
+    stored: dict[str, Any] = field(default_factory=dict)
+    """The stored values of the columns that the delivery has changed."""
 
     @property
     def tar_bytes(self) -> int:
@@ -46,19 +66,9 @@ class Sample:
         return sum(BLOCK + -(-size // BLOCK) * BLOCK for size in sizes)
 
 
-def samples(
-    con: duckdb.DuckDBPyConnection,
-    decision: dict[str, Any],
-    video: OutputFormat,
-    texts: Collection[str],
-    blank: Collection[str] = (),
-) -> Iterator[Sample]:
-    """The relation `clips` in the order of the shards: those in the relation `placed` first.
-
-    `texts`: columns that are "" where they have no value. `blank`: columns that are always null.
-    """
-    limit = limit_of(decision)
-    is_any_cropped = bool(con.sql("SELECT 1 FROM clips WHERE manual_left IS NOT NULL LIMIT 1").fetchall())
+def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sample]:
+    """The relation `clips` in the order of the shards: those in the relation `placed` first."""
+    texts, blank = set(format.texts), RELATIVE if format.append else ()
     reader = con.sql(
         "SELECT c.* EXCLUDE (place, embedding, fingerprint), p.shard AS _shard "
         "FROM clips c LEFT JOIN placed p USING (clip_id) ORDER BY p.shard NULLS LAST, c.clip_id"
@@ -66,28 +76,27 @@ def samples(
     for batch in reader:
         for row in batch.to_pylist():
             shard = row.pop("_shard")
-            delivery = plan_delivery(row, limit, video)
-            row |= delivery.columns()
-            if limit is not None or video.size or is_any_cropped:
+            delivery, stored = delivered(row, format)
+            if format.crop_limit is not None or format.video.size or format.is_any_cropped:
                 row["crop_box"] = list(delivery.shown)
-            if video != AS_STORED:
-                row["shard_format"] = as_json(video)  # shards are rewritten when their JSON changes
+            if format.video != AS_STORED:
+                row["shard_format"] = as_json(format.video)  # shards are rewritten when their JSON changes
             meta = {
                 key: None if key in blank else _plain(value, "" if key in texts else None)
                 for key, value in row.items()
                 if key not in NOT_IN_JSON and not isinstance(value, bytes)
-            } | {"decision": decision["name"]}
+            } | {"decision": format.decision}
             data = json.dumps(meta, ensure_ascii=False, sort_keys=True, allow_nan=False, separators=(",", ":"))
-            yield Sample(row, data.encode(), (schema.clip_caption(row) or "").encode(), delivery, shard)
+            yield Sample(row, data.encode(), (schema.clip_caption(row) or "").encode(), delivery, shard, stored)
 
 
-def text_columns(con: duckdb.DuckDBPyConnection) -> set[str]:
-    """The text columns in which some row of `clips` has a value."""
-    clips = con.table("clips")
-    names = [name for name, kind in zip(clips.columns, clips.types, strict=True) if str(kind) == "VARCHAR"]
-    counts = ", ".join(f"count(c.{quote(name)})" for name in names)
-    (found,) = con.execute(f"SELECT {counts} FROM clips c").fetchall()
-    return {name for name, number in zip(names, found, strict=True) if number}
+def delivered(row: dict[str, Any], format: SampleFormat) -> tuple[Delivery, dict[str, Any]]:
+    """Change a stored row into the delivered one. Returns its delivery, and the values that were replaced."""
+    delivery = plan_delivery(row, format.crop_limit, format.video)
+    changed = delivery.columns()
+    stored = {name: row[name] for name in changed}
+    row |= changed
+    return delivery, stored
 
 
 def _plain(value: Any, missing: str | None = None) -> Any:

@@ -18,6 +18,8 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.media import BLOCK, why
 from pipelines.export.shards._media import fetch
 from pipelines.export.shards._samples import POINTERS, Sample
+from pipelines.export.shards._spilled import Spilled
+from pipelines.export.shards.layout import SOURCES
 
 _SELECTED_BY = {
     "rate_fps": pa.float64(), "width": pa.int32(), "height": pa.int32(), "motion_coarse": pa.float64(),
@@ -48,12 +50,18 @@ Errors = list[dict[str, Any]]
 
 
 def write_shard(
-    root: str, stem: str, samples: list[Sample], verify: bool, written: Callable[[int], None] = lambda clips: None
+    root: str,
+    stem: str,
+    samples: list[Sample] | Spilled,
+    verify: bool,
+    written: Callable[[int], None] = lambda clips: None,
 ) -> tuple[dict[str, Any], Errors]:
     """Write one shard and its index unless both are there. Returns its entry of index.json, and rows of `ERRORS`."""
     dataset = Dataset(root)
     if dataset.storage.is_local and not dataset.storage.exists("decisions"):
         raise OSError(f"{root} is not shared by all nodes of the cluster; use shared storage or a URL")
+    if isinstance(samples, Spilled):
+        samples = samples.read(dataset.storage)
     errors: Errors = []
     digest, older = hashlib.sha256(), hashlib.sha256()
     for sample in samples:
@@ -146,6 +154,8 @@ def _write(
     entry |= {"seconds": us / 1e6, "index": f"{leaf}.index.parquet"}
     table = pa.Table.from_pylist(rows, INDEX)
     notes = {"clipmill_plan": digest, "clipmill_shard": json.dumps(entry | {"errors": failed})}
+    sources = [sample.row["source_id"] for sample in samples]
+    notes[SOURCES.decode()] = json.dumps([min(sources), max(sources)])
     buffer = io.BytesIO()
     pq.write_table(table.replace_schema_metadata({**(INDEX.metadata or {}), **notes}), buffer, compression="zstd")
     storage.write(f"{stem}.index.parquet", buffer.getvalue())

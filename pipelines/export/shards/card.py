@@ -10,7 +10,7 @@ import hashlib
 import html
 import json
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import duckdb
@@ -19,9 +19,9 @@ import yaml
 
 from curation.dataset.schema import BY_HAND
 from curation.dataset.storage import Storage
-from curation.decisions.score_table import quote
 from curation.decisions.split import SPLITS, TRAIN
 from pipelines.catalog import formatting
+from pipelines.export.shards._contents import Contents, by_license, by_model, totals
 from pipelines.export.shards._loader_config import OVERRIDE, loader_config, override_of
 from pipelines.export.shards.layout import placed
 
@@ -34,7 +34,22 @@ _HUB_LICENSES = re.compile(r"cc-by(-nc)?(-sa|-nd)?-4\.0|cc-by(-nc|-sa|-nc-sa|-nc
 
 
 def write_card(storage: Storage, con: duckdb.DuckDBPyConnection, name: str, decision: dict[str, Any] | None) -> None:
-    """Describe shards/NAME. `con` has the relation `clips`. Without `decision`, the card keeps its list of filters."""
+    """`write_card_of` the rows of the relation `clips` that the shards hold."""
+    folder, contents = f"shards/{name}", {}
+    for split in [each for each in SPLITS if storage.list(f"{folder}/{each}")] or [""]:
+        con.register("exported", placed(storage, f"{folder}/{split}".rstrip("/"), True))
+        contents[split] = [Contents.of(con, "clip_id IN (SELECT clip_id FROM exported)")]
+    write_card_of(storage, name, con.table("clips").limit(0).to_arrow_table().schema, contents, decision)
+
+
+def write_card_of(
+    storage: Storage,
+    name: str,
+    schema: pa.Schema,
+    contents: Mapping[str, Sequence[Contents]],
+    decision: dict[str, Any] | None,
+) -> None:
+    """Describe shards/NAME. `contents`: by split, "" without splits. Without `decision`, its filters stay."""
     folder = f"shards/{name}"
     texts = {
         each: storage.read(f"{folder}/{each}").decode(errors="replace")
@@ -44,14 +59,12 @@ def write_card(storage: Storage, con: duckdb.DuckDBPyConnection, name: str, deci
     target = CARD if CARD not in texts or texts[CARD] == _signed(texts[CARD].rpartition("<!--")[0]) else BESIDE
     if decision is None and not texts:
         return
-    parts = {each: f"{each}/" for each in SPLITS if storage.list(f"{folder}/{each}")} or {TRAIN: ""}
-    held = {each: placed(storage, f"{folder}/{path}".rstrip("/"), True)["clip_id"] for each, path in parts.items()}
-    if not any(map(len, held.values())):
+    filled = {split: found for split, parts in sorted(contents.items()) if (found := totals(parts))[0]}
+    if not filled:
         storage.remove(f"{folder}/{target}")
         storage.remove(f"{folder}/{OVERRIDE}")
         return
-    filled = {each: path for each, path in parts.items() if len(held[each])}
-    loading = loader_config(storage, folder, filled, con.table("clips").limit(0).to_arrow_table().schema)
+    loading = loader_config(storage, folder, {split or TRAIN: split and f"{split}/" for split in filled}, schema)
     if target == CARD:
         storage.remove(f"{folder}/{OVERRIDE}")
     else:
@@ -59,22 +72,14 @@ def write_card(storage: Storage, con: duckdb.DuckDBPyConnection, name: str, deci
     if decision is None and target not in texts:
         return
     filters = _filters(decision) if decision else texts[target].rpartition(_FILTERS)[2].rpartition("<!--")[0].strip()
-    con.register(
-        "exported",
-        pa.concat_tables(pa.table({"clip_id": ids, "_split": pa.repeat(each, len(ids))}) for each, ids in held.items()),
-    )
-    rows = "FROM clips JOIN exported USING (clip_id)"
-    totals = "count(*), count(DISTINCT source_id), coalesce(sum(round(duration_s * 1e6)), 0) / 1e6"
-    splits = con.execute(f"SELECT _split, {totals} {rows} GROUP BY 1 ORDER BY 1").fetchall()
-    columns = con.table("clips").columns
-    licensed = "nullif(trim(license::VARCHAR), '')" if "license" in columns else "NULL"
-    licenses = con.execute(f"SELECT {licensed}, {totals} {rows} GROUP BY 1 ORDER BY 2 DESC, 1").fetchall()
-    models = _models(con, rows, columns)
+    splits = [(split or TRAIN, *found) for split, found in filled.items()]
+    everything = [part for parts in contents.values() for part in parts]
+    licenses, models = by_license(everything), by_model(everything, schema.names)
     about: dict[str, Any] = {"pretty_name": name, "tags": ["video", "webdataset", "clipmill"]}
     if any(each for each, *_ in licenses):
         about["license"] = sorted({_hub_license(each) for each, *_ in licenses})
     about["task_categories"] = ["text-to-video", "image-to-video"]
-    about["size_categories"] = [_SIZES[max(0, len(str(sum(map(len, held.values())))) - 3)]]
+    about["size_categories"] = [_SIZES[max(0, len(str(sum(row[1] for row in splits))) - 3)]]
     header = yaml.safe_dump(about | loading, sort_keys=False, default_flow_style=None, allow_unicode=True)
     sections = [
         f"---\n{header}---",
@@ -99,17 +104,6 @@ def write_card(storage: Storage, con: duckdb.DuckDBPyConnection, name: str, deci
 
 def _signed(text: str) -> str:
     return f"{text}<!-- generated by Clipmill, sha256 {hashlib.sha256(text.encode()).hexdigest()[:16]} -->\n"
-
-
-def _models(con: duckdb.DuckDBPyConnection, rows: str, columns: Sequence[str]) -> dict[str, list[str]]:
-    named = [each for each in columns if each.endswith("_model") and each.removesuffix("_model") in columns]
-    # One table of combinations: a DISTINCT for each column takes a hash table each, and exceeds the memory limit.
-    combinations = con.execute(f"SELECT DISTINCT {', '.join(map(quote, named))} {rows}").fetchall()
-    found: dict[str, list[str]] = {}
-    for number, column in enumerate(named):
-        for model in sorted({each[number] for each in combinations if each[number]}):
-            found.setdefault(str(model), []).append(column.removesuffix("_model"))
-    return found
 
 
 def _hub_license(text: str | None) -> str:

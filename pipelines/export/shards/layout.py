@@ -1,28 +1,44 @@
 """Which clips go into which shard.
 
-`sorted`: ascending clip_id throughout. The shards depend on the kept clips alone, and a new clip changes all of them.
+`sorted`: ascending clip_id, in a large dataset within each group of files. A new clip changes all shards after it.
 `append`: a clip stays in the shard that has it, and new clips go into new shards. Only a shard that loses a clip, or
-whose samples change, is written again. The shards' own indexes say where the clips are, so there is no other state.
+whose samples change, is written again. The shards' own indexes say where the clips are.
 """
 
+import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import count
+from typing import NamedTuple
 
+import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
+from pipelines.catalog.parts import over_parts
 from pipelines.export.shards._samples import Sample
 
 LAYOUTS = ("auto", "sorted", "append")
 """`auto`: that of the existing export, and `sorted` for a new one."""
 MARKER = "layout-append"
 """An empty file. index.json cannot say it, because an interrupted export has none."""
-RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip")
-"""Columns that change when other clips are added. In appended shards they are null, or no shard would stay."""
+GROUPS = "groups.json"
+"""Of a large dataset: see `pipelines.export.shards._plans`."""
+SOURCES = b"clipmill_sources"
+"""In the metadata of a shard's index: the lowest and the highest source_id of its clips, as JSON."""
+_ANY_SOURCE = ("", "~")
+_INDEXES_AT_ONCE = 1024
 _PLACED = pa.schema([("clip_id", pa.string()), ("shard", pa.int32())])
+
+
+class ShardLimits(NamedTuple):
+    """A new shard is closed before it would exceed one of these."""
+
+    bytes: int
+    clips: int
 
 
 def appends(storage: Storage, name: str, layout: str) -> bool:
@@ -32,21 +48,61 @@ def appends(storage: Storage, name: str, layout: str) -> bool:
     return layout == "append" or (layout == "auto" and storage.exists(f"shards/{name}/{MARKER}"))
 
 
+def shard_numbers(storage: Storage, folder: str) -> list[int]:
+    """Of the shards that have an index."""
+    return [int(name.partition(".")[0]) for name in storage.list(folder) if re.fullmatch(r"\d+\.index\.parquet", name)]
+
+
 def placed(storage: Storage, folder: str, append: bool) -> pa.Table:
     """`clip_id` and `shard` of the clips that are to stay where they are."""
+    return placed_among(storage, folder, shard_numbers(storage, folder) if append else [])
+
+
+def placed_among(
+    storage: Storage, folder: str, shards: Sequence[int], clip_ids: pa.ChunkedArray | None = None
+) -> pa.Table:
+    """`placed` of these shards, for these clips or for all."""
 
     def read(name: str) -> pa.Table:
         data = arrow_file(storage.read(f"{folder}/{name}"))
         try:
-            ids = pq.ParquetFile(data).read(["clip_id"])["clip_id"]
+            ids = pq.ParquetFile(data).read(["clip_id"], use_threads=False)["clip_id"]
         except (ValueError, OSError, KeyError):  # damaged: its clips count as new
             return _PLACED.empty_table()
         return pa.table([ids, pa.repeat(int(name.partition(".")[0]), len(ids))], schema=_PLACED)
 
-    names = [name for name in storage.list(folder) if re.fullmatch(r"\d+\.index\.parquet", name)] if append else []
-    found = pa.concat_tables([_PLACED.empty_table(), *storage.each(read, names)])
+    found = [_PLACED.empty_table()]
+    for start in range(0, len(shards), _INDEXES_AT_ONCE):
+        rows = pa.concat_tables(storage.each(read, map(_index_name, shards[start : start + _INDEXES_AT_ONCE])))
+        found.append(rows if clip_ids is None else rows.filter(pc.is_in(rows["clip_id"], clip_ids)))
     # An interrupted sorted export can leave a clip in two shards.
-    return found.group_by("clip_id").aggregate([("shard", "min")]).rename_columns({"shard_min": "shard"})
+    lowest = pa.concat_tables(found).group_by("clip_id").aggregate([("shard", "min")])
+    return lowest.rename_columns({"shard_min": "shard"})
+
+
+def _index_name(shard: int) -> str:
+    return f"{shard:06d}.index.parquet"
+
+
+def source_ranges(storage: Storage, folder: str, shards: Sequence[int]) -> dict[str, np.ndarray]:
+    """The numbers of these shards as `shard`, and the `first` and the `last` source_id that each can have."""
+    batches = [shards[start : start + _INDEXES_AT_ONCE] for start in range(0, len(shards), _INDEXES_AT_ONCE)]
+    found = [row for rows in over_parts(_ranges, batches, storage.uri, folder, step="reading indexes") for row in rows]
+    first, last = np.array(found, str).reshape(-1, 2).T
+    return {"shard": np.array(shards, np.int64), "first": first, "last": last}
+
+
+def _ranges(shards: Sequence[int], root: str, folder: str) -> Sequence[Sequence[str]]:
+    storage = Storage(root)
+
+    def read(name: str) -> Sequence[str]:
+        data = arrow_file(storage.read(f"{folder}/{name}"))
+        try:
+            return list(json.loads(pq.read_metadata(data).metadata[SOURCES]))
+        except (ValueError, OSError, KeyError, TypeError):  # of an earlier release, or damaged
+            return _ANY_SOURCE
+
+    return storage.each(read, map(_index_name, shards))
 
 
 def plan(

@@ -4,13 +4,16 @@
     shards/NAME/000000.index.parquet  one row per clip (`INDEX`): where its three members' bytes are in the tar
     shards/NAME/index.json            the shards with their sizes, written last: an export without it is not complete
     shards/NAME/errors.parquet        clips that could not be exported and why (`ERRORS`); only when there are any
+    shards/NAME/summary.parquet       with many shards, what the trainer starts from (`curation.dataset.shard_summary`)
+    shards/NAME/groups.json           of a large dataset, which files of clips/ gave which shards
     shards/NAME/README.md             a dataset card
 
 For a decision with a validation split, all but the card are in shards/NAME/train and shards/NAME/validation.
 
 Order: ascending clip_id. A clip_id is a hash, so neighbours come from unrelated sources: the order is a shuffle, and
 the same one every time. A shard is closed before it would exceed the target size or number of clips. With the
-layout `append` this holds for the clips that each export adds (`pipelines.export.shards.layout`).
+layout `append` this holds for the clips that each export adds (`pipelines.export.shards.layout`), and in a large
+dataset for each group of files (`pipelines.export.shards._plans`).
 
 `.json` holds the clip's row of `curation.dataset.schema.CLIPS` without the embedding and the columns that point into
 the media tars, plus `decision`: all of its captions among them, from which the trainer chooses. `.txt` is the caption
@@ -36,14 +39,14 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import chain
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.clips.delivery import AS_STORED, TONE_MAPPED
-from curation.dataset import schema
+from curation.clips.delivery import AS_STORED
+from curation.dataset import schema, shard_summary
 from curation.dataset.storage import Storage
 from curation.decisions.crop import limit_of
 from curation.decisions.split import SPLITS
@@ -51,14 +54,16 @@ from curation.moved import former
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.media import MediaChanged as MediaChanged
 from pipelines.catalog.media import clip_media as clip_media
-from pipelines.export.kept import open_kept
 from pipelines.export.shards._loader_config import OVERRIDE
-from pipelines.export.shards._samples import Sample, samples, text_columns
+from pipelines.export.shards._plans import folder_of, open_plans
+from pipelines.export.shards._samples import SampleFormat
 from pipelines.export.shards._shard import INDEX as INDEX
 from pipelines.export.shards._shard import write_shard
+from pipelines.export.shards._survey import Survey
 from pipelines.export.shards.card import NAMES as CARDS
-from pipelines.export.shards.card import write_card
-from pipelines.export.shards.layout import MARKER, RELATIVE, appends, placed, plan
+from pipelines.export.shards.card import write_card_of
+from pipelines.export.shards.layout import GROUPS, MARKER, ShardLimits, appends
+from pipelines.export.shards.summary import write_summary
 from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
 from workers.tasks import each
 
@@ -118,8 +123,9 @@ def export(
     """
     where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
     rows = where.storage.stamps("clips")
-    kept = open_kept(where, name)
-    decision, total, splits = kept.record, len(kept.clips), kept.splits()
+    plans = open_plans(where, name)
+    decision, total = plans.record, plans.record["clips"]["kept"]
+    splits = [split for split in plans.splits if split]
     by_hand = decision["rules"].get(schema.BY_HAND.name, {}).get("clips", {})
     top = f"shards/{name}"
     storage = where.storage
@@ -127,12 +133,10 @@ def export(
     video = chosen_format(
         storage, top, codec=codec, size=size, fps=fps, even_motion=even_motion, header_crop=header_crop
     )
-    stale, con = kept.warnings(), kept.clips.connect()
-    connections = {split: clips.connect() for split, clips in splits.items()} or {"": con}  # of the same moment
-    texts = text_columns(con)
-    folders = {split: f"{top}/{split}" for split in splits} or {"": top}
+    folders = {split: folder_of(name, split) for split in plans.splits}
     for folder in (top, *(f"{top}/{split}" for split in SPLITS)):
         storage.remove(f"{folder}/index.json")
+        storage.remove(f"{folder}/{shard_summary.NAME}")
         storage.remove_leftovers(folder)
         if folder not in folders.values():  # from when the decision had splits, or had none
             _remove_others(storage, folder, set())
@@ -148,24 +152,19 @@ def export(
     def written(clips: int) -> None:
         show(replace(done, clips=done.clips + clips))
 
-    codecs = Counter[str]()
-
-    def counted(sample: Sample) -> Sample:
-        codecs[sample.row["codec"]] += 1
-        return sample
-
-    changed = f"SELECT 1 FROM clips WHERE tone_mapping IN {TONE_MAPPED} OR correction IS NOT NULL LIMIT 1"
-    copies = limit_of(decision) is None and video == AS_STORED and not con.sql(changed).fetchall()
+    survey = Survey.sum(plan.survey for plan in plans.splits.values())
+    copies = limit_of(decision) is None and video == AS_STORED and not survey.is_any_rendered
     for split, folder in folders.items():
-        connections[split].register("placed", there := placed(storage, folder, append))
-        first = pc.max(there["shard"]).as_py() + 1 if len(there) else 0
-        chosen = map(counted, samples(connections[split], decision, video, texts, RELATIVE * append))
-        planned = plan(chosen, shard_bytes, shard_clips, first)
+        plan = plans.splits[split]
+        format = SampleFormat(
+            decision["name"], limit_of(decision), video, tuple(survey.texts), plan.survey.is_any_cropped, append
+        )
+        planned = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify)
         calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned)
         about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
         made = each(write_shard, calls, local=partial(write_shard, written=written), number=about)
         with _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):
-            for shard, failed in made:
+            for shard, failed in chain(((entry, []) for entry in plan.unchanged), made):
                 for error in failed:
                     errors.append(error)
                 if shard["nsamples"]:
@@ -180,13 +179,15 @@ def export(
         lost[split] = errors.count
     if done.errors and not rows.items() <= storage.stamps("clips").items():
         # A job has ended meanwhile and moved the clips of small films. The shards that are whole stay.
-        con.close()
         return export(where, name, shard_bytes=shard_bytes, shard_clips=shard_clips, verify=verify, show=show)
+    contents = {}
     for split, folder in folders.items():
+        shards[split].sort(key=lambda shard: int(shard["url"].removesuffix(".tar")))
         wanted = {shard[key] for shard in shards[split] for key in ("url", "index")}
-        _remove_others(storage, folder, wanted | ({"errors.parquet"} if lost[split] else set()))
-    with con:
-        write_card(storage, con, name, decision)
+        _remove_others(storage, folder, wanted | {GROUPS} | ({"errors.parquet"} if lost[split] else set()))
+        contents[split] = plans.splits[split].finish(shards[split], f"{folder}/errors.parquet" if lost[split] else None)
+        write_summary(storage, folder, shards[split])
+    write_card_of(storage, name, plans.schema, contents, decision)
 
     def summary(listed: list[dict[str, Any]], failures: int) -> dict[str, Any]:
         return {
@@ -206,7 +207,8 @@ def export(
     indexes = {split: summary(shards[split], lost[split]) for split in folders}
     for split, folder in folders.items():
         storage.write(f"{folder}/index.json", (json.dumps(indexes[split], indent=1) + "\n").encode())
-    said = [*codec_warnings(codecs, str(where), name), *stale]
+    codecs = sum((plan.codecs for plan in plans.splits.values()), Counter[str]())
+    said = [*codec_warnings(codecs, str(where), name), *plans.warnings]
     warned = {"warnings": said} if said else {}
     if not splits:
         return indexes[""] | warned

@@ -7,15 +7,19 @@ folder's index.json are set aside under other names: a reader finds a whole tar,
 import json
 import tarfile
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from typing import IO, Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from curation.dataset import shard_summary
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import add_member, parquet_bytes
 from curation.dataset.storage import Storage
+from pipelines.export.shards.layout import GROUPS
+from pipelines.export.shards.summary import write_summary
 from pipelines.job.removal.media import Show, key, members
 
 _ASIDE = ".removing"
@@ -78,6 +82,8 @@ def purge(storage: Storage, clip_ids: Collection[str], show: Show) -> None:
         listed = errors is not None and not doomed.isdisjoint(errors["clip_id"].to_pylist())
         if stems or listed:
             _set_aside(storage, f"{folder}/index.json")
+            storage.remove(f"{folder}/{shard_summary.NAME}")
+            storage.remove(f"{folder}/{GROUPS}")
         for stem in sorted(stems):
             show(f"rewriting {stem}.tar")
             _rewrite(storage, stem, doomed)
@@ -147,5 +153,7 @@ def _restore_summary(storage: Storage, folder: str, errors: int) -> None:
     summary |= {"shardlist": shards, "clips": sum(shard["nsamples"] for shard in shards), "errors": errors}
     summary["seconds"] = round(sum(shard["seconds"] for shard in shards), 6)
     summary["bytes"] = sum(shard["filesize"] for shard in shards)
+    with suppress(KeyError):  # the indexes of an early release, which had none
+        write_summary(storage, folder, shards)
     storage.write(name, (json.dumps(summary, indent=1) + "\n").encode())
     storage.remove(name + _ASIDE)

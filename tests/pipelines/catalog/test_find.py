@@ -1,10 +1,12 @@
 """Finding clips: by words, in pictures or captions, and by likeness, without what is not wanted; and keeping them."""
 
 import io
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
@@ -17,6 +19,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, decide, open_scores, read_decision
 from pipelines.catalog.find import Finder, Found, Question, read_picture
 from pipelines.commands.main import main
+from tests.pipelines.many_files import in_files
 from tests.synthetic import make_dataset
 
 WORDS = {"dog": 0, "beach": 1, "text": 2}
@@ -118,7 +121,7 @@ def test_without_the_model_words_are_looked_for_in_captions_which_is_said(root: 
 def test_vectors_are_kept_and_made_again_when_the_clips_change(root: Path, finder: Finder) -> None:
     assert numbers(root, finder.find(Question("dog on a beach"), 2)) == [7, 11]
     cache = root / "cache/clipmill/search"
-    (kept,) = cache.iterdir()
+    kept, _ = sorted(cache.iterdir())  # one for each file of clips
     written = kept.stat().st_mtime_ns
     again = Finder(Dataset(root), open_scores(Dataset(root), only=()))
     assert again.find(Question("dog on a beach"), 3) == finder.find(Question("dog on a beach"), 3)
@@ -127,7 +130,7 @@ def test_vectors_are_kept_and_made_again_when_the_clips_change(root: Path, finde
     pq.write_table(pq.read_table(part).slice(4), part)
     changed = Finder(Dataset(root), open_scores(Dataset(root), only=()))
     assert changed.find(Question("dog on a beach"), 2).places == [3, 7]
-    assert len(list(cache.iterdir())) == 1
+    assert len(list(cache.iterdir())) == 2
     assert not kept.exists()
 
 
@@ -196,3 +199,36 @@ def test_a_dataset_that_knows_nothing_of_its_clips_says_how_it_could(tmp_path: P
     result = CliRunner().invoke(main, ["find", str(bare), "a dog"])
     assert "no clip has an embedding; `clipmill score" in result.output
     assert "nothing found" in result.output
+
+
+def test_only_files_whose_embeddings_changed_are_indexed_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setattr(vectors, "_HELD", 2)
+    embeddings = np.random.default_rng(0).standard_normal((40, 150)).astype(np.float16)
+
+    def embed(i: int, row: dict[str, Any]) -> None:
+        row.update(embedding=embeddings[i].tolist(), embedding_model="random")
+
+    root = in_files(make_dataset(tmp_path / "films", media=False, change=embed), 7)
+
+    def indexed() -> set[Path]:
+        scores = open_scores(Dataset(root), only=())
+        near = vectors.nearest(scores, "random", str(root), print)
+        exact = np.concatenate([some for _, some in vectors.vectors_of(scores, "random")])
+        places, likeness = near.search(near.vector(30), 5)
+        assert places[0] == 30
+        assert likeness == pytest.approx(np.sort(exact @ exact[30])[::-1][:5], abs=0.01)
+        return set(tmp_path.glob("cache/**/*.npy"))
+
+    def replace_column(part: Path, name: str, change: Callable[[pa.ChunkedArray], Any]) -> None:
+        table = pq.read_table(part)
+        pq.write_table(
+            table.set_column(table.schema.get_field_index(name), table.field(name), change(table[name])), part
+        )
+
+    before = indexed()
+    replace_column(root / "clips/part-00001.parquet", "nearest_clip", lambda column: [["other"] * len(column)])
+    replace_column(root / "clips/part-00004.parquet", "embedding", lambda column: column[::-1])
+    after = indexed()
+    assert len(before) == len(after) == 6
+    assert [path.name.split("-")[2] for path in after - before] == ["00004"]

@@ -14,6 +14,7 @@ from tests.pipelines.catalog.copied import copied_dataset
 from tests.pipelines.catalog.topics import topic_dataset
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, watched
 from tests.pipelines.export.cropping import flawed_dataset
+from tests.pipelines.many_files import huge_dataset
 from tests.synthetic import make_dataset
 
 SCREEN: Any = {"width": 1400, "height": 900}
@@ -81,6 +82,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
         *(others / name for name in names),
         flawed_dataset(others / "flawed"),
         topic_dataset(others / "topics"),
+        huge_dataset(others / "huge"),
     ]
     with serving(*roots) as address:
         yield address

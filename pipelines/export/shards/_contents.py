@@ -1,0 +1,70 @@
+"""What a dataset card says of the exported clips: totals, licenses and models. Those of parts of the clips add up."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import duckdb
+
+from curation.decisions.score_table import quote
+
+_TOTALS = "count(*), count(DISTINCT source_id), sum(round(duration_s * 1e6)), min(source_id), max(source_id)"
+Totals = tuple[int, int, float]
+"""Clips, source videos and seconds."""
+
+
+@dataclass(frozen=True)
+class Contents:
+    """Of some clips; plain data, so that it can be stored as JSON.
+
+    Attributes:
+        total: the columns of `_TOTALS`.
+        licenses: each license, followed by the same.
+        models: pairs of a model and a column that it computed.
+    """
+
+    total: Sequence[Any]
+    licenses: Sequence[Sequence[Any]]
+    models: Sequence[Sequence[str]]
+
+    @classmethod
+    def of(cls, con: duckdb.DuckDBPyConnection, condition: str = "true") -> Contents:
+        """Of the rows of the relation `clips` that satisfy a condition in SQL."""
+        columns, rows = con.table("clips").columns, f"FROM clips WHERE {condition}"
+        licensed = "nullif(trim(license::VARCHAR), '')" if "license" in columns else "NULL"
+        (total,) = con.execute(f"SELECT {_TOTALS} {rows}").fetchall()
+        licenses = con.execute(f"SELECT {licensed}, {_TOTALS} {rows} GROUP BY 1 ORDER BY 1").fetchall()
+        named = [each for each in columns if each.endswith("_model") and each.removesuffix("_model") in columns]
+        # One table of combinations: a DISTINCT for each column takes a hash table each, and exceeds the memory limit.
+        combinations = con.execute(f"SELECT DISTINCT {', '.join(map(quote, named))} {rows}").fetchall()
+        pairs = {(str(model), name) for each in combinations for model, name in zip(each, named, strict=True) if model}
+        return cls(total, licenses, sorted((model, name.removesuffix("_model")) for model, name in pairs))
+
+
+def totals(parts: Iterable[Contents]) -> Totals:
+    return _added([each.total for each in parts if each.total[0]])
+
+
+def by_license(parts: Iterable[Contents]) -> list[tuple[str | None, *Totals]]:
+    """The most frequent first."""
+    rows: dict[str | None, list[Sequence[Any]]] = {}
+    for each in parts:
+        for name, *row in each.licenses:
+            rows.setdefault(name, []).append(row)
+    found = [(name, *_added(some)) for name, some in rows.items()]
+    return sorted(found, key=lambda row: (-row[1], row[0] is None, row[0]))
+
+
+def by_model(parts: Iterable[Contents], columns: Sequence[str]) -> dict[str, list[str]]:
+    """The columns that each model computed, in the order of `columns`."""
+    pairs = {(model, column) for each in parts for model, column in each.models}
+    return {model: [name for name in columns if (model, name) in pairs] for model, _ in sorted(pairs)}
+
+
+def _added(rows: Sequence[Sequence[Any]]) -> Totals:
+    """A video can be in several parts only as their first or their last one."""
+    edges = [source for *_, first, last in rows for source in {first, last}]
+    sources = sum(row[1] for row in rows) - (len(edges) - len(set(edges)))
+    return sum(row[0] for row in rows), sources, sum(row[2] or 0 for row in rows) / 1e6

@@ -1,0 +1,273 @@
+"""The shards that one split of a decision gives. A small dataset is planned in this process, a large one by tasks.
+
+Of a large dataset, consecutive files of `clips/` form groups. Each group is sorted by clip_id and cut into shards by
+itself; its videos are a random sample of the dataset, as their ids are hashes. `groups.json` records which shards each
+group gave, so that an export with the layout `append` passes over the groups that have not changed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import count
+from typing import Any, Protocol
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+
+from curation.dataset.storage import TEMPORARY_PREFIX, Storage
+from curation.decisions.crop import limit_of
+from curation.decisions.stale import stale_words
+from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.correcting import finish_correction
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, DecisionPart, check_name, decision_parts, read_decision
+from pipelines.catalog.parts import clip_parts, is_large, over_parts
+from pipelines.catalog.splits import splits_of
+from pipelines.export.kept import check_none_gone, open_kept
+from pipelines.export.shards._contents import Contents
+from pipelines.export.shards._kept_files import KeptFile, connected, contents_without_errors, surveyed
+from pipelines.export.shards._samples import Sample, SampleFormat, samples
+from pipelines.export.shards._spilled import Group, Piece, Spilled, spill
+from pipelines.export.shards._survey import Survey
+from pipelines.export.shards.layout import GROUPS, ShardLimits, placed, plan, shard_numbers, source_ranges
+
+GROUP_CLIPS = 100_000
+"""Kept clips from which a group is complete. Its last shard is short, and a task holds all its rows."""
+Entry = dict[str, Any]
+"""A shard in index.json."""
+
+
+class Plan(Protocol):
+    """The shards of one split.
+
+    Attributes:
+        unchanged: the shards that `shards` has passed over.
+        codecs: the clips of all shards by codec, once `shards` has ended.
+    """
+
+    survey: Survey
+    unchanged: list[Entry]
+    codecs: Counter[str]
+
+    def shards(self, format: SampleFormat, limits: ShardLimits, verify: bool) -> Iterator[tuple[int, Any]]:
+        """Number and samples of each shard to write, as `write_shard` takes them."""
+
+    def finish(self, shards: Sequence[Entry], errors: str | None) -> list[Contents]:
+        """After all `shards` are there. `errors`: the file of the clips that are in none."""
+
+
+class Plans(Protocol):
+    """A decision's record as it was opened, the schema of its clips, and by split ("" without splits) its plan."""
+
+    record: dict[str, Any]
+    schema: pa.Schema
+    splits: Mapping[str, Plan]
+    warnings: list[str]
+
+
+def open_plans(dataset: Dataset, name: str) -> Plans:
+    """Raises DatasetError if there is no such dataset or decision, or if some of its clips are gone."""
+    return _LargePlans(dataset, name) if is_large(dataset) else _SmallPlans(dataset, name)
+
+
+def folder_of(name: str, split: str) -> str:
+    return f"shards/{name}/{split}".rstrip("/")
+
+
+def _schema(con: duckdb.DuckDBPyConnection) -> pa.Schema:
+    return con.table("clips").limit(0).to_arrow_table().schema
+
+
+class _SmallPlans:
+    def __init__(self, dataset: Dataset, name: str) -> None:
+        kept = open_kept(dataset, name)
+        self.record, self.warnings = kept.record, kept.warnings()
+        connections = {split: clips.connect() for split, clips in (kept.splits() or {"": kept.clips}).items()}
+        self.schema = _schema(next(iter(connections.values())))
+        self.splits: Mapping[str, Plan] = {
+            split: _Whole(dataset.storage, folder_of(name, split), con) for split, con in connections.items()
+        }
+
+
+class _Whole:
+    """All clips are one group, and their samples go straight into the shards."""
+
+    def __init__(self, storage: Storage, folder: str, con: duckdb.DuckDBPyConnection) -> None:
+        self._storage, self._folder, self._con = storage, folder, con
+        self.survey, self.unchanged, self.codecs = Survey.of(con), list[Entry](), Counter[str]()
+
+    def shards(self, format: SampleFormat, limits: ShardLimits, verify: bool) -> Iterator[tuple[int, list[Sample]]]:
+        there = placed(self._storage, self._folder, format.append)
+        self._con.register("placed", there)
+        first = int(there["shard"].to_numpy().max(initial=-1)) + 1
+        for number, some in plan(samples(self._con, format), *limits, first):
+            self.codecs.update(each.row["codec"] for each in some)
+            yield number, some
+
+    def finish(self, shards: Sequence[Entry], errors: str | None) -> list[Contents]:
+        self._storage.remove(f"{self._folder}/{GROUPS}")
+        with self._con as con:
+            if errors is None:
+                return [Contents.of(con)]
+            con.register("failed", Dataset(self._storage.uri).read_table(errors, ["clip_id"]))
+            return [Contents.of(con, "clip_id NOT IN (FROM failed)")]
+
+
+class _LargePlans:
+    def __init__(self, dataset: Dataset, name: str) -> None:
+        catalog = open_catalog(dataset)
+        finish_correction(catalog)
+        self.record = read_decision(dataset, check_name(name))
+        decided: dict[str | None, list[DecisionPart]] = {}
+        for each in decision_parts(dataset, name):
+            decided.setdefault(each.clips_file, []).append(each)
+        if read_decision(dataset, name) != self.record:
+            raise DatasetError(f"{dataset}: decision {name!r} was saved again while it was opened; export again")
+        stamps, edits = dataset.storage.stamps("clips"), dataset.storage.stamps("edits")
+        edited = catalog.edits.refresh().captions(), catalog.edits.transcripts()
+        parts = clip_parts(dataset, catalog.edits)
+        files = {part.name: KeptFile(part, decided.get(part.name) or decided.get(None, []), edited) for part in parts}
+        limit, in_one_file = limit_of(self.record), None in decided and dataset.storage.stamps("decisions")
+        common = _digest(parts[0].schema.to_string(), edits, limit, in_one_file)
+        keys = {name: _digest(common, stamps.get(name), file.decided) for name, file in files.items()}
+        plans = {
+            split: _Grouped(dataset.storage, folder_of(name, split), split, files, keys, limit)
+            for split in splits_of(self.record) or [""]
+        }
+        self.splits: Mapping[str, Plan] = plans
+        facts = [each for plan in plans.values() for each in plan.facts.values()]
+        check_none_gone(dataset, self.record, sum(each["clips"] for each in facts))
+        scores = sum((Counter(each["stale_scores"]) for each in facts), Counter[str]())
+        self.warnings = stale_words(sum(each["stale_clips"] for each in facts), scores, str(dataset), name)
+        with connected(parts[0].schema.empty_table(), edited) as con:
+            self.schema = _schema(con)
+
+
+class _Grouped:
+    """The shards of one split of a large dataset.
+
+    Attributes:
+        facts: by file of `clips/`, what `surveyed` gives, and the `key` of what that was made from.
+    """
+
+    def __init__(
+        self,
+        storage: Storage,
+        folder: str,
+        split: str,
+        files: Mapping[str, KeptFile],
+        keys: Mapping[str, str],
+        crop_limit: float | None,
+    ) -> None:
+        self._storage, self._folder, self._split, self._files = storage, folder, split, files
+        self._before: dict[str, Any] = {"format": None, "files": {}, "groups": []}
+        with suppress(FileNotFoundError, ValueError):  # it only saves work
+            self._before |= json.loads(storage.read(f"{folder}/{GROUPS}"))
+        known = self._before["files"]
+        new = [name for name in files if known.get(name, {}).get("key") != keys[name]]
+        found = over_parts(surveyed, [files[name] for name in new], split, crop_limit, step="reading kept clips")
+        known = known | {name: facts | {"key": keys[name]} for name, facts in zip(new, found, strict=True)}
+        self.facts: dict[str, dict[str, Any]] = {name: known[name] for name in files}
+        self.survey = Survey.sum(Survey(**each["survey"]) for each in self.facts.values())
+        self.unchanged, self.codecs = list[Entry](), Counter[str]()
+        self._format = ""
+        self._groups: list[dict[str, Any]] = []
+
+    def shards(self, format: SampleFormat, limits: ShardLimits, verify: bool) -> Iterator[tuple[int, Spilled]]:
+        self._format = _digest(format, next(iter(self._files.values())).part.schema.names)
+        if format.append and not verify and self._format == self._before["format"]:
+            self._groups = self._unchanged_groups()
+        entries = {entry["url"]: entry for group in self._groups for entry in group["entries"]}
+        self.unchanged = list(entries.values())
+        taken = {number for group in self._groups for number in group["shards"]}
+        others = sorted(set(shard_numbers(self._storage, self._folder)) - taken) if format.append else []
+        ranges = source_ranges(self._storage, self._folder, others)
+        groups = [
+            Group([self._files[name] for name in names], self._overlapping(names, ranges), self._spill_name(number))
+            for number, names in enumerate(self._new_groups())
+        ]
+        spilled = over_parts(spill, groups, self._split, self._folder, format, limits, step="planning shards")
+        numbers = count(max([*taken, *ranges["shard"].tolist()], default=-1) + 1)
+        shards: dict[int, list[Piece]] = {}
+        for group, pieces in zip(groups, spilled, strict=True):
+            own = [next(numbers) if piece.shard is None else piece.shard for piece in pieces]
+            for number, piece in zip(own, pieces, strict=True):
+                shards.setdefault(number, []).append(piece)
+            digests = {each.part.name: self.facts[each.part.name]["digest"] for each in group.files}
+            codecs = sum((piece.codecs for piece in pieces), Counter[str]())
+            if codecs.total() != sum(self.facts[name]["clips"] for name in digests):
+                raise DatasetError(f"{self._storage.root} changed while its shards were planned; export again")
+            self._groups.append({"files": digests, "shards": own, "codecs": list(codecs.items())})
+        for each in self._groups:
+            self.codecs.update(dict(each["codecs"]))
+        return ((number, Spilled(shards[number], format)) for number in sorted(shards))
+
+    def _spill_name(self, number: int) -> str:
+        return f"{self._folder}/{TEMPORARY_PREFIX}samples-{number}.parquet"
+
+    def _unchanged_groups(self) -> list[dict[str, Any]]:
+        """The recorded groups whose samples and shards are as they were, and that share no shard with another one."""
+        stamps, groups = self._storage.stamps(self._folder), self._before["groups"]
+
+        def is_unchanged(group: dict[str, Any]) -> bool:
+            has_samples = all(self.facts.get(name, {}).get("digest") == was for name, was in group["files"].items())
+            return has_samples and group["stamps"] == _stamps_of(group["shards"], stamps)
+
+        unchanged, changed = [], []
+        for group in groups:
+            (unchanged if is_unchanged(group) else changed).append(group)
+        while changed:
+            touched = {number for group in changed for number in group["shards"]}
+            changed = [group for group in unchanged if not touched.isdisjoint(group["shards"])]
+            unchanged = [group for group in unchanged if touched.isdisjoint(group["shards"])]
+        return unchanged
+
+    def _new_groups(self) -> Iterator[list[str]]:
+        """Of the files that are in no unchanged group."""
+        grouped = {name for group in self._groups for name in group["files"]}
+        names, clips = [], 0
+        for name, facts in self.facts.items():
+            if facts["clips"] and name not in grouped:
+                names, clips = [*names, name], clips + facts["clips"]
+            if clips >= GROUP_CLIPS:
+                yield names
+                names, clips = [], 0
+        if names:
+            yield names
+
+    def _overlapping(self, names: Sequence[str], ranges: Mapping[str, np.ndarray]) -> list[int]:
+        """The shards that can have clips of these files, by their ranges of source_id."""
+        found = np.zeros(len(ranges["shard"]), bool)
+        for name in names:
+            *_, first, last = self.facts[name]["contents"]["total"]
+            found |= (ranges["first"] <= last) & (ranges["last"] >= first)
+        return list(ranges["shard"][found].tolist())
+
+    def finish(self, shards: Sequence[Entry], errors: str | None) -> list[Contents]:
+        self._storage.remove_leftovers(self._folder)
+        contents = [each["contents"] for each in self.facts.values()]
+        if errors is None:
+            stamps, entries = self._storage.stamps(self._folder), {each["url"]: each for each in shards}
+            for group in self._groups:
+                group["stamps"] = _stamps_of(group["shards"], stamps)
+                group["entries"] = [entries[f"{number:06d}.tar"] for number in group["shards"]]
+        else:
+            self._groups = []  # the next export tries these clips again
+            files = [self._files[name] for name, facts in self.facts.items() if facts["clips"]]
+            contents = list(over_parts(contents_without_errors, files, self._split, errors, step="writing the card"))
+        recorded = {"format": self._format, "files": self.facts, "groups": self._groups}
+        self._storage.write(f"{self._folder}/{GROUPS}", json.dumps(recorded).encode())
+        return [Contents(**each) for each in contents]
+
+
+def _stamps_of(shards: Sequence[int], stamps: Mapping[str, Any]) -> str:
+    return _digest([stamps.get(f"{number:06d}.{kind}") for number in shards for kind in ("tar", "index.parquet")])
+
+
+def _digest(*values: Any) -> str:
+    return hashlib.sha256(repr(values).encode()).hexdigest()[:32]

@@ -1,0 +1,74 @@
+"""Samples on their way from the task that plans a group of files to the tasks that write its shards.
+
+They wait in a temporary Parquet file beside the shards, a row group for each shard, so none passes through the driver.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from curation.clips.delivery import COLUMNS
+from curation.dataset.schema import CLIPS
+from curation.dataset.storage import Storage
+from pipelines.export.shards._kept_files import KeptFile, connected
+from pipelines.export.shards._samples import POINTERS, Sample, SampleFormat, delivered, samples
+from pipelines.export.shards.layout import ShardLimits, placed_among, plan
+
+_OF_ROW = tuple(dict.fromkeys(["clip_id", "source_id", "copied_s", *POINTERS, *COLUMNS]))
+_SPILLED = pa.schema([*map(CLIPS.field, _OF_ROW), ("meta", pa.binary()), ("caption", pa.binary())])
+
+
+class Piece(NamedTuple):
+    """The samples that one group gives to one shard. `shard`: None for a new one."""
+
+    file: str
+    row_group: int
+    shard: int | None
+    codecs: Counter[str]
+
+
+class Group(NamedTuple):
+    """Files that are sorted together, the shards that may have some of their clips, and where their samples go."""
+
+    files: Sequence[KeptFile]
+    shards: Sequence[int]
+    spill: str
+
+
+def spill(group: Group, split: str, folder: str, format: SampleFormat, limits: ShardLimits) -> list[Piece]:
+    """Plan the shards of a group, and write their samples."""
+    storage, pieces = Storage(group.files[0].part.root), list[Piece]()
+    rows = pa.concat_tables(each.read(split) for each in group.files)
+    with (
+        connected(rows, group.files[0].edited) as con,
+        storage.new_file(group.spill) as file,
+        pq.ParquetWriter(file, _SPILLED, compression="zstd", write_statistics=False) as writer,
+    ):
+        con.register("placed", placed_among(storage, folder, group.shards, rows["clip_id"]))
+        for _, some in plan(samples(con, format), *limits, first=0):
+            stored = [each.row | each.stored | {"meta": each.meta, "caption": each.caption} for each in some]
+            writer.write_table(pa.Table.from_pylist(stored, _SPILLED), row_group_size=len(some))
+            pieces.append(Piece(group.spill, len(pieces), some[0].shard, Counter(each.row["codec"] for each in some)))
+    return pieces
+
+
+@dataclass(frozen=True)
+class Spilled:
+    """The samples of one shard."""
+
+    pieces: Sequence[Piece]
+    format: SampleFormat
+
+    def read(self, storage: Storage) -> list[Sample]:
+        found = []
+        for piece in self.pieces:
+            with storage.fs.open(storage.path(piece.file), "rb", cache_type="none") as stream:
+                rows = pq.ParquetFile(stream, pre_buffer=True).read_row_group(piece.row_group, use_threads=False)
+            for row in rows.to_pylist():
+                delivery, _ = delivered(row, self.format)
+                found.append(Sample(row, row.pop("meta"), row.pop("caption"), delivery))
+        return sorted(found, key=lambda sample: sample.row["clip_id"])
