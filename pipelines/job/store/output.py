@@ -15,6 +15,7 @@ from typing import Any
 from curation.data_files import read_yaml
 from curation.dataset.lease import Held, leased
 from curation.dataset.parts import NAME as PARTS
+from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
 from pipelines.job.errors import Refused
 from pipelines.job.spec import Spec, SpecError, parse_spec
@@ -120,6 +121,7 @@ def traceless(spec: Spec) -> Iterator[None]:
                 if not found and not storage.list("sources"):
                     storage.remove("job.yaml")
                     storage.remove(LIVE)
+                    discard_steps(storage)
             if made:
                 os.rmdir(storage.path())  # fails, and should, where anything is left
         raise

@@ -22,7 +22,7 @@ from curation.video import frames as video_frames
 from curation.video.probe import probe
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import curate
-from pipelines.job.errors import JobFailed
+from pipelines.job.errors import JobFailed, Refused
 from pipelines.job.execution import work
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.workplace import Workplace
@@ -337,6 +337,15 @@ def test_a_full_disk_ends_the_job_and_does_not_fail_the_video(
         run(spec_of(video, tmp_path / "out"), 2)
     monkeypatch.undo()
     assert stored(run(spec_of(video, tmp_path / "out"), 2)) == stored(whole)
+
+
+def test_a_job_whose_workers_cannot_start_leaves_nothing(video: Path, tmp_path: Path) -> None:
+    def refuse(item: str) -> bool:
+        raise Refused("no model")
+
+    with pytest.raises(Refused):
+        run(spec_of(video, tmp_path / "out"), Workers(2, refuse))
+    assert not (tmp_path / "out").exists()
 
 
 def test_progress_moves_with_each_step(video: Path, whole: Dataset, tmp_path: Path) -> None:
