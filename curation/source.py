@@ -43,6 +43,7 @@ from curation.video.remarks import remark
 from curation.weights.registry import load
 
 _FIRST_INDEX = 1_000_000  # of a split video's segments, plus the clips before their range: the names sort by time
+_CLIPS_COST = 2.0  # of a range's clips and scores, in passes of shot detection; by tests/benchmarks/speed.py
 
 
 @dataclass(frozen=True)
@@ -64,10 +65,9 @@ def failed_row(uri: str, reason: str, message: str, **columns: Any) -> dict[str,
 
 @dataclass(frozen=True)
 class StepsFinished:
-    """Progress in a long video: these of its `total` steps are finished."""
+    """Progress in a long video: some finished steps by name, each with its fraction of the work."""
 
-    names: list[str]
-    total: int
+    fractions: dict[str, float]
     duration_s: float
 
 
@@ -212,7 +212,7 @@ class SourceStage:
                 if (receipts := steps.restore_segments(segments)) is not None:
                     made[name] = earlier
                     yield from map(StoredSegment, receipts)
-        yield from _progress(source, list(made))
+        yield from _progress(source, list(made), _CLIPS_COST)
         starts = [clip.start_frame for clip in planned.spans]
         for name in steps.to_run([name for name in ranges if name not in made]):
             part = ranges[name]
@@ -221,13 +221,14 @@ class SourceStage:
             made[name] = yield from self._maker.segments(source, shots, part, planned.spans[first:stop], index)
             made[name].seconds = source.clock.lap()
             steps.save(name, made[name])
-            yield from _progress(source, [name])
+            yield from _progress(source, [name], _CLIPS_COST)
         return [made[name] for name in ranges]
 
 
-def _progress(source: _Source, names: list[str]) -> Iterator[StepsFinished]:
+def _progress(source: _Source, names: list[str], cost: float = 1.0) -> Iterator[StepsFinished]:
     if names and len(source.ranges) > 1:
-        yield StepsFinished(names, len(source.ranges) * (len(source.passes) + 1), source.known["duration_s"])
+        whole = len(source.ranges) * (len(source.passes) + _CLIPS_COST)
+        yield StepsFinished(dict.fromkeys(names, cost / whole), source.known["duration_s"])
 
 
 __getattr__ = former(__name__, "curation._released.source")

@@ -24,6 +24,8 @@ from tests.pipelines.job.jobs import content
 
 _PIECE_S = 40
 _ENCODING = "-vf scale=1280:720,setsar=1,fps=30 -pix_fmt yuv420p -c:v libx264 -preset superfast -crf 25 -ac 2 -ar 48000"
+# The pieces keep their own color tags, and a video whose format changes would be re-encoded whole.
+_TAGS = "colour_primaries=1:transfer_characteristics=1:matrix_coefficients=1:video_full_range_flag=0"
 
 
 def ffmpeg(*arguments: object) -> None:
@@ -53,7 +55,7 @@ def join(folder: Path, target: Path, seconds: float) -> None:
             sys.exit(f"{folder}: has only {total:.0f} s of 720p or 1080p video with audio")
         listing, whole = Path(name) / "list.txt", Path(name) / "whole.mp4"
         listing.write_text("".join(f"file '{each.name}'\n" for each in pieces))
-        ffmpeg("-f", "concat", "-i", listing, "-t", seconds, "-c", "copy", whole)
+        ffmpeg("-f", "concat", "-i", listing, "-t", seconds, "-c", "copy", "-bsf:v", f"h264_metadata={_TAGS}", whole)
         whole.rename(target)
 
 

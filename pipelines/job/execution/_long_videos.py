@@ -32,7 +32,7 @@ class LongVideo:
     open_steps: set[str] = field(default_factory=set)
     failure: str | None = None
     _asked: dict[str, Any] = field(default_factory=lambda: {"handed_over": []})
-    _finished: set[str] = field(default_factory=set)
+    _finished: dict[str, float] = field(default_factory=dict)
     _fraction: float = 0.0
     _segments: set[int] = field(default_factory=set)
 
@@ -50,8 +50,8 @@ class LongVideo:
 
     def progress(self, note: dict[str, Any]) -> dict[str, Any]:
         """The note of a `progress` event, from a worker's message about finished steps."""
-        self._finished.update(note["names"])
-        self._fraction = max(self._fraction, min(1.0, len(self._finished) / note["total"]))
+        self._finished.update(note["fractions"])
+        self._fraction = max(self._fraction, min(1.0, sum(self._finished.values())))
         return {"fraction": self._fraction, "duration_s": note["duration_s"]}
 
     def is_new(self, receipt: dict[str, Any]) -> bool:

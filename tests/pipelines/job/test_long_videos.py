@@ -46,6 +46,7 @@ SHOTS = [
     Shot("bikes.3", 120, "pan", speed=0.2),
 ]
 JOINS = [Join(), Join("fade_black", 20), Join()]
+DONE = np.cumsum([0, 1, 1, 1, 1, 2, 2, 2, 2]) / 12  # after so many steps
 
 
 def make(path: Path, shots: list[Shot] = SHOTS, joins: list[Join] = JOINS, **options: Any) -> Path:
@@ -101,9 +102,9 @@ def run(spec: Spec, workers: Workers | int, length: int = LENGTH, **options: Any
         return curate(spec, **options)
 
 
-def interrupted(spec: Spec, workers: int, fraction: float) -> None:
+def interrupted(spec: Spec, workers: int, steps: int) -> None:
     def stop(progress: Progress) -> None:
-        if progress.stage == "curating" and progress.bytes_done >= int(fraction * progress.bytes):
+        if progress.stage == "curating" and progress.bytes_done > (DONE[steps] - 0.01) * progress.bytes:
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
@@ -270,7 +271,7 @@ def test_an_interruption_loses_no_finished_range(
     video: Path, whole: Dataset, tmp_path: Path, steps_run: list[str], before: int, after: int, finished: int
 ) -> None:
     spec = spec_of(video, tmp_path / "out")
-    interrupted(spec, before, finished / 8)
+    interrupted(spec, before, finished)
     assert len(steps_run) == finished
     assert stored(run(spec, after)) == stored(whole)
     assert steps_run == ["cuts"] * 4 + ["clips"] * 4
@@ -281,12 +282,12 @@ def test_frames_that_were_lost_with_a_worker_are_decoded_as_before(
 ) -> None:
     """Shot detection decodes HD with less deblocking than a second pass would."""
     monkeypatch.setattr("curation.cuts.cascade.detector._HD_PX", 72)
-    interrupted(spec_of(video, tmp_path / "resumed"), 1, 0.5)
+    interrupted(spec_of(video, tmp_path / "resumed"), 1, 4)
     assert stored(run(spec_of(video, tmp_path / "resumed"), 1)) == stored(run(spec_of(video, tmp_path / "plain"), 1))
 
 
 def test_damaged_steps_and_missing_media_are_made_again(video: Path, whole: Dataset, tmp_path: Path) -> None:
-    interrupted(spec := spec_of(video, tmp_path / "out"), 3, 7 / 8)
+    interrupted(spec := spec_of(video, tmp_path / "out"), 3, 7)
     for name in ("cuts-0.json", "cuts-1-spread.arrow", "cuts-3.arrow", "plan.json"):
         (path,) = tmp_path.glob(f"out/{FOLDER}/*/*/{name}")
         path.write_bytes(path.read_bytes()[:40])
@@ -297,13 +298,13 @@ def test_damaged_steps_and_missing_media_are_made_again(video: Path, whole: Data
 @pytest.mark.parametrize("changed", ["video", "spec"])
 def test_stale_steps_are_deleted_and_not_used(video: Path, tmp_path: Path, steps_run: list[str], changed: str) -> None:
     path, changes = Path(shutil.copy(video, tmp_path)), dict[str, Any]()
-    interrupted(spec_of(path, tmp_path / "out"), 3, 6 / 8)
+    interrupted(spec_of(path, tmp_path / "out"), 3, 6)
     (old,) = tmp_path.glob(f"out/{FOLDER}/*/*")
     if changed == "video":
         make(path, SHOTS[::-1])
     else:
         changes["resources"] = {"segment": "20 kB"}
-    interrupted(spec_of(path, tmp_path / "out", **changes), 1, 1 / 8)
+    interrupted(spec_of(path, tmp_path / "out", **changes), 1, 1)
     assert not old.exists()
     resumed = run(spec_of(path, tmp_path / "out", **changes), 3)
     assert len(steps_run) == 6 + 8
@@ -353,7 +354,7 @@ def test_progress_moves_with_each_step(video: Path, whole: Dataset, tmp_path: Pa
     run(spec_of(video, tmp_path / "out"), 3, show=lambda now: seen.append((now.bytes_done, now.clips)))
     done = [each for each, _ in seen]
     assert done == sorted(done)
-    assert np.unique(done) / video.stat().st_size == pytest.approx(np.arange(9) / 8, abs=0.01)
+    assert np.unique(done) / video.stat().st_size == pytest.approx(DONE, abs=0.01)
     assert seen[-1][1] == whole.clips().num_rows
 
 
@@ -387,12 +388,17 @@ def test_ray_shares_a_video_in_an_object_store(
 ) -> None:
     from pipelines.job.execution.on_ray import RayExecutor
 
-    items, submit = list[str](), RayExecutor.submit
-    monkeypatch.setattr(RayExecutor, "submit", lambda *given: items.append(given[1]) or submit(*given))
+    readers, submit = list[int](), RayExecutor.submit
+
+    def noted(executor: RayExecutor, item: str, block: pa.Table) -> None:
+        readers.append(len(executor._pools[0].actors))
+        submit(executor, item, block)
+
+    monkeypatch.setattr(RayExecutor, "submit", noted)
     set_length(monkeypatch)
     s3.put_file(str(video), "films/long/a.mp4")
     dataset = curate(spec_of("s3://films/long/a.mp4", "s3://films/long-out"), ray_cluster.address)
-    assert len(items) == 8 + 3
+    assert (len(readers), readers[0], max(readers)) == (8 + 3, 1, 2)
     assert dataset.clips().drop_columns("source_uri") == whole.clips().drop_columns("source_uri")
     (media,) = whole.storage.list("media")
     assert dataset.storage.read(f"media/{media}") == whole.storage.read(f"media/{media}")
