@@ -31,7 +31,9 @@ class LocalExecutor:
     """
 
     def __init__(self, stages: Sequence[Stage], number: int, spare: tuple[Sequence[Stage], int] = ((), 0)) -> None:
-        self._stages, self._spare_stages = stages, spare[0] or stages
+        self._stages, self._spare_stages = (
+            [(stage.actor, stage.arguments) for stage in some] for some in (stages, spare[0] or stages)
+        )
         self._number, self.capacity = number, number + spare[1]
         self._processes: dict[Any, _Process] = {}
         self._failed_starts = 0
@@ -44,7 +46,7 @@ class LocalExecutor:
 
     def submit(self, item: str, block: pa.Table) -> None:
         idle = next((each for each in self._processes.values() if each.item is None), None)
-        process = idle or _Process(Child(StageChain, ([(each.actor, each.arguments) for each in self._stages],)))
+        process = idle or _Process(Child(StageChain, (self._stages,)))
         self._processes[process.child.connection] = process
         process.item = item
         process.child.send(block)
