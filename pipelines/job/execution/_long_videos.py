@@ -51,7 +51,7 @@ class LongVideo:
     def progress(self, note: dict[str, Any]) -> dict[str, Any]:
         """The note of a `progress` event, from a worker's message about finished steps."""
         self._finished.update(note["fractions"])
-        self._fraction = max(self._fraction, min(1.0, sum(self._finished.values())))
+        self._fraction = max(self._fraction, min(1.0, round(sum(self._finished.values()), 9)))
         return {"fraction": self._fraction, "duration_s": note["duration_s"]}
 
     def is_new(self, receipt: dict[str, Any]) -> bool:
