@@ -118,7 +118,7 @@ def shards(clips: int) -> None:
     import pyarrow.parquet as pq
 
     from curation.dataset.segment import parquet_bytes
-    from pipelines.catalog.decide import decide
+    from pipelines.catalog.clips import open_clips
     from pipelines.export.shards.write import export
     from tests.benchmarks import many_clips
 
@@ -131,7 +131,7 @@ def shards(clips: int) -> None:
         last.unlink()
         spent = []
         for _ in range(2):
-            decide(folder, {"motion.coarse": {"min": 0.0}}, "default")
+            open_clips(folder).decide({"motion.coarse": {"min": 0.0}})
             began = time.process_time()
             index = export(folder, "default", layout="append")
             spent.append(time.process_time() - began)

@@ -18,7 +18,7 @@ from curation.dataset import shard_summary
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import add_member, parquet_bytes
 from curation.dataset.storage import Storage
-from pipelines.export.shards.layout import GROUPS
+from pipelines.export.shards.layout import GROUPS, SOURCES
 from pipelines.export.shards.summary import write_summary
 from pipelines.job.removal.media import Show, key, members
 
@@ -135,7 +135,7 @@ def _updated(index: pa.Table, offsets: dict[str, int], size: int) -> pa.Table:
     rows = [row for row in index.to_pylist() if all(f"{row['clip_id']}.{kind}" in offsets for kind in _MEMBERS)]
     for row in rows:
         row |= {f"{kind}_offset": offsets[f"{row['clip_id']}.{kind}"] for kind in _MEMBERS}
-    notes = {name: text for name, text in index.schema.metadata.items() if name != b"clipmill_plan"}
+    notes = {name: text for name, text in index.schema.metadata.items() if name not in (b"clipmill_plan", SOURCES)}
     seconds = sum(round(row["duration_s"] * 1e6) for row in rows) / 1e6
     entry = json.loads(notes[b"clipmill_shard"]) | {"nsamples": len(rows), "filesize": size, "seconds": seconds}
     return pa.Table.from_pylist(rows, index.schema.with_metadata(notes | {b"clipmill_shard": json.dumps(entry)}))
