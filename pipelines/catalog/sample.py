@@ -6,7 +6,7 @@ sample: decisions are saved through the dataset's own catalog.
 
 import re
 import zlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import cached_property
 
 import numpy as np
@@ -64,9 +64,11 @@ class Sample(Dataset):
         """Of those, in the sample."""
         return sum(self._rows[name] for name in self._chosen) / max(1, self.all_clips)
 
-    def sources(self) -> pa.Table:
+    def sources(self, uris: Collection[str] | None = None) -> pa.Table:
         """The videos of its clips, and the same fraction of those that gave no clip."""
-        return self._sources
+        if uris is None:
+            return self._sources
+        return self._sources.filter(pc.field("source_uri").isin(pa.array(uris, pa.string())))
 
     @cached_property
     def _sources(self) -> pa.Table:

@@ -154,8 +154,8 @@ class _Compared:
         for best in in_threads(_nearest_in, ((part, vector, most) for part in self._parts), threads()):
             found.append(best)
             if sum(len(places) for places, _ in found) > 2 * most:
-                found = [_best(*map(np.concatenate, zip(*found, strict=True)), most)]
-        return _best(*map(np.concatenate, zip(*found, strict=True)), most)
+                found = [_best(found, most)]
+        return _best(found, most)
 
     def vector(self, place: int) -> np.ndarray | None:
         for part in reversed([part for part in self._parts if part.start <= place]):
@@ -181,8 +181,9 @@ def _nearest_in(part: _Part, vector: np.ndarray, most: int) -> tuple[np.ndarray,
     return rows["place"][best].astype(np.int64) + part.start, likeness[best]
 
 
-def _best(places: np.ndarray, likeness: np.ndarray, most: int) -> tuple[np.ndarray, np.ndarray]:
+def _best(found: Sequence[tuple[np.ndarray, np.ndarray]], most: int) -> tuple[np.ndarray, np.ndarray]:
     """The nearest first; of equal ones, the earlier in the list."""
+    places, likeness = map(np.concatenate, zip(*found, strict=True))
     order = np.argsort(-likeness, kind="stable")[:most]
     return places[order], likeness[order]
 

@@ -218,7 +218,7 @@ class _Grouped:
             has_samples = all(self.facts.get(name, {}).get("digest") == was for name, was in group["files"].items())
             return has_samples and group["stamps"] == _stamps_of(group["shards"], stamps)
 
-        unchanged, changed = [], []
+        unchanged, changed = list[dict[str, Any]](), list[dict[str, Any]]()
         for group in groups:
             (unchanged if is_unchanged(group) else changed).append(group)
         while changed:
@@ -230,7 +230,7 @@ class _Grouped:
     def _new_groups(self) -> Iterator[list[str]]:
         """Of the files that are in no unchanged group."""
         grouped = {name for group in self._groups for name in group["files"]}
-        names, clips = [], 0
+        names, clips = list[str](), 0
         for name, facts in self.facts.items():
             if facts["clips"] and name not in grouped:
                 names, clips = [*names, name], clips + facts["clips"]
