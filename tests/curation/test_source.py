@@ -11,7 +11,7 @@ import av
 import numpy as np
 import pytest
 
-from curation import source as source_module
+from curation import _source_clips as source_clips
 from curation.clips import Clip, cut_clips, plan
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import Segment, write_segment
@@ -281,13 +281,13 @@ def test_a_mistake_of_ours_is_a_row_too(films: Path, monkeypatch: pytest.MonkeyP
 
 
 def test_a_film_whose_frames_break_off_keeps_the_clips_before(films: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    real: Callable[..., Any] = source_module.cut_clips
+    real: Callable[..., Any] = source_clips.cut_clips
 
     def breaks_off(*args: Any, **kwargs: Any) -> Any:
         yield next(iter(real(*args, **kwargs)))
         raise CannotDecode("corrupt", "the film ends in noise")
 
-    monkeypatch.setattr(source_module, "cut_clips", breaks_off)
+    monkeypatch.setattr(source_clips, "cut_clips", breaks_off)
     _, row = run(films / "good.mp4")
     assert (row["status"], row["reason"], row["clips"]) == ("ok", "corrupt", 1)
     assert row["lost_error_s"] > 0
