@@ -57,8 +57,8 @@ class Dataset:
         written = pa.array(range(table.num_rows), pa.int64())
         order = [("source_uri", "ascending"), ("written", "ascending")]
         table = table.append_column("written", written).sort_by(order).drop_columns("written")
-        uris = table["source_uri"]
-        last = pc.not_equal(uris.slice(1), uris.slice(0, max(0, len(uris) - 1))).to_pylist() + [True] * bool(len(uris))
+        have = table["source_uri"]
+        last = pc.not_equal(have.slice(1), have.slice(0, max(0, len(have) - 1))).to_pylist() + [True] * bool(len(have))
         return table.filter(pa.array(last, pa.bool_()))
 
     def source_parts(self, columns: list[str]) -> Iterator[pa.Table]:

@@ -1,8 +1,8 @@
 """What the steps around scoring cost, for `clipmill plan`.
 
 A sample cannot tell: on a few hundred clips these steps take only their time to start. So the unit costs are those of
-tests/benchmarks/{many_sources,large_tables,growth,duplicates,many_clips}.py on one core, and the sample gives the
-amounts.
+tests/benchmarks/{many_sources,large_tables,growth,duplicates,large_decisions,first_use}.py on one core, and the
+sample gives the amounts.
 """
 
 import math
@@ -18,14 +18,16 @@ _SOURCES_PER_RUN = 10_000_000  # its driver holds the names of its segments' fil
 # On a single process.
 _LIST_S_PER_SOURCE = 3.5e-6
 _SEGMENT_S_PER_SOURCE = 92e-6
-_CHOOSE_S_PER_SOURCE, _MERGE_S_PER_SOURCE = 5e-6, 9e-6
-_RANK_S_PER_CLIP, _JOIN_S_PER_CLIP, _COMPACT_S_PER_CLIP = 3.2e-6, 3.2e-6, 1.7e-6
-_TRAIN_S_PER_CLUSTER_SQUARED = {"fingerprint": 1e-6, "embedding": 4e-6}
-_DECIDE_S_PER_CLIP, _INDEX_S_PER_CLIP = 1e-6, 1e-6
+_CHOOSE_S_PER_SOURCE, _MERGE_S_PER_SOURCE = 4.7e-6, 9.1e-6
+_RANK_S_PER_CLIP, _COMPACT_S_PER_CLIP = 6.4e-6, 1.7e-6
+_TRAIN_S_PER_CLUSTER_SQUARED = {"fingerprint": 1.4e-6, "embedding": 2.4e-6}
+_DECIDE_S_PER_CLIP = 0.63e-6
+_INDEX_S_PER_KEPT = 8e-6  # an upper bound: it was not measured apart from its tasks
 
 # In tasks.
 _READ_S_PER_SOURCE = 21e-3
-_TABLES_S_PER_CLIP, _DECISION_S_PER_CLIP = 22e-6, 7.5e-6
+_TABLES_S_PER_CLIP, _DECISION_S_PER_CLIP = 22e-6, 5.5e-6
+_SAMPLE_S_PER_KEPT = 1.1e-3
 _PACK_S_PER_BYTE, _SHARD_S_PER_BYTE = 3.3e-9, 3.8e-9
 _CROP_S_PER_PIXEL = 20e-9
 _SEARCH_S_PER_CLIP = {"fingerprint": 50e-6, "embedding": 300e-6}  # of 100,000 clips; beyond a million, times a root
@@ -45,7 +47,9 @@ def partitions_for(sources: float) -> int:
     return max(1, math.ceil(sources / _SOURCES_PER_RUN))
 
 
-def steps(spec: Spec, sources: float, clips: float, small_bytes: float, kept_bytes: float, pixels: float) -> list[Step]:
+def steps(
+    spec: Spec, sources: float, clips: float, kept: float, small_bytes: float, kept_bytes: float, pixels: float
+) -> list[Step]:
     """The steps that this job has. `pixels`: of the clips that `crop: auto` would re-encode."""
     partitions, shards = partitions_for(sources), spec.shards.write
     has = {"fingerprint": spec.scores.motion != "off", "embedding": "similarity" in spec.choices()}
@@ -59,7 +63,7 @@ def steps(spec: Spec, sources: float, clips: float, small_bytes: float, kept_byt
         + clips * _TABLES_S_PER_CLIP,
         "deduplication": clips * search_s,
         "decision, report": len(sizes) * clips * _DECISION_S_PER_CLIP,
-        "shards": shards * kept_bytes * _SHARD_S_PER_BYTE,
+        "shards": shards * (kept * _SAMPLE_S_PER_KEPT + kept_bytes * _SHARD_S_PER_BYTE),
         "cropping": (shards and spec.decision.crop == "auto") * pixels * _CROP_S_PER_PIXEL,
     }
     in_turn, merged = sum(sizes), sources if partitions > 1 else 0  # what one driver after another sees
@@ -69,12 +73,11 @@ def steps(spec: Spec, sources: float, clips: float, small_bytes: float, kept_byt
         "listing the segments": sources / partitions * _SEGMENT_S_PER_SOURCE,
         "merge, choosing the videos": merged * _CHOOSE_S_PER_SOURCE,
         "merge, sorting the sources": merged * _MERGE_S_PER_SOURCE,
-        "ranking the clips": bool(compared) * in_turn * _RANK_S_PER_CLIP,
+        "ranking the clips, joining their matches": bool(compared) * in_turn * _RANK_S_PER_CLIP,
         **{f"clusters of {column}s": pairs * _TRAIN_S_PER_CLUSTER_SQUARED[column] for column in compared},
-        "joining the matches": bool(compared) * in_turn * _JOIN_S_PER_CLIP,
         "compaction": in_turn * _COMPACT_S_PER_CLIP,
         "percentiles, statistics": in_turn * _DECIDE_S_PER_CLIP,
-        "index of the shards": shards * clips * _INDEX_S_PER_CLIP,
+        "index of the shards, at most": shards * kept * _INDEX_S_PER_KEPT,
     }
     found = [Step(name, seconds / 3600) for name, seconds in in_tasks.items() if seconds]
     return found + [Step(name, seconds / 3600, on_driver=True) for name, seconds in on_driver.items() if seconds]

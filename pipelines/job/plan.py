@@ -240,7 +240,7 @@ def make_plan(
         for name, stages in stages_of.items()
     }
     cpu_hours = sum(sum(stages.values()) for stages in hours_of.values())
-    amounts = rates.sources, rates.all_clips, rates.small_bytes, rates.clip_bytes, rates.cropped_pixels
+    amounts = rates.sources, rates.all_clips, rates.clips, rates.small_bytes, rates.clip_bytes, rates.cropped_pixels
     after = steps(spec, *(3600 * video_hours * amount for amount in amounts))
     if nodes is None:
         nodes = 1 if within_h is None else _nodes_for(cpu_hours, after, within_h, node)

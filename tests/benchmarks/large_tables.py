@@ -37,7 +37,7 @@ from pipelines.job.store.commit import ROWS_PER_FILE
 from workers import tasks
 
 PER_VIDEO, SEGMENTS, CLUSTERS = 2, 50_000, 1024
-IN_TASKS, RANKED = [0.0], [0.0]  # CPU seconds of all tasks; of the driver when the search began
+IN_TASKS = [0.0]  # CPU seconds
 
 
 def timed_apart(function: Callable[..., Any], calls: Iterable[tuple[Any, ...]], _: int) -> Iterator[Any]:
@@ -90,7 +90,6 @@ def write_part(root: Path, videos: range) -> str:
 
 def random_matches(_: Any, __: Any, batches: Any, *___: Any) -> Iterator[np.ndarray]:
     random = np.random.default_rng(0)
-    RANKED[0] = time.process_time() - IN_TASKS[0]
     for batch in batches:
         ranks = batch.rank[batch.home & (batch.rank > 0)]
         found = np.zeros(len(ranks), MATCH)
@@ -108,10 +107,8 @@ def merged(parts: list[str], output: Path, clips: int) -> None:
         with timed("merge: writing the tables", clips):
             merge._write_tables(run, sources, spec)
         del sources
-        began = time.process_time() - IN_TASKS[0]
         with timed("deduplication", clips):
             complete = duplicates.near_duplicates_of(spec, run.dataset)
-        print(f"  of that, ranking the clips: driver {1e6 * (RANKED[0] - began) / clips:.2f} us a clip")
         before = run.dataset.storage.stamps("clips")
         with timed("compaction", clips):
             commit.compact(run.dataset, complete)

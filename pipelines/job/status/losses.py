@@ -1,6 +1,7 @@
 """The lines of a job's summary that say what is not in its result: dropped clips, and videos without a clip."""
 
 import shlex
+from typing import Any
 
 import pyarrow.compute as pc
 
@@ -35,7 +36,7 @@ def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
 
 def no_clip_lines(dataset: Dataset) -> list[str]:
     """The videos of a finished dataset that gave no clip, each with its reason; the first few where there are many."""
-    number, named = 0, []
+    number, named = 0, list[dict[str, Any]]()
     for name in dataset.source_files():
         is_empty = pc.equal(dataset.source_part(name, ["clips"])["clips"].fill_null(0), 0)
         number += (more := pc.sum(is_empty).as_py() or 0)

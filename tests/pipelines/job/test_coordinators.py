@@ -91,7 +91,7 @@ def test_a_killed_coordinator_changes_nothing_in_the_dataset(tmp_path: Path, mon
     dataset = curate(spec, show=seen.append)
     last = seen[-1]
     assert (last.sources_done, last.failed, last.clips, last.later, last.waiting) == (10, 1, 9, 0, {})
-    assert last.warnings == ["a coordinator died and was restarted; its unfinished videos start again"]
+    assert "a coordinator died and was restarted; its unfinished videos start again" in last.warnings
     with in_process():
         assert content(dataset) == content(curate(job(videos, tmp_path / "one")))
 

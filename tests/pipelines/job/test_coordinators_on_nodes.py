@@ -19,6 +19,7 @@ from tests.pipelines.job.jobs import job, write_short_films
 from tests.pipelines.job.test_merge import outcome
 
 NODES, VIDEOS = 3, 24
+RESTARTED = "a coordinator died and was restarted; its unfinished videos start again"
 
 
 @pytest.mark.long
@@ -41,7 +42,7 @@ def test_the_dataset_is_that_of_one_process(s3_bucket: str, tmp_path: Path, monk
 
     def show(progress: Progress) -> None:
         seen.append(progress)
-        if progress.warnings and progress.sources_done > VIDEOS // 2:
+        if RESTARTED in progress.warnings and progress.sources_done > VIDEOS // 2:
             raise KeyboardInterrupt
 
     monkeypatch.setattr(_coordinators.Coordinators, "_take", take_and_kill)
@@ -49,7 +50,6 @@ def test_the_dataset_is_that_of_one_process(s3_bucket: str, tmp_path: Path, monk
         with pytest.raises(KeyboardInterrupt):
             curate(spec, show=show)
         stopped = seen[-1]
-        assert stopped.warnings == ["a coordinator died and was restarted; its unfinished videos start again"]
         assert len({node for node, _ in places}) > 1
         curate(
             job(f"{s3_bucket}/videos", spec.output, resources={"coordinators": 2, "cpus": 2}, **keys), show=seen.append

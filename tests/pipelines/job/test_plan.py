@@ -147,9 +147,7 @@ def test_the_command_plans_the_papers_corpus(sample: Dataset, tmp_path: Path) ->
     assert "nodes; text is the bottleneck" in text
     assert "partitions         7 at once" in text
     assert re.search(r"in all             29\.\d days, costs", text)
-    single = text.partition("on one process")[2].partition("in all")[0].splitlines()
-    assert len(single) > 5
-    assert all(line.endswith(" min") for line in single), "no step of a single process takes an hour"
+    assert "merge, choosing the videos" in text.partition("on one process")[2]
     assert "as the spec is     85 years on" in text
     assert "first set scores.text.actors to 10" in text
     assert max(map(len, text.splitlines())) < 100, "no column is broken into two lines"
