@@ -25,6 +25,8 @@ from curation.decisions.split import COLUMN, SPLITS, held_out
 from pipelines.catalog._part_scores import PartScores
 
 FOLDER = "decisions/parts"
+VERSION = 2
+"""The format version of a decision that is a list of files. One with its own rows has version 1."""
 MANIFEST: pa.Schema = pa.schema(
     [
         pa.field("file", pa.string(), metadata={"doc": "in the dataset; has the columns clip_id, keep and reasons"}),
@@ -32,7 +34,7 @@ MANIFEST: pa.Schema = pa.schema(
         pa.field("clips", pa.int64()),
         pa.field("kept", pa.int64()),
     ],
-    metadata=TABLE.metadata,
+    metadata={"clipmill_schema": str(VERSION)},
 )
 
 Entry = dict[str, Any]

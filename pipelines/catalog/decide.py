@@ -34,10 +34,10 @@ from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, merged
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
-from curation.decisions.score_table import ScoreTable, text
+from curation.decisions.score_table import SchemaError, ScoreTable, text
 from curation.decisions.split import COLUMN
 from curation.moved import former
-from pipelines.catalog._decision_parts import FOLDER, MANIFEST, PartedRows, fraction_of, write_parts
+from pipelines.catalog._decision_parts import FOLDER, MANIFEST, VERSION, PartedRows, fraction_of, write_parts
 from pipelines.catalog._decision_parts import DecisionPart as DecisionPart
 from pipelines.catalog._lock import exclusive
 from pipelines.catalog.dataset import Dataset
@@ -134,15 +134,20 @@ def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any],
 
     Raises:
         DatasetError: naming the decisions there are, or what is wrong with this one.
+        SchemaError: a newer release has saved it.
     """
     storage, path = dataset.storage, _file(dataset, name)
     with storage.fs.open(storage.path(path), "rb") as stream:
+        version = 1
         try:
             file = pq.ParquetFile(stream)
+            version = int(file.schema_arrow.metadata.get(b"clipmill_schema", 1))
             record = read_yaml(file.schema_arrow.metadata[_RECORD])
             well = all("rule" in entry and "resolved" in entry for entry in record["rules"].values())
         except (ValueError, AttributeError, KeyError, TypeError):  # Arrow's faults are ValueErrors
             well = False
+        if version > VERSION:  # no DatasetError: callers would replace it, and lose its manual choices
+            raise SchemaError(f"{dataset}: {path} has format version {version}: install a newer clipmill")
         if not well:
             raise DatasetError(f"{dataset}: {path} is not a decision of this version: decide {name!r} again")
         rows = PartedRows(_listed(dataset, path, file)) if _is_manifest(file) else file

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from curation.decisions.by_part import ClipSet
 from curation.decisions.decide import resolve
 from curation.decisions.rules import RulesError, parse_rules
+from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import per_source, statistics
 from pipelines.catalog import _decision_parts, parts
 from pipelines.catalog.cache import open_catalog
@@ -207,6 +208,15 @@ def test_a_manifest_cannot_name_other_files(large: Path) -> None:
     pq.write_table(manifest.set_column(0, _decision_parts.MANIFEST.field(0), pa.array(["../x"] * len(manifest))), path)
     with pytest.raises(DatasetError, match="is damaged"):
         read_rows(Dataset(large), "default")
+
+
+def test_a_list_of_files_has_version_2_and_a_newer_decision_is_not_replaced(large: Path) -> None:
+    open_clips(large).decide(FIXED)
+    manifest = pq.read_table(path := large / "decisions/default.parquet")
+    assert manifest.schema.metadata[b"clipmill_schema"] == b"2"
+    pq.write_table(manifest.replace_schema_metadata({b"clipmill_schema": b"3"}), path)
+    with pytest.raises(SchemaError, match="has format version 3: install a newer clipmill"):
+        open_clips(large).decide(FIXED)
 
 
 def test_a_score_that_no_part_has_is_an_error(large: Path) -> None:
