@@ -191,8 +191,8 @@ class SourceStage:
         if (planned := source.steps.load("plan", _Planned)) is None:
             cuts = found.cuts
             if found.candidates is not None and not found.damaged:  # damage looks like a transition
-                rate_fps = float(info.nominal_rate)
-                cuts = with_margins(cuts, found.candidates, info.frames, rate_fps, chosen.min_s, info.breaks)
+                rate_fps, needed = float(info.nominal_rate), chosen.min_confidence
+                cuts = with_margins(cuts, found.candidates, info.frames, rate_fps, chosen.min_s, info.breaks, needed)
             speech = SourceSpeech(self._speech, info) if self._speech and info.audio else None
             with source.clock("cuts_s"):
                 plan = spans.plan(cuts, mode=chosen.mode, min_s=chosen.min_s, max_s=chosen.max_s, speech=speech)

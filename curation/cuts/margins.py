@@ -7,11 +7,12 @@ import itertools
 from collections.abc import Sequence
 from dataclasses import replace
 
-from curation.cuts.cut import Cut
+from curation.cuts.cut import MIN_CONFIDENCE, Cut
 
 _TAIL = 0.15  # of a gradual transition's length: its faint ends escape the detector
 _DOUBTFUL = 0.1  # confidence of a rejected candidate
 _TRIM_S = 1.2  # of a shot, at either end
+_LIKELY = 0.4  # of the confidence that a cut needs; about half of such candidates are cuts
 
 
 def with_margins(
@@ -21,27 +22,36 @@ def with_margins(
     rate_fps: float,
     min_s: float,
     breaks: Sequence[int] = (),
+    min_confidence: float = MIN_CONFIDENCE,
 ) -> list[Cut]:
-    """The cuts, with gradual ones widened, and the ends of shots that hold a doubtful candidate as transitions.
+    """The cuts, with gradual ones widened, and the candidates that a clip should not hold.
 
-    Trimming such an end saves the clip, which `continuity` would drop. No shot is trimmed below `min_s`.
+    A doubtful one is trimmed off a shot's end, and a likely one splits the shot. If it is no cut, little is lost; if
+    it is one, `continuity` would have dropped the clip. Every shot keeps a part of `min_s`.
     `breaks`: frames at which a shot begins for another reason, such as a gap.
     """
     wider = [_widened(cut, frames) for cut in cuts]
     edges = [(cut.start_frame, cut.end_frame) for cut in wider] + [(frame, frame) for frame in breaks]
     edges = [(0, 0), *sorted(edges), (frames, frames)]
     doubtful = sorted((each for each in candidates if each.confidence >= _DOUBTFUL), key=lambda each: -each.confidence)
-    for (_, start), (end, _) in itertools.pairwise(edges):
-        first, last = start, end
+    shots = [(start, end) for (_, start), (end, _) in itertools.pairwise(edges)]
+    shortest, reach = min_s * rate_fps, _TRIM_S * rate_fps
+    while shots:
+        first, last = start, end = shots.pop()
         for each in doubtful:
             if not (first < each.end_frame and each.start_frame < last):
                 continue
-            if each.end_frame - start <= _TRIM_S * rate_fps and last - each.end_frame > min_s * rate_fps:
+            before, after = each.start_frame - first, last - each.end_frame
+            if each.end_frame - start <= reach and after > shortest:
                 wider.append(replace(each, kind="gradual", start_frame=first))
                 first = each.end_frame
-            elif end - each.start_frame <= _TRIM_S * rate_fps and each.start_frame - first > min_s * rate_fps:
+            elif end - each.start_frame <= reach and before > shortest:
                 wider.append(replace(each, kind="gradual", end_frame=last))
                 last = each.start_frame
+            elif each.confidence >= _LIKELY * min_confidence and max(before, after) > shortest:
+                wider.append(each)
+                shots += [(first, each.start_frame), (each.end_frame, last)]
+                break
     return wider
 
 

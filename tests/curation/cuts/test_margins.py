@@ -16,10 +16,16 @@ def cut(start, end, confidence=1.0):
         ([cut(100, 100)], [], [(100, 100)]),
         ([cut(0, 20), cut(100, 140)], [], [(0, 23), (94, 146)]),
         ([cut(100, 100)], [cut(110, 110, 0.3), cut(290, 296, 0.2)], [(100, 100), (100, 110), (290, 300)]),
-        ([], [cut(150, 150, 0.4), cut(10, 10, 0.05)], []),  # in the middle; too weak
+        ([], [cut(150, 150, 0.15), cut(10, 10, 0.05)], []),  # too weak for the middle; too weak for an end
+        ([], [cut(150, 150, 0.4), cut(160, 160, 0.1)], [(150, 150), (150, 160)]),  # split, and the new end trimmed
+        ([cut(90, 90)], [cut(45, 45, 0.4)], [(90, 90)]),  # neither part would be long enough
         ([cut(55, 55)], [cut(10, 10, 0.4)], [(55, 55)]),  # the rest would be too short
     ],
 )
 def test_margins(cuts, candidates, left_out):
     found = with_margins(cuts, candidates, 300, 25, 2.0)
     assert sorted((each.start_frame, each.end_frame) for each in found) == left_out
+
+
+def test_a_higher_confidence_for_cuts_splits_less():
+    assert with_margins([], [cut(150, 150, 0.3)], 300, 25, 2.0, min_confidence=0.9) == []
