@@ -37,7 +37,7 @@ _CONVERSIONS = np.array(
 """Fractions of the frames that are real after the usual conversions."""
 _NEAR = 0.1  # relative distance of a conversion that is tried from the measured fraction
 _ROUNDED = 0.002  # relative distance from a whole or an NTSC rate that is taken for it
-_ANIMATION_FPS = (8, 25 / 3, 12)  # drawings on threes and on twos
+_ANIMATION_FPS = (5.8, 8.6), (11.6, 12.4)  # drawings on fours and threes, which are often mixed; and on twos
 
 _TRIMMED = 0.6  # the most that it costs to drop a frame at an end: more than a noisy repeat, less than a real frame (1)
 _CADENCE = 0.7  # weight of the other cycles in a frame's novelty
@@ -64,11 +64,11 @@ def find_repeats(changes: Changes, rate_fps: float) -> NDArray[np.bool_]:
 def true_fps(changes: Changes, rate_fps: float) -> float:
     """The rate at which a clip plays once its regular repeats are removed.
 
-    Animation on twos or threes keeps `rate_fps`, because its drawings are meant to be held.
+    Animation on twos, threes or fours keeps `rate_fps`, because its drawings are meant to be held.
     """
     fraction = _real_fraction(changes, rate_fps)
     fps = fraction * rate_fps
-    if fraction == 1 or np.isclose(fps, _ANIMATION_FPS, rtol=0.035).any():
+    if fraction == 1 or any(low <= fps <= high for low, high in _ANIMATION_FPS):
         return rate_fps
     usual = [round(fps), round(fps) / 1.001] if round(fps) % 3 == 0 else [round(fps)]
     nearest = min(usual, key=lambda each: abs(each - fps))

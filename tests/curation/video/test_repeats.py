@@ -67,7 +67,9 @@ def test_a_strobe_makes_no_repeats(period: int, lit: int, levels: int) -> None:
     assert not find_repeats(changes_of(shown, levels * (shown % period < lit)), 24).any()
 
 
-@pytest.mark.parametrize(("drawings", "stored"), [(12, 24), (8, 24), (8 / 1.001, 24 / 1.001), (25 / 3, 25), (12, 30)])
+@pytest.mark.parametrize(
+    ("drawings", "stored"), [(12, 24), (8, 24), (6, 24), (20 / 3, 25), (8 / 1.001, 24 / 1.001), (25 / 3, 25), (12, 30)]
+)
 def test_animation_keeps_its_rate(drawings: float, stored: float) -> None:
     changes = changes_of(np.arange(0.01, 40, drawings / stored).astype(int))
     assert find_repeats(changes, stored).mean() == pytest.approx(1 - drawings / stored, abs=0.03)
