@@ -15,25 +15,32 @@ CERTAIN_FACE = 0.85
 _ENOUGH = 0.6  # of the image; the preset drops a clip with a smaller crop
 _KEPT_OF_FACE = 0.92  # of its box
 _FACE_RISK = 0.5  # a crop through a possible face loses this fraction of its worth, times the face's probability
-_CENTRE_WEIGHT, _CENTRE_SPREAD = 2.0, 0.25  # the subject is usually near the middle; the spread is of the side
-_CENTRE_HEIGHT = 0.4  # from the top: heads are above the middle
+_KEPT_OF_SUBJECT = 0.9  # its worth over its area; with less, the subject is in what the crop removes
 
 
-def best_rectangle(picture: Box, overlays: Sequence[Box], faces: Sequence[Face]) -> Box:
-    """Empty if every rectangle without the overlays cuts a certain face."""
-    offsets = np.linspace(-0.5, 0.5, picture.width), np.linspace(0, 1, picture.height) - _CENTRE_HEIGHT
-    across, down = (np.exp(-0.5 * (each / _CENTRE_SPREAD) ** 2) for each in offsets)
-    sums: NDArray[np.float64] = cv2.integral(1 + _CENTRE_WEIGHT * np.outer(down, across))
+def best_rectangle(picture: Box, overlays: Sequence[Box], faces: Sequence[Face], subject: NDArray[np.float32]) -> Box:
+    """Empty if every rectangle without the overlays cuts a certain face or loses the subject.
+
+    `subject`: see `subject_weights`.
+    """
+    sums: NDArray[np.float64] = cv2.integral(subject)
+
+    def worth(box: Box) -> float:
+        left, top, right, bottom = box.moved(-picture.left, -picture.top)
+        return float((sums[bottom, right] - sums[top, right] - sums[bottom, left] + sums[top, left]) / sums[-1, -1])
 
     def cut_faces(box: Box) -> list[float]:
         return [p for face, p in faces if face.within(box).area < _KEPT_OF_FACE * face.within(picture).area]
 
     def rank(box: Box) -> tuple[bool, float]:
-        left, top, right, bottom = box.moved(-picture.left, -picture.top)
-        worth = float(sums[bottom, right] - sums[top, right] - sums[bottom, left] + sums[top, left])
-        return box.area >= _ENOUGH * picture.area, worth * math.prod(1 - _FACE_RISK * p for p in cut_faces(box))
+        return box.area >= _ENOUGH * picture.area, worth(box) * math.prod(1 - _FACE_RISK * p for p in cut_faces(box))
 
-    allowed = (box for box in free_rectangles(picture, overlays) if max(cut_faces(box), default=0) < CERTAIN_FACE)
+    def is_harmless(box: Box) -> bool:
+        return (
+            max(cut_faces(box), default=0) < CERTAIN_FACE and worth(box) >= _KEPT_OF_SUBJECT * box.area / picture.area
+        )
+
+    allowed = filter(is_harmless, free_rectangles(picture, overlays))
     return max(allowed, key=rank, default=Box(picture.left, picture.top, picture.left, picture.top))
 
 

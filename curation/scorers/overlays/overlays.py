@@ -15,12 +15,14 @@ from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
+from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
 
 _CERTAIN = 0.8  # the probability from which an overlay is cropped away
 _FRAMES, _CHECKED_FRAMES, _FACE_FRAMES = 16, 3, 4
 _MARGIN_PX = 6
+_CROPS = 2  # a crop that still shows a certain overlay is made once more
 _SURE_TEXT = 0.6
 _MAIN_FACE = 1 / 3  # of the largest one's area
 _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
@@ -72,19 +74,26 @@ class OverlaySearch:
         """`picture`: the image inside the bars."""
         frames, shared = evenly(frames, _FRAMES), source.shared if source else None
         seen, regions = self.look(frames, shared, picture, range(len(frames)))
-        certain = (each.box for each in regions if each.probability >= _CERTAIN)
-        overlays = [box.grown(_MARGIN_PX, _MARGIN_PX).within(picture) for box in certain]
+        overlays = _certain(regions, picture)
         with_faces = evenly(frames, _FACE_FRAMES) if overlays else frames[None, len(frames) // 2]
         faces = self._faces(with_faces, picture, overlays)
-        rectangle = best_rectangle(picture, overlays, faces)
-        left = [each for each in regions if 2 * each.box.within(rectangle).area > each.box.area]
-        if overlays and rectangle.area > _SMALLEST_CHECKED * picture.area:
-            # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
+        rectangle, kinds = picture, _kinds(seen)
+        if overlays:
+            subject = subject_weights(frames, picture, overlays)
             numbers = evenly(np.arange(len(frames)), _CHECKED_FRAMES).tolist()
-            left += self.look(frames, shared, rectangle, numbers)[1]
-        kinds = dict(zip(KINDS, seen.kinds.mean(axis=0).tolist(), strict=True))
-        likeliest = max((each.probability for each in left), default=0.0)
-        return Findings(overlays, rectangle, likeliest, kinds, _around_main(faces))
+            # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
+            for crop in range(1, _CROPS + 1):
+                rectangle = best_rectangle(picture, overlays, faces, subject)
+                if rectangle.area < _SMALLEST_CHECKED * picture.area:
+                    break
+                seen, again = self.look(frames, shared, rectangle, numbers)
+                regions += again
+                kinds["inset"] = _kinds(seen)["inset"]  # the crop may have removed it
+                if crop == _CROPS or not (more := _certain(again, picture)):
+                    break
+                overlays += more
+        left = (each.probability for each in regions if 2 * each.box.within(rectangle).area > each.box.area)
+        return Findings(overlays, rectangle, max(left, default=0.0), kinds, _around_main(faces))
 
     def look(
         self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]
@@ -100,6 +109,14 @@ class OverlaySearch:
         """Those of the scene, not of a logo or a sticker."""
         found = ((box.within(picture), p) for frame in frames for box, p in self._face_network.find(frame))
         return [Face(box, p) for box, p in found if all(box.within(each).area < 0.8 * box.area for each in overlays)]
+
+
+def _certain(regions: Sequence[Region], picture: Box) -> list[Box]:
+    return [each.box.grown(_MARGIN_PX, _MARGIN_PX).within(picture) for each in regions if each.probability >= _CERTAIN]
+
+
+def _kinds(seen: Prediction) -> dict[str, float]:
+    return dict(zip(KINDS, seen.kinds.mean(axis=0).tolist(), strict=True))
 
 
 def _around_main(faces: Sequence[Face]) -> Box | None:

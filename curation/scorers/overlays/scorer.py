@@ -43,7 +43,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 2
+    version = 3
     columns = (
         Column(
             "crop_area",

@@ -16,6 +16,7 @@ from curation.dataset.segment import FinishedClip, Segment
 from curation.scorers.overlays._crop import best_rectangle, free_rectangles
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
+from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
 from curation.scorers.text.fast_text import FastTextArea
@@ -26,6 +27,7 @@ from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 from tests.media.packaged import film, rgb
 
 FRAME = Box(0, 0, 512, 288)
+EVEN = np.ones((288, 512), np.float32)
 
 
 @functools.cache
@@ -138,15 +140,44 @@ def test_every_free_rectangle_lies_in_one_that_is_found(overlays: list[Box]) -> 
 
 def test_the_crop_goes_around_a_face_and_is_empty_if_it_cannot() -> None:
     logo, face = Box(420, 0, 512, 30), Face(Box(200, 10, 280, 110), 0.95)
-    assert best_rectangle(FRAME, [logo], []) == Box(0, 30, 512, 288)
-    assert best_rectangle(FRAME, [logo], [face]) == Box(0, 0, 420, 288)
-    assert not best_rectangle(FRAME, [Box(100, 60, 400, 80)], [face]).area
+    assert best_rectangle(FRAME, [logo], [], EVEN) == Box(0, 30, 512, 288)
+    assert best_rectangle(FRAME, [logo], [face], EVEN) == Box(0, 0, 420, 288)
+    assert not best_rectangle(FRAME, [Box(100, 60, 400, 80)], [face], EVEN).area
 
 
 def test_a_possible_face_steers_the_crop_but_does_not_forbid_it() -> None:
     face = Face(Box(200, 10, 280, 110), 0.5)
-    assert best_rectangle(FRAME, [Box(420, 0, 512, 30)], [face]) == Box(0, 0, 420, 288)
-    assert best_rectangle(FRAME, [Box(100, 0, 400, 40)], [face]) == Box(0, 40, 512, 288)
+    assert best_rectangle(FRAME, [Box(420, 0, 512, 30)], [face], EVEN) == Box(0, 0, 420, 288)
+    assert best_rectangle(FRAME, [Box(100, 0, 400, 40)], [face], EVEN) == Box(0, 40, 512, 288)
+
+
+def moving_at(left: int, top: int) -> np.ndarray:
+    """A panned scene in which only a patch moves by itself."""
+    scene, other = luma(*SHOTS[1])[0], luma(*SHOTS[0], size=(96, 56))
+    frames = np.stack([warped(scene, -3 * k, 0, 1.1) for k in range(len(other))])
+    frames[:, top : top + 56, left : left + 96] = other
+    return frames
+
+
+def test_the_crop_keeps_what_moves_against_the_scene() -> None:
+    logo = [Box(412, 232, 512, 288)]
+    at_the_side, at_the_bottom = (subject_weights(moving_at(*at), FRAME, logo) for at in ((414, 100), (200, 232)))
+    assert best_rectangle(FRAME, logo, [], at_the_side) == Box(0, 0, 512, 232)
+    assert best_rectangle(FRAME, logo, [], at_the_bottom) == Box(0, 0, 412, 288)
+
+
+def test_no_rectangle_is_left_if_the_subject_is_behind_the_overlay() -> None:
+    line = [Box(0, 205, 512, 225)]
+    assert best_rectangle(FRAME, line, [], subject_weights(moving_at(200, 60), FRAME, line)).area > 0.7 * FRAME.area
+    assert best_rectangle(FRAME, line, [], subject_weights(moving_at(200, 230), FRAME, line)).area < 0.3 * FRAME.area
+
+
+def test_a_window_that_the_crop_removes_is_no_inset() -> None:
+    frames = luma(*SHOTS[1]).copy()
+    frames[:, 10:80, 380:504] = luma(*SHOTS[0], size=(124, 70))
+    found = findings(frames)
+    assert not found.rectangle.within(Box(384, 14, 500, 76)).area
+    assert is_kept(found)
 
 
 @pytest.mark.parametrize("height", [72, 144, 288])
@@ -180,10 +211,10 @@ def test_a_large_title_drops_the_clip() -> None:
     assert not is_kept(findings(frames))
 
 
-def test_picture_in_picture_drops_the_clip() -> None:
+def test_a_large_picture_in_picture_drops_the_clip() -> None:
     frames = luma(*SHOTS[1]).copy()
-    frames[:, 170:278, 310:502] = luma(*SHOTS[0], size=(192, 108))
-    assert not passes("inset", findings(frames).kinds["inset"])
+    frames[:, 130:265, 240:480] = luma(*SHOTS[0], size=(240, 135))
+    assert not is_kept(findings(frames))
 
 
 def test_a_photo_with_zoom_and_flashes_is_an_animated_still() -> None:

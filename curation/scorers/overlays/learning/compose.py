@@ -58,7 +58,7 @@ class Composer:
     def scene(self) -> Scene:
         """With or without overlays."""
         random, shot = self._random, self._random.choice(self._clean)
-        kind = random.choices(["labelled", "varied", "still", "card", "screen", "inset"], [22, 60, 6, 2, 2, 8])[0]
+        kind = random.choices(["labelled", "varied", "still", "card", "screen", "inset"], [28, 56, 5, 2, 2, 7])[0]
         if kind == "labelled":
             scene = self._scenes.as_labelled(random.choice(self._labelled))
         elif kind == "screen":

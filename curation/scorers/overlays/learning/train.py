@@ -42,7 +42,7 @@ _CHECKPOINT_STEPS = 200
 class Overlays:
     """The overlay network's task. Each example is used once, and again while it is among the harder ones."""
 
-    steps, weights = 12500, _network.WEIGHTS
+    steps, weights = 22000, _network.WEIGHTS
 
     def __init__(self, videos: Sequence[Sequence[Shot]], options: argparse.Namespace, seed: int) -> None:
         self.network = TorchNetwork(_network.LAYERS, head="masks")

@@ -1,0 +1,38 @@
+"""Where a clip's subject is: what moves against the scene, and else what is near the upper middle."""
+
+from collections.abc import Sequence
+
+import cv2
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scorers.alignment import aligned
+from curation.scorers.overlays.bars import Box, Luma, evenly
+
+_PAIRS = 4  # of consecutive frames
+_CELLS = 32  # each way
+_SCENE_AGREEMENT = 0.3
+_NOISE = 0.3  # levels of change that a clip without a moving subject has
+_MOTION_WEIGHT = 2.0
+_CENTRE_WEIGHT, _CENTRE_SPREAD = 2.0, 0.25  # the spread is a fraction of the side
+_CENTRE_HEIGHT = 0.4  # from the top: heads are above the middle
+
+
+def subject_weights(frames: Luma, picture: Box, overlays: Sequence[Box]) -> NDArray[np.float32]:
+    """What each pixel of `picture` is worth. Needs two frames."""
+    offsets = np.linspace(-0.5, 0.5, _CELLS), np.linspace(0, 1, _CELLS) - _CENTRE_HEIGHT
+    across, down = (np.exp(-0.5 * (each / _CENTRE_SPREAD) ** 2) for each in offsets)
+    firsts = evenly(np.arange(len(frames) - 1), _PAIRS)
+    motion = np.mean([_own_motion(frames[first], frames[first + 1], picture, overlays) for first in firsts], axis=0)
+    weights = (1 + _CENTRE_WEIGHT * np.outer(down, across)) * (1 + _MOTION_WEIGHT * motion / (motion.mean() + _NOISE))
+    return np.asarray(cv2.resize(weights, (picture.width, picture.height)), np.float32)
+
+
+def _own_motion(first: Luma, second: Luma, picture: Box, overlays: Sequence[Box]) -> NDArray[np.float32]:
+    """(_CELLS, _CELLS) change that the camera's move does not explain. Changing captions are no subject."""
+    before, after = cv2.pyrDown(picture.of(first)), cv2.pyrDown(picture.of(second))
+    change = cv2.absdiff(aligned(before, after, agreement=_SCENE_AGREEMENT), after).astype(np.float32)
+    for box in overlays:
+        Box(*(edge // 2 for edge in box.moved(-picture.left, -picture.top))).of(change)[:] = 0
+    cells = cv2.resize(change, (_CELLS, _CELLS), interpolation=cv2.INTER_AREA)
+    return np.asarray(np.maximum(cells - np.median(cells), 0), np.float32)
