@@ -7,11 +7,11 @@ rules:
   continuity: {min: 0.7}
   black: {max: 0.1}
   exposure: {min: 0.2}
-  overlay_left: {max: 0.6}
-  text_area: {max: 0.1}
+  overlay_left: {max: 0.5}
+  text_area: {max: 0.15}
   title_card: {max: 0.7}
   screen_recording: {max: 0.8}
-  graphics: {max: 0.5}
+  graphics: {max: 0.85}
   inset: {max: 0.8}
   split_screen: {max: 0.85}
   animated_still: {max: 0.9}
