@@ -18,6 +18,7 @@ from curation.weights.packaged import PP_OCR_RECOGNIZER
 _GLANCE_PX = 224 * 128  # a third of the cost
 _LINE_PX, _LONGEST_PX = 48, 320  # what the recognizer takes
 _SURE = 0.85  # probability of a character; patterns, faces and wheels are read as less probable ones
+_VERTICAL = 2  # height over width of a line of two characters; a face is less
 _MARGIN = 0.04  # of a line's height on each side: PP-OCR's boxes cut off ascenders and descenders
 
 
@@ -73,7 +74,7 @@ class FastTextArea(_In16Bits):
     def _is_readable(
         self, frame: NDArray[np.uint8], centre: tuple[float, float], width: float, height: float, angle: float
     ) -> bool:
-        if height > 1.5 * width:  # vertical text, which the recognizer reads on its side
+        if height > _VERTICAL * width:  # vertical text, which the recognizer reads on its side
             width, height, angle = height, width, angle + 90
         scale = _LINE_PX / height
         length = int(np.clip(16 * round(width * scale / 16), _LINE_PX, _LONGEST_PX))

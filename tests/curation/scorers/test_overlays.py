@@ -123,6 +123,11 @@ def test_a_pattern_that_looks_like_one_large_character_is_no_text(monkeypatch: p
     assert found.mean(axis=0) == pytest.approx(word.mean(axis=0))
 
 
+def test_a_face_is_no_vertical_text() -> None:
+    frame = cv2.resize(rgb("carphone_pristine.mp4", 30), (192, 144), interpolation=cv2.INTER_LANCZOS4)
+    assert not FastTextArea().boxes(frame)
+
+
 def test_text_that_moves_with_the_scene_stays() -> None:
     scene = luma(*SHOTS[1])[:1].copy()
     write(scene, "BAKERY", 100, 150, 1)
