@@ -194,7 +194,8 @@ def _way_out(choice: Choice, each: Weights) -> str:
     revision = ""
     if isinstance(each, HubWeights) and each not in choice.implementation.weights:
         revision = f" --revision {shlex.quote(str(each.revision))}"
-    path = f", or name a path (models.roles.{choice.role}.weights)" if len(choice.weights) == 1 else ""
+    setting = f"models.roles.{choice.role}: {{implementation: {choice.implementation.name}, weights: PATH}}"
+    path = f", or name a path ({setting})" if len(choice.weights) == 1 else ""
     return (
         f"; run: clipmill models pull --role {choice.role} --implementation {choice.implementation.name}{revision}"
         f"{path}, or turn the role off"

@@ -7,7 +7,7 @@ rules:
   continuity: {min: 0.7}
   black: {max: 0.1}
   exposure: {min: 0.2}
-  overlay_left: {max: 0.5}
+  overlay_left: {max: 0.6}
   text_area: {max: 0.15}
   title_card: {max: 0.7}
   screen_recording: {max: 0.8}
