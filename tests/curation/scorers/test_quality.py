@@ -33,7 +33,7 @@ def warped(frame: np.ndarray, x: float, y: float, zoom: float = 1) -> np.ndarray
 
 
 def on_a_slide(frame: np.ndarray, amount: int) -> np.ndarray:
-    return cv2.resize(np.pad(frame, 30 * amount, constant_values=230), (512, 288))
+    return cv2.resize(np.pad(frame, 130 * amount, constant_values=230), (512, 288))
 
 
 @pytest.mark.parametrize("shot", SHOTS)
