@@ -31,7 +31,7 @@ from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.shard_summary import CAPTION_COLUMNS as CAPTION_COLUMNS
-from curation.dataset.shard_summary import facts_of_export, roles
+from curation.dataset.shard_summary import FACTS, facts_of_export, roles
 from model.data.strict_tar import strict_tar
 
 MEDIA = {
@@ -54,14 +54,7 @@ SCHEMA = pa.schema(
         ("media", pa.string()),  # extension of the media member
         *[(f"{m}_{f}", t) for m in ("media", "json", "txt")
           for f, t in (("offset", pa.int64()), ("size", pa.int64()), ("crc32", pa.uint32()))],
-        ("frames", pa.int32()),
-        ("rate_fps", pa.float32()),
-        ("width", pa.int32()),
-        ("height", pa.int32()),
-        ("motion", pa.float32()),
-        ("camera", pa.string()),
-        ("captions", pa.list_(pa.string())),  # names of the captions that are there
-        ("elevation_deg", pa.float32()),
+        *[field for field in FACTS if field.name not in ("key", "media", "media_size")],
     ]
 )  # fmt: skip
 
