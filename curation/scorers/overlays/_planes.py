@@ -20,7 +20,7 @@ SIZES = ((512, 288), (384, 384), (288, 512))
 
 _CLIP_FRAMES = 10
 _MOMENTS = 3  # at which the change within a second is measured; at a single one, a real scene may rest
-_SCENE_AGREEMENT = 0.3  # many corners may belong to an overlay, which does not move with the scene
+SCENE_AGREEMENT = 0.3  # many corners may belong to an overlay, which does not move with the scene
 _SOURCE_FRAMES, _FEWEST_SOURCE_FRAMES = 16, 4
 _BLANK, _SIMILAR = 8, 6  # levels: the deviation of a blank thumbnail, and the distance between similar ones
 _LEVELS = np.arange(256) - 128
@@ -123,6 +123,6 @@ def _unexplained(first: Luma, second: Luma) -> Luma:
     (mean, deviation), (mean_after, deviation_after) = cv2.meanStdDev(before), cv2.meanStdDev(after)
     gain = (deviation_after.item() + 1) / (deviation.item() + 1)
     before = cv2.addWeighted(before, gain, before, 0, mean_after.item() - gain * mean.item())
-    before = aligned(before, after, agreement=_SCENE_AGREEMENT)
+    before = aligned(before, after, agreement=SCENE_AGREEMENT)
     plane: Luma = cv2.resize(cv2.LUT(cv2.absdiff(before, after), _ROOT), first.shape[::-1])
     return plane

@@ -7,11 +7,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.scorers.alignment import aligned
+from curation.scorers.overlays._planes import SCENE_AGREEMENT
 from curation.scorers.overlays.bars import Box, Luma, evenly
 
 _PAIRS = 4  # of consecutive frames
 _CELLS = 32  # each way
-_SCENE_AGREEMENT = 0.3
 _NOISE = 0.3  # levels of change that a clip without a moving subject has
 _MOTION_WEIGHT = 2.0
 _CENTRE_WEIGHT, _CENTRE_SPREAD = 2.0, 0.25  # the spread is a fraction of the side
@@ -31,7 +31,7 @@ def subject_weights(frames: Luma, picture: Box, overlays: Sequence[Box]) -> NDAr
 def _own_motion(first: Luma, second: Luma, picture: Box, overlays: Sequence[Box]) -> NDArray[np.float32]:
     """(_CELLS, _CELLS) change that the camera's move does not explain. Changing captions are no subject."""
     before, after = cv2.pyrDown(picture.of(first)), cv2.pyrDown(picture.of(second))
-    change = cv2.absdiff(aligned(before, after, agreement=_SCENE_AGREEMENT), after).astype(np.float32)
+    change = cv2.absdiff(aligned(before, after, agreement=SCENE_AGREEMENT), after).astype(np.float32)
     for box in overlays:
         Box(*(edge // 2 for edge in box.moved(-picture.left, -picture.top))).of(change)[:] = 0
     cells = cv2.resize(change, (_CELLS, _CELLS), interpolation=cv2.INTER_AREA)
