@@ -29,7 +29,7 @@ from curation.cuts import detector
 from curation.cuts.cut import CutDetector
 from curation.cuts.margins import with_margins
 from curation.cuts.paper.detector import cuts_per_pass
-from curation.cuts.ranges import Frames, split
+from curation.cuts.ranges import Frames, split, tapered
 from curation.dataset.entries import Entry
 from curation.dataset.segment import Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
@@ -204,7 +204,8 @@ class SourceStage:
 
     def _clips(self, source: _Source, shots: _Shots, planned: Plan) -> Generator[_Part, None, list[_Made]]:
         """The segments of all ranges: new ones, or those that are stored."""
-        steps, ranges = source.steps, {f"clips-{number}": each for number, each in enumerate(source.ranges)}
+        steps, ranges = source.steps, {f"clips-{number}": each for number, each in enumerate(tapered(source.ranges))}
+        cost = _CLIPS_COST * len(source.ranges) / len(ranges)
         made: dict[str, _Made] = {}
         for name in ranges if steps.only is None else ():
             if (earlier := steps.load(name, _Made)) is not None:
@@ -212,7 +213,7 @@ class SourceStage:
                 if (receipts := steps.restore_segments(segments)) is not None:
                     made[name] = earlier
                     yield from map(StoredSegment, receipts)
-        yield from _progress(source, list(made), _CLIPS_COST)
+        yield from _progress(source, list(made), cost)
         starts = [clip.start_frame for clip in planned.spans]
         for name in steps.to_run([name for name in ranges if name not in made]):
             part = ranges[name]
@@ -221,7 +222,7 @@ class SourceStage:
             made[name] = yield from self._maker.segments(source, shots, part, planned.spans[first:stop], index)
             made[name].seconds = source.clock.lap()
             steps.save(name, made[name])
-            yield from _progress(source, [name], _CLIPS_COST)
+            yield from _progress(source, [name], cost)
         return [made[name] for name in ranges]
 
 

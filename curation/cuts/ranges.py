@@ -15,6 +15,8 @@ RANGE_FRAMES = 2400
 CONTEXT_FRAMES = 192
 """On each side of a range, also seen by its detector: a slow dissolve and some of its shots, as in the cascade."""
 _SHORTEST = 0.25  # of the usual length; few keyframes make ranges uneven
+_LAST_PIECES = (2, 4)  # of the last two ranges; by tests/benchmarks/long_video.py
+_SHORTEST_PIECE = 400  # frames, about two clips
 _APART = 2  # frames; cuts of two ranges that lie closer are one
 _SLACK = 2 * _APART  # two ranges may each see a cut on the other's side of their edge
 
@@ -60,6 +62,22 @@ def split(info: VideoInfo, wanted: Sequence[Frames], length: int = RANGE_FRAMES)
             if min(before[edge] - before[edges[-1]], total - before[edge]) >= _SHORTEST * length:
                 edges.append(edge)
     return [Range(first, stop) for first, stop in pairwise([*edges, info.frames])]
+
+
+def tapered(ranges: Sequence[Range]) -> list[Range]:
+    """The ranges of a split video with the last ones in pieces, so that workers finish at about the same time.
+
+    For steps without context, to which a piece adds no frames.
+    """
+    if len(ranges) < len(_LAST_PIECES):
+        return list(ranges)
+    pieces = list(ranges[: -len(_LAST_PIECES)])
+    for part, most in zip(ranges[-len(_LAST_PIECES) :], _LAST_PIECES, strict=True):
+        frames = part.stop - part.first
+        count = max(1, min(most, frames // _SHORTEST_PIECE))
+        edges = [part.first + frames * number // count for number in range(count + 1)]
+        pieces += [Range(first, stop) for first, stop in pairwise(edges)]
+    return pieces
 
 
 def joined(by_range: Iterable[Sequence[Cut]]) -> list[Cut]:

@@ -12,8 +12,9 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
+from itertools import islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import IO, Any, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -26,6 +27,16 @@ _IDLE = f"{FOLDER}/idle"
 
 Arrays = dict[str, dict[int, Any]]
 """Arrays or bytes, by kind and frame number."""
+_ARRAYS = pa.schema(
+    {
+        "kind": pa.string(),
+        "number": pa.int64(),
+        "dtype": pa.string(),
+        "shape": pa.list_(pa.int64()),
+        "data": pa.binary(),
+    }
+)
+_ARRAYS_AT_ONCE = 16  # small batches reuse their memory; a whole range's would be mapped anew, which takes longer
 _T = TypeVar("_T")
 
 
@@ -109,7 +120,8 @@ class Steps:
         if self.storage is None:
             self.hold(name, arrays)
         else:
-            self._write(f"{name}.arrow", memoryview(_packed(arrays)))
+            with saving(), self.storage.new_file(f"{self.folder}/{name}.arrow") as file:
+                _pack(arrays, file)
 
     def load_arrays(self, name: str) -> Arrays | None:
         """Held or saved ones; None if they are missing or damaged."""
@@ -143,7 +155,7 @@ class Steps:
             return self.storage.read(f"{self.folder}/{name}") if self.storage else None
         return None
 
-    def _write(self, name: str, data: bytes | memoryview) -> None:
+    def _write(self, name: str, data: bytes) -> None:
         assert self.storage is not None
         with saving():
             self.storage.write(f"{self.folder}/{name}", data)
@@ -192,18 +204,17 @@ def _digest(text: str) -> str:
     return hashlib.blake2b(text.encode(errors="surrogateescape"), digest_size=16).hexdigest()
 
 
-def _packed(arrays: Arrays) -> pa.Buffer:
-    rows = [
-        {"kind": kind, "number": number, "dtype": None, "shape": None, "data": each}
+def _pack(arrays: Arrays, file: IO[bytes]) -> None:
+    rows = (
+        {"kind": kind, "number": number, "data": each}
         if isinstance(each, bytes)
         else {"kind": kind, "number": number, "dtype": each.dtype.str, "shape": each.shape, "data": each.tobytes()}
         for kind, some in arrays.items()
         for number, each in some.items()
-    ]
-    table, sink = pa.Table.from_pylist(rows), pa.BufferOutputStream()
-    with pa.ipc.new_file(sink, table.schema) as writer:
-        writer.write_table(table)
-    return sink.getvalue()
+    )
+    with pa.ipc.new_file(file, _ARRAYS) as writer:
+        while some := list(islice(rows, _ARRAYS_AT_ONCE)):
+            writer.write_batch(pa.RecordBatch.from_pylist(some, _ARRAYS))
 
 
 def _unpacked(data: bytes) -> Arrays:

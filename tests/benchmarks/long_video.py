@@ -5,6 +5,9 @@
 Joins up to 40 s each of the HD videos in the folder VIDEOS into ten minutes of 720p H.264 with audio, which stay in
 WORK for the next run, and takes their first minute as a second video. Each is curated by the command, from its start to
 the report, on one core and on `--cores`. Needs `ffmpeg`, Linux and an idle machine. Exit code 1 if the datasets differ.
+
+Two controls follow. Separate jobs, one on each core, show the most that this machine's cores give together. A run in
+which the video is not split shows what the ranges cost, and whether they change a clip.
 """
 
 import argparse
@@ -15,9 +18,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
+from functools import partial
 from pathlib import Path
+from typing import Any, NamedTuple
 
 import av
+import numpy as np
+import psutil
 
 from pipelines.catalog.dataset import Dataset
 from tests.pipelines.job.jobs import content
@@ -26,6 +34,23 @@ _PIECE_S = 40
 _ENCODING = "-vf scale=1280:720,setsar=1,fps=30 -pix_fmt yuv420p -c:v libx264 -preset superfast -crf 25 -ac 2 -ar 48000"
 # The pieces keep their own color tags, and a video whose format changes would be re-encoded whole.
 _TAGS = "colour_primaries=1:transfer_characteristics=1:matrix_coefficients=1:video_full_range_flag=0"
+_COMMAND = "import runpy; runpy.run_module('pipelines.commands.main', run_name='__main__')"
+_UNSPLIT = f"from curation.cuts import ranges; ranges.RANGE_FRAMES = 10**9; {_COMMAND}"
+
+
+class Times(NamedTuple):
+    """`cpu_s`: of this process's finished descendants. `machine_s`: CPU time of all programs."""
+
+    wall_s: float
+    cpu_s: float
+    machine_s: float
+
+    @classmethod
+    def now(cls) -> "Times":
+        machine, children = psutil.cpu_times(), resource.getrusage(resource.RUSAGE_CHILDREN)
+        return cls(
+            time.monotonic(), children.ru_utime + children.ru_stime, machine.user + machine.nice + machine.system
+        )
 
 
 def ffmpeg(*arguments: object) -> None:
@@ -59,19 +84,47 @@ def join(folder: Path, target: Path, seconds: float) -> None:
         whole.rename(target)
 
 
-def curate(video: Path, out: Path, cores: int) -> tuple[float, float]:
-    """Wall and CPU seconds of the whole process tree, which is pinned to so many cores."""
-    shutil.rmtree(out, ignore_errors=True)
-    allowed = sorted(os.sched_getaffinity(0))[:cores]
-    command = [sys.executable, "-m", "pipelines.commands.main", "curate", str(video), "-o", str(out)]
-    began, before = time.monotonic(), sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-    subprocess.run(
-        [*command, "--set", f"resources.cpus={cores}"],
-        check=True,
-        stdout=subprocess.DEVNULL,
-        preexec_fn=lambda: os.sched_setaffinity(0, allowed),
-    )
-    return time.monotonic() - began, sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+def curate(video: Path, jobs: dict[Path, list[int]], program: str = _COMMAND) -> Times:
+    """Run these jobs at once. `jobs`: by its output, the cores to which each is pinned."""
+    for out in jobs:
+        shutil.rmtree(out, ignore_errors=True)
+    before = Times.now()
+    running = [
+        subprocess.Popen(
+            [sys.executable, "-c", program, "curate", video, "-o", out, "--set", f"resources.cpus={len(cores)}"],
+            stdout=subprocess.DEVNULL,
+            preexec_fn=partial(os.sched_setaffinity, 0, cores),
+        )
+        for out, cores in jobs.items()
+    ]
+    codes = [each.wait() for each in running]
+    if any(codes):
+        sys.exit(f"{video}: a job failed")
+    return Times(*np.subtract(Times.now(), before))
+
+
+def is_same(one: Path, other: Path) -> bool:
+    """Whether the tables of clips and sources and the media are, byte for byte."""
+    first, second = content(Dataset(one)), content(Dataset(other))
+    return all(first[name] == second.get(name) for name in first if name.startswith(("clips", "media", "sources")))
+
+
+def clips_of(out: Path) -> dict[str, dict[str, Any]]:
+    """The rows by `clip_id`, with the bytes of clip and thumbnail in place of where these are stored."""
+    dataset = Dataset(out)
+    rows = dataset.clips().to_pylist()
+    for row in rows:
+        file = f"media/{row.pop('media_file')}"
+        for kind in ("media", "thumbnail"):
+            row[kind] = dataset.storage.read_range(file, row.pop(f"{kind}_offset"), row[f"{kind}_size"])
+    return {row["clip_id"]: row for row in rows}
+
+
+def compare_clips(split: Path, whole: Path) -> str:
+    ours, theirs = clips_of(split), clips_of(whole)
+    shared = ours.keys() & theirs.keys()
+    differ = Counter(name for key in shared for name in ours[key] if repr(ours[key][name]) != repr(theirs[key][name]))
+    return f"{len(ours)} clips, {len(theirs)} unsplit, {len(shared)} in both; differences by column: {dict(differ)}"
 
 
 def main() -> None:
@@ -80,20 +133,31 @@ def main() -> None:
     parser.add_argument("work", type=Path)
     parser.add_argument("--cores", type=int, default=2)
     options = parser.parse_args()
-    options.work.mkdir(parents=True, exist_ok=True)
-    short, long = options.work / "1-minute.mp4", options.work / "10-minutes.mp4"
+    work, cores = options.work, sorted(os.sched_getaffinity(0))[: options.cores]
+    work.mkdir(parents=True, exist_ok=True)
+    short, long = work / "1-minute.mp4", work / "10-minutes.mp4"
     if not long.exists():
         join(options.videos, long, 600)
     ffmpeg("-i", long, "-t", 60, "-c", "copy", short)
-    lines, same = ["| video | cores | wall s | CPU s | speed |", "|---|---|---|---|---|"], True
+
+    def show(run: str, times: Times, one_core_s: float) -> None:
+        others_s, speed = times.machine_s - times.cpu_s, one_core_s / times.wall_s
+        print(f"| {run} | {times.wall_s:.1f} | {times.cpu_s:.1f} | {speed:.2f} | {others_s:.1f} |", flush=True)
+
+    print("| run | wall s | CPU s | speed | CPU s of other programs |\n|---|---|---|---|---|")
+    same = True
     for video in (short, long):
-        outs = {cores: options.work / f"{video.stem}-on-{cores}" for cores in (1, options.cores)}
-        times = {cores: curate(video, out, cores) for cores, out in outs.items()}
-        for cores, (wall_s, cpu_s) in times.items():
-            lines.append(f"| {video.stem} | {cores} | {wall_s:.1f} | {cpu_s:.1f} | {times[1][0] / wall_s:.2f} |")
-        one, several = (content(Dataset(out)) for out in outs.values())
-        same &= all(one[name] == several.get(name) for name in one if name.startswith(("clips", "media", "sources")))
-    print(*lines, f"the datasets are {'the same' if same else 'NOT the same'}", sep="\n")
+        one, several = work / f"{video.stem}-on-1", work / f"{video.stem}-on-{len(cores)}"
+        alone = curate(video, {one: cores[:1]})
+        show(one.name, alone, alone.wall_s)
+        show(several.name, curate(video, {several: cores}), alone.wall_s)
+        same &= is_same(one, several)
+        if video == short:
+            apart = {work / f"apart-{core}": [core] for core in cores}
+            show(f"{video.stem}, a job on each core", curate(video, apart), len(cores) * alone.wall_s)
+    print(f"the datasets are {'the same' if same else 'NOT the same'}")
+    show(f"{long.stem}-unsplit", curate(long, {work / "unsplit": cores[:1]}, _UNSPLIT), alone.wall_s)
+    print(compare_clips(several, work / "unsplit"))
     sys.exit(not same)
 
 

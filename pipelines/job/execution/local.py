@@ -25,16 +25,16 @@ class _Process:
 
 
 class LocalExecutor:
-    """An `Executor` of up to `number` processes, which start when there is work for them.
+    """An `Executor` of `number` processes, which start together with the first item.
 
-    `spare`: the stages and the number of further processes, for more items than there were at first.
+    `spare`: the stages and the number of further processes, which start if there are more items than at first.
     """
 
     def __init__(self, stages: Sequence[Stage], number: int, spare: tuple[Sequence[Stage], int] = ((), 0)) -> None:
         self._stages, self._spare_stages = (
             [(stage.actor, stage.arguments) for stage in some] for some in (stages, spare[0] or stages)
         )
-        self._number, self.capacity = number, number + spare[1]
+        self._number, self._at_first, self.capacity = number, number, number + spare[1]
         self._processes: dict[Any, _Process] = {}
         self._failed_starts = 0
 
@@ -45,11 +45,17 @@ class LocalExecutor:
         return sum(each.item is not None for each in self._processes.values()) < self._number
 
     def submit(self, item: str, block: pa.Table) -> None:
-        idle = next((each for each in self._processes.values() if each.item is None), None)
-        process = idle or _Process(Child(StageChain, (self._stages,)))
-        self._processes[process.child.connection] = process
+        while self._at_first:
+            self._at_first -= 1
+            self._start()
+        process = next((each for each in self._processes.values() if each.item is None), None) or self._start()
         process.item = item
         process.child.send(block)
+
+    def _start(self) -> _Process:
+        process = _Process(Child(StageChain, (self._stages,)))
+        self._processes[process.child.connection] = process
+        return process
 
     def wait(self) -> Iterator[Event]:
         for connection in wait(list(self._processes)):

@@ -34,6 +34,7 @@ StartExecutor = Callable[[Callable[[str, int, float], None]], Executor]
 FEW_SOURCES = 1000  # more are never a small job
 _SMALL_BYTES = 64 << 20  # minutes of video: the job is over before Ray and its actors would have started
 _SMALL_FOR_MODELS = 16 << 20
+_RANGE_BYTES = 16 << 20  # about one range of a long HD video
 _FEW_CPUS = 8  # up to so many processes may each hold a text detector
 
 
@@ -131,7 +132,9 @@ class Workplace(ExitStack):
             if pools == asked and any(task.stage == "captions" and memory_gb([task]) for task in tasks):
                 size = 0  # a captioner on the CPU outweighs all else, and a local process gives it every core
             if local_suffices(asked, size, large, self._cpus) and (gpus < 2 or pools == asked):
-                processes = 1 if large else max(1, min(self._cpus, number))
+                # A large video is probably long. Its helpers load their models while the first worker opens it.
+                expected = max(number, int(size) // _RANGE_BYTES if math.isfinite(size) else 0)
+                processes = 1 if large else max(1, min(self._cpus, expected))
                 spare = work.stages(spec, pools, 1), 0 if large else self._cpus - processes  # for a long video's ranges
                 return LocalExecutor(work.stages(spec, pools, self._cpus // processes), processes, spare)
         metrics = self._connect()

@@ -15,7 +15,7 @@ import pytest
 from curation import _source_shots as source_shots
 from curation._source_clips import _ClipMaker
 from curation.cuts.cut import Cut
-from curation.cuts.ranges import Range, joined, split
+from curation.cuts.ranges import Range, joined, split, tapered
 from curation.dataset.steps import FOLDER
 from curation.dataset.storage import Storage
 from curation.video import frames as video_frames
@@ -156,6 +156,20 @@ def test_ranges_depend_on_keyframes_and_on_what_is_wanted(video: Path, tmp_path:
     assert [each.first for each in split(info, [(0, 960)], LENGTH)] == [0, *EDGES]
     assert split(info, [(0, 960)], 481) == split(info, [(100, 300), (700, 900)], LENGTH) == [Range(0, 960)]
     assert split(probe(make(tmp_path / "a.mp4", gop=None)), [(0, 960)], LENGTH) == [Range(0, 960)]
+
+
+def test_the_last_ranges_are_cut_into_clips_in_smaller_pieces() -> None:
+    ranges = [Range(0, 2400), Range(2400, 4800), Range(4800, 7201)]
+    assert [each.stop for each in tapered(ranges)] == [2400, 3600, 4800, 5400, 6000, 6600, 7201]
+    assert tapered(ranges[:1]) == ranges[:1]
+
+
+def test_pieces_give_the_dataset_of_the_whole(
+    video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps_run: list[str]
+) -> None:
+    monkeypatch.setattr("curation.cuts.ranges._SHORTEST_PIECE", 60)
+    assert stored(on_one_and_three(video, tmp_path)) == stored(whole)
+    assert steps_run.count("clips") == 2 * 8
 
 
 def test_a_cut_that_two_ranges_see_a_little_differently_counts_once() -> None:
