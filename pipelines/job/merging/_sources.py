@@ -1,13 +1,14 @@
 """The merged `sources/`, and from which part each video's clips are taken.
 
-DuckDB compares the rows, and goes to the temporary folder where its memory ends.
+DuckDB compares a few columns, and goes to the temporary folder where its memory ends. Only tasks read whole rows.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import chain
+from typing import NamedTuple
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -15,12 +16,16 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import connect
 from pipelines.catalog.dataset import NEXT, Dataset
+from pipelines.job.errors import Refused
+from pipelines.job.merging._columns import replaced
 from pipelines.job.merging._members import Member, reading
 from pipelines.job.sources.removed import Removed, is_removed
+from pipelines.job.spill import insert
 from pipelines.job.store import commit
-from pipelines.job.store.files import names_after
+from pipelines.job.store.files import in_groups, names_after, numbered
 from workers.tasks import each
 
+_KEYS = ["source_uri", "source_id", "status", "clips", "input_hash", "duplicate_of"]
 _ID_DIGITS = 8  # of the id that tells two videos with one name apart
 
 # As in a single job, the copy that is curated already stays, and else the first by name. Two videos may have had the
@@ -48,19 +53,36 @@ _BUCKETS = """
     FROM chosen WHERE NOT ($only_new AND is_unchanged) ORDER BY source_id
 """
 
-_ROWS = """
-    WITH own AS (
-        SELECT found.*, chosen.uri, status = 'ok' AND chosen.member = found.member AS is_chosen
-        FROM found LEFT JOIN chosen ON found.status = 'ok' AND found.source_id = chosen.source_id
-    ), named AS (
-        SELECT own.* REPLACE (if(own.is_chosen, own.uri, own.source_uri) AS source_uri),
-            if(own.is_chosen, NULL, coalesce(own.uri, original.uri)) AS original
-        FROM own LEFT JOIN own original ON own.duplicate_of = original.source_uri AND own.member = original.member
+# The few rows that are not taken over as they are. Hashes find the uris that have several rows, of which one stays.
+_CHANGES = """
+    CREATE TABLE own AS
+    SELECT file, place, found.member, status, source_uri, duplicate_of, chosen.uri,
+        status = 'ok' AND chosen.member = found.member AS is_chosen, if(is_chosen, chosen.uri, source_uri) AS new_uri
+    FROM found LEFT JOIN chosen ON found.source_id = chosen.source_id AND found.status = 'ok';
+    CREATE TABLE changes AS
+    WITH unusual AS (
+        FROM own WHERE is_chosen IS NOT true OR new_uri != source_uri
+            OR hash(new_uri) IN (SELECT hash(new_uri) FROM own GROUP BY ALL HAVING count(*) > 1)
     )
-    SELECT * EXCLUDE (member, uri, is_chosen) FROM named
-    QUALIFY row_number() OVER (PARTITION BY source_uri ORDER BY is_chosen DESC, status = 'failed', member) = 1
-    ORDER BY source_uri
+    SELECT unusual.file, unusual.place, unusual.new_uri,
+        if(unusual.is_chosen, NULL, coalesce(unusual.uri, original.uri)) AS original,
+        row_number() OVER (
+            PARTITION BY unusual.new_uri ORDER BY unusual.is_chosen DESC, unusual.status = 'failed', unusual.member
+        ) = 1 AS stays
+    FROM unusual
+    LEFT JOIN own original ON unusual.duplicate_of = original.source_uri AND unusual.member = original.member
+    ORDER BY unusual.file;
+    DROP TABLE own
 """
+
+
+class _File(NamedTuple):
+    """One of a member's `sources/`. `removed`: the places of the rows that are listed as removed."""
+
+    root: str
+    name: str
+    rows: int
+    removed: np.ndarray
 
 
 class MergedSources:
@@ -74,16 +96,16 @@ class MergedSources:
     def __init__(self, members: Sequence[Member], merged: Dataset, removed: Sequence[Removed]) -> None:
         self._con = con = connect()
         self.removed, self.clips = [0] * len(members), [0] * len(members)
-        con.from_arrow(SOURCES.empty_table().append_column("member", pa.array([], pa.int32()))).create("found")
+        self._files: list[_File] = []
+        insert(con, "found", numbered(SOURCES.empty_table().select(_KEYS)), member=0, file=0)
         con.execute("CREATE TABLE earlier AS SELECT source_id, source_uri, input_hash FROM found")
         for number, member in enumerate(members):
-            for table in _tables(member):
+            for name, table in _tables(member):
                 gone = is_removed(table, removed)
                 self.removed[number] += table.filter(gone).filter(pc.field("status") == "ok").num_rows
                 self.clips[number] += pc.sum(table["clips"]).as_py() or 0
-                table = table.filter(pc.invert(gone))
-                numbers = pa.repeat(pa.scalar(number, pa.int32()), len(table))
-                con.from_arrow(table.append_column("member", numbers)).insert_into("found")
+                insert(con, "found", numbered(table).filter(pc.invert(gone)), member=number, file=len(self._files))
+                self._files.append(_File(member.dataset.storage.uri, name, len(table), np.flatnonzero(gone)))
         for table in merged.source_parts(["source_id", "source_uri", "input_hash", "status"]):
             con.from_arrow(table.filter(pc.field("status") == "ok").drop_columns("status")).insert_into("earlier")
         con.execute(_CHOSEN)
@@ -113,13 +135,15 @@ class MergedSources:
             yield self._con.sql(sql).to_arrow_table()
 
     def stage(self, merged: Dataset) -> list[str]:
-        """Write the rows of `sources/`, sorted by uri, with the prefix `NEXT`. Returns the names; at least one."""
-        rows = self._con.sql(_ROWS).to_arrow_reader(commit.ROWS_PER_FILE)
-        tables = chain([next(rows, None) or rows.schema.empty_table()], rows)
-        calls = (
-            (merged.storage.uri, name, pa.table(table)) for table, name in zip(tables, names_after([]), strict=False)
-        )
-        return list(each(_write, calls))
+        """Write the rows of `sources/` with the prefix `NEXT`. Returns the names; at least one. Raises Refused."""
+        self._con.execute(_CHANGES)
+
+        def with_changes(file: int) -> tuple[_File, pa.Table]:
+            return self._files[file], self._con.sql(f"FROM changes WHERE file = {file}").to_arrow_table()
+
+        rows = {number: file.rows for number, file in enumerate(self._files)}
+        groups = zip(names_after([]), list(in_groups(rows, commit.ROWS_PER_FILE)) or [[]], strict=False)
+        return list(each(_write, ((merged.storage.uri, name, list(map(with_changes, some))) for name, some in groups)))
 
     def totals(self) -> tuple[int, int, int]:
         """The numbers of different videos, of their clips, and of further copies of these videos in other parts."""
@@ -137,13 +161,26 @@ class MergedSources:
         return int(number)
 
 
-def _tables(member: Member) -> Iterator[pa.Table]:
+def _tables(member: Member) -> Iterator[tuple[str, pa.Table]]:
     with reading(member):
-        yield from member.dataset.source_parts(SOURCES.names)
+        for name in member.dataset.source_files():
+            yield name, member.dataset.source_part(name, _KEYS)
 
 
-def _write(root: str, name: str, table: pa.Table) -> str:
-    Dataset(root).storage.write(f"sources/{NEXT}{name}", parquet_bytes(_with_duplicates(table)))
+def _write(root: str, name: str, files: Sequence[tuple[_File, pa.Table]]) -> str:
+    """One file of these, each of which comes with its rows of `changes`."""
+    tables = [SOURCES.empty_table()]
+    for file, changes in files:
+        with reading(f"{file.root}/sources/{file.name}"):
+            table = Dataset(file.root).source_part(file.name, SOURCES.names)
+        if len(table) != file.rows:
+            raise Refused(f"{file.root} changed while it was being read; merge again when it has finished")
+        is_usual = ~np.isin(np.arange(len(table)), [*file.removed, *changes["place"].to_numpy()])
+        changes = changes.filter(changes["stays"])
+        changed = replaced(table.take(changes["place"]), "source_uri", changes["new_uri"])
+        tables += [table.filter(is_usual), _with_duplicates(changed.append_column("original", changes["original"]))]
+    rows = pa.concat_tables(table.cast(SOURCES) for table in tables).sort_by("source_uri").combine_chunks()
+    Dataset(root).storage.write(f"sources/{NEXT}{name}", parquet_bytes(rows))
     return name
 
 
@@ -156,4 +193,4 @@ def _with_duplicates(table: pa.Table) -> pa.Table:
         for row in table.filter(is_copy).to_pylist()
     ]
     others = table.filter(pc.invert(is_copy)).select(SOURCES.names).cast(SOURCES)
-    return pa.concat_tables([others, pa.Table.from_pylist(copies, SOURCES)]).sort_by("source_uri").combine_chunks()
+    return pa.concat_tables([others, pa.Table.from_pylist(copies, SOURCES)])

@@ -38,6 +38,7 @@ from pipelines.job.sources.removed import NAME as REMOVED
 from pipelines.job.sources.removed import add_removed, read_removed
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.changes import resolve
+from pipelines.job.spill import enough_room
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import compact, finish_compaction, replace_tables
 from pipelines.job.store.duplicates import near_duplicates_of
@@ -112,7 +113,7 @@ def merge(
         run = _Run(members, dataset, before, options, progress, show)
         spec = _spec(run)
         try:
-            with Workplace(spec, address, dataset, progress):
+            with Workplace(spec, address, dataset, progress), enough_room():
                 return _merge(run, spec)
         except (DatasetError, RulesError, SchemaError) as error:
             raise Refused(str(error)) from None
@@ -154,8 +155,8 @@ def _claimed(storage: Storage) -> Iterator[Parts]:
             except Refused:
                 if before is None and not storage.exists("job.yaml"):
                     storage.each(storage.remove, [*(f"clips/{name}" for name in storage.list("clips")), REMOVED, NAME])
-                    if storage.is_local:
-                        shutil.rmtree(storage.path("clips"), ignore_errors=True)
+                    for table in ("clips", "sources") if storage.is_local else ():
+                        shutil.rmtree(storage.path(table), ignore_errors=True)
                 raise
     except Refused:
         if is_new and storage.is_local:
@@ -227,6 +228,7 @@ def _write_tables(run: _Run, sources: MergedSources, spec: Spec) -> Parts:
     copied = run.before.copied or run.options.copy
     try:
         staged = stage_clips(members, dataset, sources, copied, run.count)
+        source_files = sources.stage(dataset)
         for member, files, expected in zip(members, staged.files, sources.clips, strict=True):
             rows = sum(file.rows for file in files.values())
             if table_files(member.dataset) != member.files:
@@ -237,7 +239,6 @@ def _write_tables(run: _Run, sources: MergedSources, spec: Spec) -> Parts:
     except Refused:
         finish_compaction(dataset)  # deletes what is staged
         raise
-    source_files = sources.stage(dataset)
     both = {part.key: part for part in (*run.before.parts, *(member.part for member in members))}
     write_parts(storage, Parts(tuple(both.values()), copied))  # the old rows and the new ones find their media
     storage.write("job.yaml", spec.as_yaml().encode())

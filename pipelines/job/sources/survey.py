@@ -7,7 +7,6 @@ are bytes there, since names of files need not be Unicode.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import contextmanager
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -25,6 +24,7 @@ from pipelines.job.sources.inputs import SourceFile
 from pipelines.job.sources.partition import Seen
 from pipelines.job.sources.removed import NAME as REMOVED
 from pipelines.job.sources.removed import read_removed
+from pipelines.job.spill import enough_room
 
 MEMORY = "256MB"
 _AT_ONCE = 10_000
@@ -154,7 +154,7 @@ class Survey:
         return next(self._rows(sql))
 
     def _rows(self, sql: str) -> Iterator[Any]:
-        with _room():
+        with enough_room(NoRoom):
             found = self._con.cursor().execute(sql)
             while some := found.fetchmany(_AT_ONCE):
                 yield from some
@@ -196,7 +196,7 @@ def gather(found: Iterable[pa.Table]) -> Named:
         pipelines.job.sources.inputs.InputError: while they are read.
     """
     named = Named()
-    with _room():
+    with enough_room(NoRoom):
         for each in found:
             named.add(each)
     return named
@@ -220,7 +220,7 @@ def survey(named: Named, dataset: Dataset, retry_failed: bool = False) -> Survey
         "clips": "clips BIGINT",
     }
     names = [each.split()[0] for each in stored.values()]
-    with _room():
+    with enough_room(NoRoom):
         con.execute(f"CREATE OR REPLACE TABLE stored ({', '.join(stored.values())}, place BIGINT)")
         for table in dataset.source_parts(list(stored)):
             _insert(con, "stored", table.rename_columns(names), rows)
@@ -264,15 +264,3 @@ def _insert(con: duckdb.DuckDBPyConnection, name: str, rows: pa.Table, place: in
 
 def _text(uri: bytes) -> str:
     return uri.decode("utf-8", "surrogateescape")
-
-
-@contextmanager
-def _room() -> Iterator[None]:
-    """Says in one line that the temporary folder is full."""
-    try:
-        yield
-    except (duckdb.OutOfMemoryException, duckdb.IOException, duckdb.TransactionException) as error:
-        reason = str(error).splitlines()[0]
-        raise NoRoom(
-            f"no space for the list of sources ({reason}); name another temporary folder with TMPDIR"
-        ) from error

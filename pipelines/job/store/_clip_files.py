@@ -23,7 +23,7 @@ from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.parts import SMALL_FILES, over_parts
-from pipelines.job.store._spill import insert, number, of_sources
+from pipelines.job.spill import insert, number, of_sources
 from pipelines.job.store.files import is_compacted, names_after, read_columns, source_of
 from pipelines.job.store.small_sources import Piece, put_together
 from workers.tasks import each

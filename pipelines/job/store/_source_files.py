@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 import pyarrow as pa
@@ -11,8 +11,8 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.parts import SMALL_FILES
-from pipelines.job.store._spill import insert, number, spilling
-from pipelines.job.store.files import is_compacted, names_after
+from pipelines.job.spill import insert, number, spilling
+from pipelines.job.store.files import in_groups, is_compacted, names_after, numbered
 from workers.tasks import each
 
 _KEYS = ["source_uri", "source_id", "status", "clips"]
@@ -44,7 +44,7 @@ class SourceFiles:
         """`without`: uris whose rows do not count."""
         self._dataset, self._names, self.con = dataset, dataset.source_files(), spilling()
         self._rows: list[int] = []
-        insert(self.con, "rows", _numbered(SOURCES.empty_table().select(_KEYS)), file=0)
+        insert(self.con, "rows", numbered(SOURCES.empty_table().select(_KEYS)), file=0)
         starts = range(0, len(self._names), _FILES_AT_ONCE)
         for tables in each(_keys, ((dataset.storage.uri, self._names[at : at + _FILES_AT_ONCE]) for at in starts)):
             for table in tables:
@@ -69,20 +69,10 @@ class SourceFiles:
         stored = [name for name in self._names if is_compacted(name)]
         losing = {file for (file,) in self.con.execute("SELECT DISTINCT file FROM outdated").fetchall()}
         groups = {name: [file] for file, name in enumerate(self._names) if file in losing and is_compacted(name)}
-        groups |= dict(zip(names_after(stored), self._live_groups(rows_per_file), strict=False))
+        live = {file: self._rows[file] for file, name in enumerate(self._names) if not is_compacted(name)}
+        groups |= dict(zip(names_after(stored), in_groups(live, rows_per_file), strict=False))
         written = each(_rewrite, ((root, name, self._outdated(group)) for name, group in groups.items()))
         return sorted({*stored, *written})
-
-    def _live_groups(self, rows_per_file: int) -> Iterator[list[int]]:
-        group, rows = list[int](), 0
-        for file in (file for file, name in enumerate(self._names) if not is_compacted(name)):
-            group.append(file)
-            rows += self._rows[file]
-            if rows >= rows_per_file:
-                yield group
-                group, rows = [], 0
-        if group:
-            yield group
 
     def _outdated(self, files: Sequence[int]) -> dict[str, np.ndarray]:
         """By the name of each file, its rows that do not count."""
@@ -91,13 +81,9 @@ class SourceFiles:
         return {self._names[file]: found["place"][found["file"] == file] for file in files}
 
 
-def _numbered(table: pa.Table) -> pa.Table:
-    return table.append_column("place", pa.array(np.arange(len(table), dtype=np.int32)))
-
-
 def _keys(root: str, names: Sequence[str]) -> list[pa.Table]:
     dataset = Dataset(root)
-    return [_numbered(dataset.source_part(name, _KEYS)) for name in names]
+    return [numbered(dataset.source_part(name, _KEYS)) for name in names]
 
 
 def _current(root: str, outdated: dict[str, np.ndarray]) -> pa.Table:

@@ -32,11 +32,11 @@ from curation.source import failed_row
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
 from pipelines.job.sources.contents import Contents
 from pipelines.job.sources.removed import Blocklist
+from pipelines.job.spill import enough_room
 from pipelines.job.status.metrics import job_name
 from pipelines.job.store._clip_files import ClipFiles, unchanged
 from pipelines.job.store._clip_files import Complete as Complete
 from pipelines.job.store._source_files import SourceFiles
-from pipelines.job.store._spill import enough_room
 from pipelines.job.store.files import source_of
 from pipelines.job.store.small_sources import PACK
 from workers.tasks import each

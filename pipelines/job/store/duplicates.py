@@ -24,11 +24,11 @@ from curation.scorers.duplicates import neighbours
 from curation.scorers.duplicates.fingerprint import as_similarity
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Spec
+from pipelines.job.spill import enough_room, insert, number
 from pipelines.job.store._clip_files import Complete, NewValues, unchanged
 from pipelines.job.store._duplicate_columns import SPACES, facts, with_values
 from pipelines.job.store._similar import Batch, Show, Space, matches
 from pipelines.job.store._source_files import SourceFiles
-from pipelines.job.store._spill import enough_room, insert, number
 from pipelines.job.store.files import is_compacted
 from workers.tasks import each
 
@@ -37,18 +37,20 @@ _LIVE_FILES = 256  # of one task; each has one segment
 
 # Segments of a source that is stored already are those of a copy, which the compaction drops.
 _CLIPS = """
-    CREATE VIEW clips AS FROM facts SEMI JOIN committed USING (source_id)
+    CREATE VIEW clips AS SELECT facts.rowid AS row, * FROM facts SEMI JOIN committed USING (source_id)
     WHERE batch < {stored} OR source_id NOT IN (SELECT source_id FROM facts WHERE batch < {stored} AND {has_segments})
 """
 _NAMED_AND_GONE = """
     SELECT count(*) FROM (SELECT unnest([nearest_clip, duplicate_of]) AS clip_id FROM clips WHERE is_compared)
     ANTI JOIN (FROM clips WHERE is_compared) USING (clip_id) WHERE clip_id IS NOT NULL
 """
+# Only the columns that are looked up by rank are sorted: whole rows take twice as long.
 _RANKED = """
-    CREATE TABLE ranked AS SELECT row_number() OVER () - 1 AS rank, * FROM (
-        SELECT * EXCLUDE (is_embedded, length, pixels) FROM clips WHERE is_compared
+    CREATE TABLE ranks AS SELECT row_number() OVER () - 1 AS rank, * FROM (
+        SELECT row, clip_id, is_changed, threshold FROM clips WHERE is_compared
         ORDER BY is_embedded DESC, length DESC, pixels DESC, clip_id
-    )
+    );
+    CREATE VIEW ranked AS SELECT rank, facts.* FROM facts JOIN ranks ON facts.rowid = ranks.row
 """
 # A small dataset is compared anew, so that it does not depend on the order in which its videos came.
 _KNOWN = """
@@ -57,7 +59,7 @@ _KNOWN = """
         nearest.rank AS other, own.near_duplicate AS cosine,
         own.nearest_clip IS NOT NULL AND coalesce(nearest.is_changed OR nearest.rank >= own.rank, true) AS is_lost,
         own.is_changed OR is_lost OR {is_small} AS is_new
-    FROM ranked own LEFT JOIN ranked nearest ON own.nearest_clip = nearest.clip_id
+    FROM ranked own LEFT JOIN ranks nearest ON own.nearest_clip = nearest.clip_id
     ORDER BY own.batch, own.place;
     CREATE TABLE found AS SELECT rank, other, cosine, cosine AS rounded, 0 AS step FROM known
     WHERE NOT is_new AND other IS NOT NULL
@@ -65,7 +67,7 @@ _KNOWN = """
 _BEST = """
     CREATE TABLE best AS SELECT rank, other, rounded FROM found
     QUALIFY row_number() OVER (PARTITION BY rank ORDER BY cosine DESC, step) = 1;
-    CREATE TABLE copies AS SELECT rank, other AS kept FROM best JOIN ranked USING (rank) WHERE rounded >= threshold;
+    CREATE TABLE copies AS SELECT rank, other AS kept FROM best JOIN ranks USING (rank) WHERE rounded >= threshold;
     DROP TABLE found;
     DROP TABLE known
 """
@@ -79,7 +81,7 @@ _NEW_VALUES = """
     SELECT own.source_id, own.clip_id, if(own.has_error, NULL, coalesce(best.rounded, 0)) AS similarity,
         kept.clip_id AS kept_id, nearest.clip_id AS nearest_id
     FROM ranked own LEFT JOIN best USING (rank) LEFT JOIN copies USING (rank)
-    LEFT JOIN ranked nearest ON best.other = nearest.rank LEFT JOIN ranked kept ON copies.kept = kept.rank
+    LEFT JOIN ranks nearest ON best.other = nearest.rank LEFT JOIN ranks kept ON copies.kept = kept.rank
     WHERE own.is_changed OR own.is_stale OR own.near_duplicate IS DISTINCT FROM similarity
         OR own.duplicate_of IS DISTINCT FROM kept_id OR own.nearest_clip IS DISTINCT FROM nearest_id
     UNION ALL SELECT source_id, clip_id, NULL, NULL, NULL FROM clips WHERE is_stale AND NOT is_compared
@@ -132,7 +134,7 @@ def _find(dataset: Dataset, embeds: bool, show: Show) -> Complete:
     if not _has_work(con, embeds):
         return unchanged
     con.execute(_RANKED)
-    con.execute(_KNOWN.format(is_small=number(con, "SELECT count(*) FROM ranked") <= neighbours.EXACT_UP_TO))
+    con.execute(_KNOWN.format(is_small=number(con, "SELECT count(*) FROM ranks") <= neighbours.EXACT_UP_TO))
     step = 0
     for space in SPACES:  # only vectors of one model are comparable
         sql = f"SELECT {space.column} AS model, count(*), count_if(is_new) FROM known GROUP BY model ORDER BY model"
@@ -142,7 +144,8 @@ def _find(dataset: Dataset, embeds: bool, show: Show) -> Complete:
     con.execute(_BEST)
     while number(con, _COPIES_OF_COPIES):
         con.execute(_FOLLOW_COPIES)
-    con.execute(f"{_NEW_VALUES}; DROP VIEW clips; DROP TABLE facts; DROP TABLE ranked; DROP TABLE best")
+    con.execute(_NEW_VALUES)
+    con.execute("DROP VIEW clips; DROP VIEW ranked; DROP TABLE facts; DROP TABLE ranks; DROP TABLE best")
     return NewValues(con, with_values)
 
 

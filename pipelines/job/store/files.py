@@ -1,8 +1,9 @@
 """Names of a table's files, and reading some of their columns."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
@@ -21,6 +22,24 @@ def names_after(names: Sequence[str]) -> Iterator[str]:
     """For compacted files that follow these."""
     first = 1 + max((int(name[5:10]) for name in names if is_compacted(name)), default=-1)
     return (f"part-{number:05d}.parquet" for number in count(first))
+
+
+def in_groups(rows: Mapping[int, int], least: int) -> Iterator[list[int]]:
+    """Consecutive files that have at least so many rows together, and then the rest. `rows`: by a file's number."""
+    group, held = list[int](), 0
+    for file, its_rows in rows.items():
+        group.append(file)
+        held += its_rows
+        if held >= least:
+            yield group
+            group, held = [], 0
+    if group:
+        yield group
+
+
+def numbered(table: pa.Table) -> pa.Table:
+    """With each row's `place` in it."""
+    return table.append_column("place", pa.array(np.arange(len(table), dtype=np.int32)))
 
 
 def source_of(name: str) -> str:

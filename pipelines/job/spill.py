@@ -21,13 +21,13 @@ def spilling() -> duckdb.DuckDBPyConnection:
 
 
 @contextmanager
-def enough_room() -> Iterator[None]:
-    """Raises OSError if the temporary folder is full."""
+def enough_room(kind: type[Exception] = OSError) -> Iterator[None]:
+    """Raises this kind of error if the temporary folder is full."""
     try:
         yield
     except (duckdb.OutOfMemoryException, duckdb.IOException, duckdb.TransactionException) as error:
         reason = str(error).splitlines()[0]
-        raise OSError(f"no temporary space ({reason}); name another folder with TMPDIR") from error
+        raise kind(f"no temporary space ({reason}); name another folder with TMPDIR") from error
 
 
 def insert(con: duckdb.DuckDBPyConnection, name: str, rows: pa.Table, **constants: int) -> None:
