@@ -5,7 +5,7 @@ real frame at its time. The constants were chosen on the tuning part of tests/be
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
 import cv2
@@ -23,23 +23,28 @@ _REPEAT = 0.4  # the most that a repeat changes, as a fraction of the motion aro
 _KEYFRAME_NOISE = 6.0  # grey levels by which a repeat may change that is coded afresh
 _DIP = 0.35  # the most that a noisy repeat changes, as a fraction of the frames beside it
 _MIN_UNCHANGED = 0.3  # fraction of the repeats; between the flashes of a strobe, all frames are dips
+_LONE = 3  # frames on either side of a dip; with a strobe, one of them is as still as the dip
 _MAX_KEYFRAMES = 0.25  # fraction of the repeats that may change nearly as much as the frames around them
 _MIN_MOVING, _MIN_MOVING_FRAMES = 0.25, 12  # of a clip, for its pattern to be known
 _MIN_REPEATS, _MIN_REPEAT_FRAMES = 0.035, 3  # of the moving frames; 24 in 25 fps has 0.04
-_MAX_LEFT = 0.2  # fraction of the repeats that may lie outside the pattern
+_SINGLE_REPEATS = 0.75  # fraction of real frames above which a conversion never repeats a frame twice
+_MAX_LEFT = 0.3  # fraction of the repeats that may lie outside the pattern
+_MAX_STILL = 0.1  # fraction of the repeats that may lie where too little moves to tell them
 _MAX_SHIFT_S = 0.095  # by which removing the repeats may move one frame in time against another
 _ROUNDING_SHIFT = 1.5  # frames; the same at a low rate, where an exact conversion moves them further
 _MAX_TRIMMED = 2  # real frames at the ends, which a whole number of frames at the new rate may have no time for
 
 _CONVERSIONS = np.array(
-    [1 / 6, 1 / 5, 1 / 4, 4 / 15, 1 / 3, 2 / 5, 5 / 12, 12 / 25, 1 / 2, 3 / 5, 2 / 3, 4 / 5, 5 / 6, 24 / 25]
+    [1 / 6, 1 / 5, 1 / 4, 4 / 15, 1 / 3, 2 / 5, 5 / 12, 12 / 25, 1 / 2, 3 / 5, 2 / 3, 3 / 4, 4 / 5, 5 / 6, 24 / 25]
 )
 """Fractions of the frames that are real after the usual conversions."""
 _NEAR = 0.1  # relative distance of a conversion that is tried from the measured fraction
+_LEFT = np.linspace(0.03, _MAX_LEFT, 10)  # fractions of the repeats that a partial repair tries to leave
 _ROUNDED = 0.002  # relative distance from a whole or an NTSC rate that is taken for it
 _ANIMATION_FPS = (5.8, 8.6), (11.6, 12.4)  # drawings on fours and threes, which are often mixed; and on twos
 
-_TRIMMED = 0.6  # the most that it costs to drop a frame at an end: more than a noisy repeat, less than a real frame (1)
+_REAL = 2.0  # cost of dropping a frame that cannot be a repeat
+_TRIMMED = 0.6  # the most that it costs to drop a frame at an end: more than a noisy repeat, less than a real frame
 _CADENCE = 0.7  # weight of the other cycles in a frame's novelty
 _DRIFT = 0.1  # cost of each output frame, beyond the first, that a frame is from its even place
 
@@ -137,33 +142,45 @@ def _moving_and_unchanged(changes: Changes) -> tuple[NDArray[np.bool_], NDArray[
     return moving, changes < np.where(moving, np.minimum(_REPEAT * around, _NOISE), _NOISE)
 
 
-def _dips(changes: Changes, ratio: float = _DIP) -> NDArray[np.bool_]:
-    """Which frames change far less than both their neighbours, as a repeat with much coding noise does."""
-    beside = np.pad(changes, 1)
-    return np.asarray(changes < np.minimum(ratio * np.minimum(beside[:-2], beside[2:]), _KEYFRAME_NOISE))
+def _dips(changes: Changes, ratio: float = _DIP, reach: int = 1) -> NDArray[np.bool_]:
+    """Which frames change far less than all within `reach`, as a repeat with much coding noise does."""
+    beside = np.delete(sliding_window_view(np.pad(changes, reach), 2 * reach + 1), reach, axis=1)
+    return np.asarray(changes < np.minimum(ratio * beside.min(axis=1), _KEYFRAME_NOISE))
 
 
 def _real_fraction(changes: Changes, rate_fps: float) -> float:
     """The fraction of the frames that remain without the regular repeats; 1 if there are none."""
-    if len(changes) <= _MIN_MOVING_FRAMES:
-        return 1.0
-    moving, unchanged = _moving_and_unchanged(changes)
-    if moving.sum() < max(_MIN_MOVING_FRAMES, _MIN_MOVING * len(changes)):
-        return 1.0
-    repeats = np.count_nonzero(moving & (unchanged | _dips(changes)))
-    if repeats < max(_MIN_REPEAT_FRAMES, _MIN_REPEATS * moving.sum()):
-        return 1.0
-    measured = float(1 - repeats / moving.sum())
-    if measured < 1 / (_LONGEST_HOLD + 1):
-        return 1.0
-    usual = _CONVERSIONS[np.abs(_CONVERSIONS / measured - 1) < _NEAR].tolist()
-    # A short still moment counts as a repeat, and one repeat too many would cost a real frame.
-    unusual = [measured + spared / len(changes) for spared in range(_MIN_REPEAT_FRAMES)]
-    for fractions in (usual, unusual):
+    for fractions in _candidates(changes):
         shift, fraction = min(((_shift(changes, each), each) for each in fractions), default=(math.inf, 1.0))
         if shift <= max(_MAX_SHIFT_S * rate_fps, _ROUNDING_SHIFT):
             return float(fraction)
     return 1.0
+
+
+def _candidates(changes: Changes) -> Iterator[list[float]]:
+    """Fractions of real frames that could explain the repeats, in groups from the most to the least wanted."""
+    if len(changes) <= _MIN_MOVING_FRAMES:
+        return
+    moving, unchanged = _moving_and_unchanged(changes)
+    if moving.sum() < max(_MIN_MOVING_FRAMES, _MIN_MOVING * len(changes)):
+        return
+    repeats, dips = (unchanged | _dips(changes))[moving], _dips(changes)[moving]
+    if repeats.sum() < max(_MIN_REPEAT_FRAMES, _MIN_REPEATS * moving.sum()):
+        return
+    measured = float(1 - repeats.mean())
+    if measured < 1 / (_LONGEST_HOLD + 1):
+        return
+    if measured > _SINGLE_REPEATS and dips.sum() < _MIN_REPEAT_FRAMES:  # these are still moments
+        return
+    usual = _CONVERSIONS[np.abs(_CONVERSIONS / measured - 1) < _NEAR]
+    removes_the_dips = 1 - usual >= (1 - _MAX_STILL) * dips.mean()
+    yield usual[removes_the_dips].tolist()
+    # A short still moment counts as a repeat, and one repeat too many would cost a real frame.
+    yield [measured + spared / len(changes) for spared in range(_MIN_REPEAT_FRAMES)]
+    yield usual[~removes_the_dips].tolist()
+    if stutter(changes) > _MIN_REPEATS:
+        # Where the cadence falters, some repeats must stay to keep the other frames at their times.
+        yield from ([measured + left * (1 - measured)] for left in _LEFT)
 
 
 def _kept_at(changes: Changes, fraction: float) -> NDArray[np.int64]:
@@ -188,14 +205,18 @@ def _shift(changes: Changes, fraction: float) -> float:
 
 
 def _are_repeats(changes: Changes, dropped: NDArray[np.int64], unchanged: NDArray[np.bool_], period: float) -> bool:
-    """Whether many of these frames are unchanged, and the others are dips, but for some with more coding noise.
+    """Whether many of these frames are unchanged or lone dips, and the others dips, but for some with more noise.
 
     Those must lie exactly in the cadence: `period` frames apart, as are the two dropped frames on either side.
     """
-    if not len(dropped) or unchanged[dropped].mean() < _MIN_UNCHANGED:
+    if not len(dropped) or (unchanged | _dips(changes, reach=_LONE))[dropped].mean() < _MIN_UNCHANGED:
         return False
     faint = (changes < _NOISE) & _dips(changes, 1)
-    doubtful = np.flatnonzero(~(unchanged | faint | _dips(changes))[dropped])
+    likely = unchanged | faint | _dips(changes)
+    still = (changes < _NOISE) & ~likely
+    if still[dropped].mean() <= _MAX_STILL:
+        likely |= still
+    doubtful = np.flatnonzero(~likely[dropped])
     like_motion = (changes >= _REPEAT * _motion_around(changes))[dropped[doubtful]]
     if like_motion.sum() > _MAX_KEYFRAMES * len(dropped) or (changes[dropped] > _KEYFRAME_NOISE).any():
         return False
@@ -205,7 +226,7 @@ def _are_repeats(changes: Changes, dropped: NDArray[np.int64], unchanged: NDArra
 
 
 def _novelty(changes: Changes, reach: int) -> np.ndarray:
-    """Per frame, from 0 for a repeat to 1: its change against the largest on either side.
+    """Per frame, from 0 for a repeat to `_REAL`: its change against the largest on either side.
 
     Where little moves, coding noise hides the repeats. They come in a cadence, so each frame is averaged with those at
     the same place of the cycles around it.
@@ -217,4 +238,5 @@ def _novelty(changes: Changes, reach: int) -> np.ndarray:
     around = sliding_window_view(np.pad(own, 4 * cycle, constant_values=np.nan), 8 * cycle + 1)[:, ::cycle]
     mixed = (1 - _CADENCE) * own + _CADENCE * np.nanmean(around, axis=1)
     mixed = np.minimum(mixed, 2 * own)  # a clear repeat needs no cadence
-    return np.append(0, np.where(changes[1:] > _KEYFRAME_NOISE, 1, mixed))
+    slight = changes < np.clip(_REPEAT * _motion_around(changes), _NOISE, _KEYFRAME_NOISE)
+    return np.where(slight | _dips(changes, 1), np.append(0, mixed), _REAL)

@@ -64,5 +64,5 @@ class Quality(BuiltIn):
         fps = repeats.true_fps(changes, rate_fps) if fraction and is_whole_clip else rate_fps
         shake = quality.shake(run[~repeated], rate_fps * (1 - fraction))
         values |= {"slideshow": quality.slideshow(frames), "shake": round(shake, 3)}
-        stutter = repeats.stutter(changes) if fps == rate_fps else 0.0
+        stutter = repeats.stutter(changes if fps == rate_fps else changes[~repeated])
         return values | {"repeated_frames": fraction, "stutter": round(stutter, 4), "true_fps": fps}

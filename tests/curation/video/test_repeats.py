@@ -43,6 +43,24 @@ def test_the_true_frame_rate_is_found_and_no_real_frame_is_a_repeat(true: float,
     assert true_fps(changes, stored) == pytest.approx(true)
 
 
+@pytest.mark.parametrize(("true", "stored"), [(18, 24), (21, 30), (23, 30), (19, 25), (17, 30)])
+def test_a_usual_conversion_that_nearly_fits_is_not_taken_for_the_true_one(true: int, stored: int) -> None:
+    changes = changes_of(np.arange(0.01, 100, true / stored).astype(int))
+    assert true_fps(changes, stored) == pytest.approx(true, rel=0.015)
+
+
+def test_where_the_cadence_falters_a_few_repeats_stay_and_every_real_frame_keeps_its_time() -> None:
+    cycle = (1, 1, 1, 1, 2)
+    shown = held(*cycle * 8, *(1, 2) * 9, *cycle * 12)
+    changes = changes_of(shown)
+    assert stutter(changes) > presets.read("clean")["rules"]["stutter"]["max"]
+    repeated = find_repeats(changes, 30)
+    kept = np.flatnonzero(~repeated)
+    assert set(np.diff(shown[kept])) == {0, 1}
+    assert np.ptp(kept / 30 - np.arange(len(kept)) / true_fps(changes, 30)) < 0.1
+    assert stutter(changes[kept]) < 0.05
+
+
 @pytest.mark.parametrize(
     "shown",
     [
@@ -86,6 +104,16 @@ def test_noisy_repeats_in_fast_motion_are_removed() -> None:
     changes = np.where(np.arange(150) % 2, 0.6, 12.0)
     changes[1::4], changes[75] = 2.5, 5.5
     assert true_fps(changes, 30) == 15
+
+
+def test_lone_repeats_are_removed_even_if_all_are_noisy() -> None:
+    assert true_fps(np.where(np.arange(150) % 6 == 4, 1.8, 16.0), 30) == 25
+
+
+def test_a_few_still_moments_are_no_conversion() -> None:
+    changes = np.full(60, 5.0)
+    changes[[0, 14, 15, 44, 45]] = 0, 0.3, 0.3, 0.3, 0.3
+    assert true_fps(changes, 20) == 20
 
 
 def test_a_surplus_frame_goes_at_an_end_and_not_in_the_cadence() -> None:
