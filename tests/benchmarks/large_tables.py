@@ -6,7 +6,8 @@ Two parts with two clips a video are merged and deduplicated, and then a third p
 added. The rows have ids and lengths, but no scores, vectors or media. Tasks run in this process and are timed apart,
 and the peak memory includes theirs. The search of the vectors, which `duplicates` measures, is replaced: every clip
 gets a random nearest clip, and a tenth are copies. Last, the driver's part in compacting the segments of a job is
-timed on empty files, and the training of the search's clusters on random vectors.
+timed on empty files, the training of the search's clusters on random vectors, and the driver's part in an export on
+short shards of one tiny video. Pin it to one core (`taskset -c 0`), as `clipmill plan` counts one.
 """
 
 import argparse
@@ -14,19 +15,25 @@ import hashlib
 import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.parquet as pq
 
+from curation.dataset import shard_summary
 from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
+from curation.dataset.storage import Storage
 from curation.scorers.duplicates.neighbours import MATCH, PER_CLUSTER, centroids_in_groups
+from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
+from pipelines.export.shards.write import export
 from pipelines.job.curate import _compact
 from pipelines.job.merging import merge
 from pipelines.job.preflight import open_output
@@ -34,9 +41,11 @@ from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status.live import Progress
 from pipelines.job.store import _clip_files, commit, duplicates
 from pipelines.job.store.commit import ROWS_PER_FILE
+from tests.benchmarks import many_clips
 from workers import tasks
 
 PER_VIDEO, SEGMENTS, CLUSTERS = 2, 50_000, 1024
+SHARDS, SHARD_CLIPS = 1000, 10
 IN_TASKS = [0.0]  # CPU seconds
 
 
@@ -107,15 +116,23 @@ def merged(parts: list[str], output: Path, clips: int) -> None:
         with timed("merge: writing the tables", clips):
             merge._write_tables(run, sources, spec)
         del sources
-        with timed("deduplication", clips):
-            complete = duplicates.near_duplicates_of(spec, run.dataset)
+        with ExitStack() as step:
+
+            def search(*arguments: Any) -> Iterator[np.ndarray]:
+                step.close()
+                step.enter_context(timed("deduplication: joining the matches", clips))
+                return random_matches(*arguments)
+
+            step.enter_context(timed("deduplication: ranking the clips", clips))
+            with patch.object(duplicates, "matches", search):
+                complete = duplicates.near_duplicates_of(spec, run.dataset)
         before = run.dataset.storage.stamps("clips")
         with timed("compaction", clips):
             commit.compact(run.dataset, complete)
         now = run.dataset.storage.stamps("clips")
         print(f"  it rewrote {sum(before[name] != now[name] for name in now)} of {len(now)} files")
 
-    with patch.object(merge, "_merge", tables), patch.object(duplicates, "matches", random_matches):
+    with patch.object(merge, "_merge", tables):
         merge.merge(parts, str(output), merge.Options())
 
 
@@ -142,6 +159,25 @@ def clusters() -> None:
             centroids_in_groups(sample, CLUSTERS, 8)
 
 
+def shards(root: Path) -> None:
+    """A file of `clips/` gives 100 shards, as a real one does. Only the summary depends on the clips of a shard."""
+    with patch.multiple(many_clips, ROWS_PER_FILE=100 * SHARD_CLIPS, MEDIA_ABOVE=-1):
+        many_clips.write_dataset(root, SHARDS * SHARD_CLIPS, lean=True)
+    open_clips(root).decide({})
+    with timed(f"exporting {SHARDS} shards", SHARDS, "shard"):
+        index = export(str(root), "default", shard_clips=SHARD_CLIPS)
+    assert (len(index["shardlist"]), index["errors"]) == (SHARDS, 0)
+    storage = Storage(root / "shards/default")
+    (block, *_) = shard_summary.read_blocks(
+        pq.ParquetFile(storage.path(shard_summary.NAME)), [*shard_summary.GROUPS, "motion"]
+    )
+    times = 1000 // SHARD_CLIPS
+    groups = {name: coded._replace(codes=np.tile(coded.codes, times)) for name, coded in block.groups.items()}
+    blocks = [replace(block, groups=groups, motion=np.tile(block.motion, times))] * 40
+    with timed("the summary of shards of 1,000 clips", sum(len(each.motion) for each in blocks)):
+        shard_summary.write_summary(storage, shard_summary.NAME, blocks)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("work", type=Path, help="a new folder, which is deleted afterwards")
@@ -158,6 +194,7 @@ def main() -> None:
             merged([write_part(work / "more", range(videos, videos * 101 // 100))], work / "all", options.clips)
             segments(work / "segments")
             clusters()
+            shards(work / "shards")
     finally:
         shutil.rmtree(work)
 
