@@ -47,7 +47,7 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
         cheap.pop(BALANCE, None)  # it draws from what all other rules keep, the expensive ones too
         rules = with_choices(dataset, job_rules(spec, scores, cheap), spec.decision.name)
         kept = pa.Table.from_batches(decided(scores, resolve(scores, rules)), TABLE)
-        yield unscored_clips(spec, dataset, only(tasks, later), kept)
+        yield unscored_clips(spec, dataset, only(tasks, later), [kept])
     elif resumed and spec.scores.expensive == "all":
         yield unscored_clips(spec, dataset, only(tasks, expensive_columns(tasks)), None)
 

@@ -1,6 +1,6 @@
 """Score clips that a dataset holds: all of `clipmill score`, and the second pass of `clipmill curate`."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 import pyarrow as pa
@@ -16,18 +16,21 @@ from pipelines.job.status.live import Progress
 from pipelines.job.store.scored import take_in
 from pipelines.job.store.unscored import Part, StoredSegment, Unscored
 
+Decided = Iterable[pa.Table] | None
+"""`clip_id` and `keep` in parts, where only kept clips count."""
 
-def unscored_clips(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: pa.Table | None) -> Unscored:
-    """The clips that lack columns of these tasks. `decided`: `clip_id` and `keep`, where only kept clips count."""
+
+def unscored_clips(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: Decided) -> Unscored:
+    """The clips that lack columns of these tasks."""
     return _unscored(spec, dataset, tasks, decided, crop_limit=spec.crop_limit())
 
 
-def unscored_or_stale(spec: Spec, dataset: Dataset, decided: pa.Table | None, crop_limit: float | None) -> Unscored:
+def unscored_or_stale(spec: Spec, dataset: Dataset, decided: Decided, crop_limit: float | None) -> Unscored:
     """The clips that lack scores of the spec, or whose scores saw another crop than this limit gives."""
     return _unscored(spec, dataset, spec.scoring_tasks(), decided, crop_limit=crop_limit, with_stale=True)
 
 
-def _unscored(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: pa.Table | None, **crops: Any) -> Unscored:
+def _unscored(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: Decided, **crops: Any) -> Unscored:
     take_in(dataset)
     return Unscored(dataset, measures_of_tasks(tasks), decided, spec.resources.segment, spec.extra_schema(), **crops)
 

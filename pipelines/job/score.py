@@ -8,17 +8,17 @@ What a clip lacks is read from its row (`curation.decisions.lacking`), so the sa
 from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
-import pyarrow as pa
-
 from curation.clips.delivery import BOX_COLUMNS
 from curation.dataset.schema import BY_HAND
+from curation.decisions.by_part import id_numbers
 from curation.decisions.crop import limit_of
+from curation.decisions.decide import checksum
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.correcting import finish_correction, update_decisions
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, read_decision, read_rows
+from pipelines.catalog.decide import DatasetError, decision_parts, read_decision
 from pipelines.job._inputs import with_stored_inputs
-from pipelines.job._stored_clips import score_clips, unscored_or_stale
+from pipelines.job._stored_clips import Decided, score_clips, unscored_or_stale
 from pipelines.job.curate import Show, _compact, finish, written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
@@ -60,23 +60,23 @@ def score(
     spec = with_stored_inputs(spec, dataset)
     catalog = open_catalog(dataset)
     finish_correction(catalog)
-    decided = None if decision is None else _decided(dataset, decision)
+    before = _checksum(_decided(dataset, decision))
     crop_limit = _crop_limit(spec, dataset, decision)
     with locked(dataset.storage):
         finish_compaction(dataset)
         progress = Progress(unit="clips")
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
-            unscored = unscored_or_stale(spec, dataset, decided, crop_limit)
+            unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit)
             progress.warnings += _said(unscored, decision or spec.decision.name)
             progress.warnings += not_run(spec)
             with Workplace(spec, address, dataset, progress) as place:
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)
                 update_decisions(catalog)
-                before, decided = decided, None if decision is None else _decided(dataset, decision)
+                has_changed = _checksum(_decided(dataset, decision)) != before
                 # What has seen the former crops is stale now, and a corrected clip may be kept now.
-                if (crop_limit is not None and _finds_crops(unscored)) or decided != before:
-                    unscored = unscored_or_stale(spec, dataset, decided, crop_limit)
+                if (crop_limit is not None and _finds_crops(unscored)) or has_changed:
+                    unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit)
                     if unscored.parts:
                         score_clips(spec, dataset, unscored, place, progress, show)
                         update_decisions(catalog)
@@ -86,12 +86,16 @@ def score(
     return dataset
 
 
-def _decided(dataset: Dataset, decision: str) -> pa.Table:
-    """`clip_id` and `keep` of a decision."""
+def _decided(dataset: Dataset, decision: str | None) -> Decided:
     try:
-        return read_rows(dataset, decision, ["clip_id", "keep"])
+        parts = None if decision is None else decision_parts(dataset, decision)
     except DatasetError as error:
         raise Refused(str(error)) from None
+    return None if parts is None else (part.read(["clip_id", "keep"]) for part in parts)
+
+
+def _checksum(decided: Decided) -> int:
+    return sum(checksum(id_numbers(rows["clip_id"]), rows["keep"].to_numpy()) for rows in decided or ()) % 2**64
 
 
 def _crop_limit(spec: Spec, dataset: Dataset, decision: str | None) -> float | None:

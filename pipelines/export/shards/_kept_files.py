@@ -40,10 +40,14 @@ class KeptFile:
         is_kept = pc.field("keep") & (pc.field(COLUMN.name) == split) if split else pc.field("keep")
         columns = ["clip_id", "keep", *([COLUMN.name] if split else [])]
         ids = [chunk for each in self.decided for chunk in each.read(columns).filter(is_kept)["clip_id"].chunks]
-        wanted = pa.chunked_array(ids, pa.string())
-        names = [name for name in self.part.schema.names if name not in _UNREAD]
-        rows = self.part.read(names) if len(wanted) else self.part.schema.empty_table().select(names)
-        return rows.filter(pc.is_in(rows["clip_id"], wanted))
+        return rows_of(self.part, pa.chunked_array(ids, pa.string()))
+
+
+def rows_of(part: ClipPart, clip_ids: pa.ChunkedArray) -> pa.Table:
+    """Of these clips, without their vectors."""
+    names = [name for name in part.schema.names if name not in _UNREAD]
+    rows = part.read(names) if len(clip_ids) else part.schema.empty_table().select(names)
+    return rows.filter(pc.is_in(rows["clip_id"], clip_ids))
 
 
 def connected(rows: pa.Table, edited: Sequence[pa.Table]) -> duckdb.DuckDBPyConnection:

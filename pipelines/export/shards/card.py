@@ -10,36 +10,54 @@ import hashlib
 import html
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-import duckdb
 import pyarrow as pa
+import pyarrow.compute as pc
 import yaml
 
 from curation.dataset.schema import BY_HAND
 from curation.dataset.storage import Storage
 from curation.decisions.split import SPLITS, TRAIN
 from pipelines.catalog import formatting
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.parts import ClipPart
 from pipelines.export.shards._contents import Contents, by_license, by_model, totals
+from pipelines.export.shards._kept_files import connected, rows_of
 from pipelines.export.shards._loader_config import OVERRIDE, loader_config, override_of
-from pipelines.export.shards.layout import placed
+from pipelines.export.shards.layout import placed_among, shard_numbers
 
 CARD, BESIDE = NAMES = ("README.md", "README.clipmill.md")
 _FILTERS = "## Filters"
 _MOST_LICENSES = 50
+_SHARDS_AT_ONCE = 256
 _SIZES = ("n<1K", "1K<n<10K", "10K<n<100K", "100K<n<1M", "1M<n<10M", "10M<n<100M", "100M<n<1B", "1B<n<10B")
 _HUB_LICENSES = re.compile(r"cc-by(-nc)?(-sa|-nd)?-4\.0|cc-by(-nc|-sa|-nc-sa|-nc-nd)?-3\.0|cc0-1\.0|apache-2\.0|mit")
 """The Hub refuses a card with a license that it does not list, so any other becomes `other`."""
 
 
-def write_card(storage: Storage, con: duckdb.DuckDBPyConnection, name: str, decision: dict[str, Any] | None) -> None:
-    """`write_card_of` the rows of the relation `clips` that the shards hold."""
-    folder, contents = f"shards/{name}", {}
-    for split in [each for each in SPLITS if storage.list(f"{folder}/{each}")] or [""]:
-        con.register("exported", placed(storage, f"{folder}/{split}".rstrip("/"), True))
-        contents[split] = [Contents.of(con, "clip_id IN (SELECT clip_id FROM exported)")]
-    write_card_of(storage, name, con.table("clips").limit(0).to_arrow_table().schema, contents, decision)
+def exported_clips(storage: Storage, name: str) -> Iterator[pa.Table]:
+    """`clip_id` and `split` of the clips in shards/NAME, a few shards at a time; at least one table."""
+    for split in [each for each in SPLITS if storage.list(f"shards/{name}/{each}")] or [""]:
+        folder = f"shards/{name}/{split}".rstrip("/")
+        shards = shard_numbers(storage, folder)
+        for start in range(0, max(1, len(shards)), _SHARDS_AT_ONCE):
+            ids = placed_among(storage, folder, shards[start : start + _SHARDS_AT_ONCE])["clip_id"]
+            yield pa.table({"clip_id": ids, "split": pa.repeat(split, len(ids))})
+
+
+def renew_card(dataset: Dataset, name: str, exported: Iterable[tuple[ClipPart, pa.Table]]) -> None:
+    """`write_card_of` what the shards hold now. `exported`: each part with its rows of `exported_clips`."""
+    edits, contents = Edits(dataset).refresh(), dict[str, list[Contents]]()
+    edited = edits.captions(), edits.transcripts()
+    for part, rows in exported:
+        for split in pc.unique(rows["split"]).to_pylist():
+            with connected(rows_of(part, rows.filter(pc.field("split") == split)["clip_id"]), edited) as con:
+                contents.setdefault(split, []).append(Contents.of(con))
+    with connected(dataset.clip_schema().empty_table(), edited) as con:
+        write_card_of(dataset.storage, name, con.table("clips").limit(0).to_arrow_table().schema, contents, None)
 
 
 def write_card_of(

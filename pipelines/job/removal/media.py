@@ -1,11 +1,10 @@
 """Take clips out of `media/`: the other clips of their tars move to new files, and the old files are deleted."""
 
 import tarfile
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from curation.dataset.storage import Storage
 from pipelines.job.store.small_sources import LOCATION_COLUMNS, copy_to_new_tar, with_new_locations
@@ -30,17 +29,9 @@ def moved_out(storage: Storage, clips: pa.Table, files: Collection[str], show: S
     return with_new_locations(clips, rows)
 
 
-def with_strays(storage: Storage, clips: pa.Table, clip_ids: Collection[str]) -> list[str]:
+def with_strays(storage: Storage, explained: Mapping[str, int], clip_ids: Collection[str]) -> list[str]:
     """The tars that hold one of these clips although no row points to it: it was moved, or its video was replaced,
-    and others stayed. Only tars that are larger than their rows explain are opened."""
-    used = 0
-    for name in ("media_size", "thumbnail_size"):
-        padded = pc.multiply(
-            pc.divide(pc.add(clips[name], 2 * tarfile.BLOCKSIZE - 1), tarfile.BLOCKSIZE), tarfile.BLOCKSIZE
-        )
-        used = pc.add(padded.fill_null(0), used)
-    sums = pa.table({"file": clips["media_file"], "used": used}).group_by("file").aggregate([("used", "sum")])
-    explained = dict(zip(sums["file"].to_pylist(), sums["used_sum"].to_pylist(), strict=True))
+    and others stayed. Only tars that are larger than the bytes that their rows have `explained` are opened."""
     found = []
     for name, (size, *_) in storage.stamps("media").items():
         ends = explained.get(name, 0) + 2 * tarfile.BLOCKSIZE

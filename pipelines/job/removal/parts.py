@@ -1,7 +1,7 @@
 """What a removal from a merged dataset has to do with its parts."""
 
-from collections.abc import Sequence
-from functools import cache
+from collections.abc import Iterator, Sequence
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -11,6 +11,7 @@ from curation.dataset.parts import Parts, read_parts
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources.removed import Removed, is_removed
 from pipelines.job.store.commit import Complete
+from pipelines.job.store.files import read_columns
 from pipelines.job.store.small_sources import LOCATION_COLUMNS, with_new_locations
 
 JOURNAL = ".removal.json"
@@ -53,9 +54,11 @@ def relocated(dataset: Dataset) -> Complete:
     """For `compact`: follow the clips that their part has moved into other tars."""
     there, places = dataset.media.names(), _places(dataset)
 
-    @cache
-    def clips_of(key: str) -> pa.Table:
-        return Dataset(places[key]).clips(list(LOCATION_COLUMNS))
+    def rows_in(key: str, clip_ids: pa.ChunkedArray) -> Iterator[dict[str, Any]]:
+        part = Dataset(places[key])
+        for name in part.part_files("clips"):
+            for rows in read_columns(part.storage, name, LOCATION_COLUMNS):
+                yield from rows.filter(pc.is_in(rows["clip_id"], clip_ids)).to_pylist()
 
     def complete(clips: pa.Table) -> pa.Table:
         gone = [name for name in pc.unique(clips["media_file"]).to_pylist() if is_in_part(name) and name not in there]
@@ -63,7 +66,7 @@ def relocated(dataset: Dataset) -> Complete:
         moved = [
             row | {"media_file": f"{key}/{row['media_file']}"}
             for key in sorted({name.partition("/")[0] for name in gone} & places.keys())
-            for row in clips_of(key).filter(pc.field("clip_id").isin(lost.combine_chunks())).to_pylist()
+            for row in rows_in(key, lost)
         ]
         moved = [row for row in moved if row["media_file"] in there]
         return with_new_locations(clips, moved) if moved else clips

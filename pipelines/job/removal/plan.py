@@ -1,9 +1,9 @@
 """What a removal will delete: found by reading, before anything changes."""
 
-from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
+from operator import itemgetter
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,9 +16,11 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Edits
 from pipelines.export.trainers.locations import holding
 from pipelines.job.removal import shards
+from pipelines.job.removal._tables import Source, Tables
 from pipelines.job.removal.media import with_strays
 from pipelines.job.sources.inputs import absolute
 from pipelines.job.sources.removed import Removed, read_removed
+from pipelines.job.spill import enough_room
 
 
 @dataclass(frozen=True)
@@ -60,65 +62,70 @@ class Removal:
 
 def plan_removal(dataset: Dataset, asked: Sequence[str]) -> Removal:
     """Raises DatasetError for a name that matches no video, or several by accident."""
-    storage = dataset.storage
-    sources = dataset.sources().select(["source_uri", "source_id", "duplicate_of"])
-    earlier = read_removed(storage)
-    known = [*(Removed(*row) for row in zip(*sources.select([0, 1]).to_pydict().values(), strict=True)), *earlier]
-    clips = dataset.clips(
-        ["clip_id", "source_uri", "duplicate_of", "duration_s", "media_file", "media_size", "thumbnail_size"]
-    )
-    every = _with_corrected(dataset, clips)
-    uris = {uri for name in asked for uri in _named(dataset, name, known, every)}
-    copies = sources.filter(pc.is_valid(sources["duplicate_of"])).to_pylist()
-    uris |= {row["duplicate_of"] for row in copies if row["source_uri"] in uris}
-    uris |= {row["source_uri"] for row in copies if row["duplicate_of"] in uris}
-    ids = {each.source_id for each in known if each.source_uri in uris and each.source_id}
-    videos = [each for each in known if each.source_uri in uris or each.source_id in ids]
+    with enough_room(DatasetError):
+        return _plan(dataset, Tables(dataset), asked)
+
+
+def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
+    edits = Edits(dataset).refresh()
+    origins = split_origins(edits) if edits.corrected else {}
+    videos = _videos(dataset, tables, asked, origins)
     uris = {each.source_uri for each in videos}
-    theirs = clips.filter(pc.is_in(clips["source_id"], pa.array(ids, pa.string())))
-    named = every.filter(pc.is_in(every["source_id"], pa.array(ids, pa.string())))
+    theirs = tables.clips("source_id", {each.source_id for each in videos})
+    named = _with_corrected(theirs, origins, CorrectedRows(dataset, edits))
     seconds = dict(zip(named["clip_id"].to_pylist(), named["duration_s"].to_pylist(), strict=True))
     of_uri: dict[str, set[str]] = {uri: set() for uri in uris}
     uri_of = {each.source_id: each.source_uri for each in videos}
     for row in named.select(["clip_id", "source_id"]).to_pylist():
         of_uri[uri_of[row["source_id"]]].add(row["clip_id"])
-    in_shards: dict[str, int] = {}
-    current = set(every["clip_id"].to_pylist())
-    for folder in shards.folders(storage):
-        for stem, held in shards.contents(storage, folder):
-            if stale := set(held) - current:  # such as those of a file that was replaced after the export
-                for sample in shards.origins(storage, stem, stale):
-                    if sample.get("source_uri") in uris:
-                        seconds[sample["clip_id"]] = sample["duration_s"]
-                        of_uri[sample["source_uri"]].add(sample["clip_id"])
-            if found := sum(each in seconds for each in held):
-                in_shards[folder] = in_shards.get(folder, 0) + found
+    for stem, stale in tables.only_in_shards(origins):  # such as those of a file that was replaced after the export
+        for sample in shards.origins(dataset.storage, stem, set(stale)):
+            if sample.get("source_uri") in uris:
+                seconds[sample["clip_id"]] = sample["duration_s"]
+                of_uri[sample["source_uri"]].add(sample["clip_id"])
     videos = [each._replace(clip_ids=tuple(sorted(of_uri[each.source_uri].union(each.clip_ids)))) for each in videos]
     exports = holding(dataset, {clip for each in videos for clip in each.clip_ids})
-    done = not seconds and uris.isdisjoint(sources["source_uri"].to_pylist())
-    deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, _similar(clips, theirs), done)
-    media = {*pc.unique(theirs["media_file"].drop_null()).to_pylist(), *with_strays(storage, clips, seconds)}
+    done = not seconds and not tables.sources("source_uri", uris)
+    in_shards, similar = tables.in_shards(seconds), tables.similar(theirs)
+    deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, similar, done)
+    strays = with_strays(dataset.storage, tables.bytes_by_tar(), seconds)
+    media = {*pc.unique(theirs["media_file"].drop_null()).to_pylist(), *strays}
     return Removal(videos, seconds, sorted(media), deletion)
 
 
-def _with_corrected(dataset: Dataset, stored: pa.Table) -> pa.Table:
-    """`clip_id`, `source_id` and `duration_s` of every id that may be in use; of two rows, the later one counts.
+def _videos(dataset: Dataset, tables: Tables, asked: Sequence[str], origins: Mapping[str, str]) -> list[Removed]:
+    """Those that the names mean, with their copies. `origins`: see `split_origins`."""
+    earlier = read_removed(dataset.storage)
+
+    def known(rows: Iterable[Source]) -> list[Removed]:
+        return [*(Removed(row.source_uri, row.source_id) for row in sorted(set(rows), key=itemgetter(0))), *earlier]
+
+    clips = tables.clips("clip_id", {origins.get(name, name) for name in asked})
+    source_of = dict(zip(clips["clip_id"].to_pylist(), clips["source_id"].to_pylist(), strict=True))
+    rows = tables.sources("source_uri", {*asked, *map(absolute, asked)})
+    exact = known([*rows, *tables.sources("source_id", {*asked, *source_of.values()})])
+    uris = set[str]()
+    for name in asked:
+        paths, ids = {name, absolute(name)}, {name, source_of.get(origins.get(name, name), name)}
+        found = {each.source_uri for each in exact if each.source_uri in paths or each.source_id in ids}
+        uris |= found or _named(dataset, name, known(row for path in paths for row in tables.containing(path)))
+    uris |= {row.duplicate_of for row in tables.sources("source_uri", uris) if row.duplicate_of}
+    uris |= {row.source_uri for row in tables.sources("duplicate_of", uris)}
+    rows = tables.sources("source_uri", uris)
+    ids = {each.source_id for each in known(rows) if each.source_uri in uris and each.source_id}
+    every = known([*rows, *tables.sources("source_id", ids)])
+    return [each for each in every if each.source_uri in uris or each.source_id in ids]
+
+
+def _with_corrected(stored: pa.Table, origins: Mapping[str, str], corrections: CorrectedRows) -> pa.Table:
+    """`clip_id`, `source_id` and `duration_s` of every id that these clips' videos may use; a later row counts.
 
     A part of a split that was undone is among them: its edits, choices and exported files can outlive it.
     """
-    stored, edits = stored.select(["clip_id", "source_id", "duration_s"]), Edits(dataset).refresh()
-    if not edits.corrected:
-        return stored
-    origins = split_origins(edits)
+    stored = stored.select(["clip_id", "source_id", "duration_s"])
     sources = stored["source_id"].take(pc.index_in(pa.array(origins.values(), pa.string()), stored["clip_id"]))
     former = pa.table([list(origins), sources, [0.0] * len(origins)], stored.schema)
-    return pa.concat_tables([former, stored, CorrectedRows(dataset, edits).applied(stored)])
-
-
-def _similar(clips: pa.Table, theirs: pa.Table) -> dict[str, int]:
-    others = clips.filter(pc.invert(pc.is_in(clips["clip_id"], theirs["clip_id"])))
-    originals = [pc.coalesce(each["duplicate_of"], each["clip_id"]) for each in (others, theirs)]
-    return dict(sorted(Counter(others["source_uri"].filter(pc.is_in(*originals)).to_pylist()).items()))
+    return pa.concat_tables([former.drop_null(), stored, corrections.applied(stored)])
 
 
 def totals(clips: pa.Table) -> tuple[int, float, int]:
@@ -128,12 +135,9 @@ def totals(clips: pa.Table) -> tuple[int, float, int]:
     return clips.num_rows, round(pc.sum(clips["duration_s"]).as_py() or 0.0, 6), size
 
 
-def _named(dataset: Dataset, name: str, known: list[Removed], clips: pa.Table) -> set[str]:
-    """URIs of the videos that a path, URL, id, file name or pattern means."""
+def _named(dataset: Dataset, name: str, known: list[Removed]) -> set[str]:
+    """URIs of the videos that a file name, archive or pattern means."""
     exact = {name, absolute(name)}
-    ids = {name, *clips.filter(pc.field("clip_id") == name)["source_id"].to_pylist()}
-    if found := {each.source_uri for each in known if each.source_uri in exact or each.source_id in ids}:
-        return found
     found = {each.source_uri for each in known if each.source_uri.partition("::")[0].endswith(f"/{name}")}
     if len(found) > 1:
         raise DatasetError(f"{name} matches {len(found)} videos; give the whole path: {', '.join(sorted(found)[:3])}")

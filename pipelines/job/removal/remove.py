@@ -16,12 +16,11 @@ import pyarrow.compute as pc
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
-from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.catalog.decide import DatasetError, check_is_dataset
 from pipelines.catalog.edits import forget
 from pipelines.catalog.vectors import delete_cached
-from pipelines.export.shards.card import write_card
+from pipelines.export.shards.card import exported_clips, renew_card
 from pipelines.job.errors import Refused
 from pipelines.job.removal import decisions, shards
 from pipelines.job.removal.media import Show, moved_out
@@ -33,6 +32,7 @@ from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import resolve
 from pipelines.job.store.commit import Complete, compact, finish_compaction
 from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.job.store.lookups import RowsByFile
 from pipelines.job.store.output import locked
 
 Confirm = Callable[[Deletion], bool]
@@ -114,9 +114,9 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     failures = _remove_from_parts(dataset, videos, show) if journal.get("parts") else []
     delete_cached(dataset)
     discard_steps(storage)  # those of an interrupted job hold frames of its long videos
-    with open_clips(dataset).connect() as con:
-        for name in journal["exports"]:
-            write_card(storage, con, name, None)
+    for name in journal["exports"]:
+        exported = RowsByFile(dataset, exported_clips(storage, name))
+        renew_card(dataset, name, ((part, exported.of(part.name)) for part in exported.parts))
     decisions.refresh(dataset, journal["report"], show)
     for folder in ("", "decisions", "sets", "statistics"):
         storage.remove_leftovers(folder)

@@ -30,6 +30,7 @@ _COMMITTED = """
     SELECT source_id, greatest(max(clips), 1) AS clips FROM rows ANTI JOIN outdated USING (file, place)
     WHERE status = 'ok' GROUP BY source_id ORDER BY source_id
 """
+_SOURCES = "CREATE TABLE sources AS FROM rows ANTI JOIN outdated USING (file, place) ORDER BY source_id"
 
 
 class SourceFiles:
@@ -40,13 +41,14 @@ class SourceFiles:
             `clips`, at least 1.
     """
 
-    def __init__(self, dataset: Dataset, without: pa.Array | None = None) -> None:
-        """`without`: uris whose rows do not count."""
+    def __init__(self, dataset: Dataset, without: pa.Array | None = None, columns: Sequence[str] = ()) -> None:
+        """`without`: uris whose rows do not count. `columns`: with any, `con` also has the table `sources`."""
         self._dataset, self._names, self.con = dataset, dataset.source_files(), spilling()
         self._rows: list[int] = []
-        insert(self.con, "rows", numbered(SOURCES.empty_table().select(_KEYS)), file=0)
+        root, read = dataset.storage.uri, [*_KEYS, *columns]
+        insert(self.con, "rows", numbered(SOURCES.empty_table().select(read)), file=0)
         starts = range(0, len(self._names), _FILES_AT_ONCE)
-        for tables in each(_keys, ((dataset.storage.uri, self._names[at : at + _FILES_AT_ONCE]) for at in starts)):
+        for tables in each(_keys, ((root, self._names[at : at + _FILES_AT_ONCE], read) for at in starts)):
             for table in tables:
                 insert(self.con, "rows", table, file=len(self._rows))
                 self._rows.append(len(table))
@@ -54,6 +56,8 @@ class SourceFiles:
         if without is not None:
             insert(self.con, "unwanted", pa.table({"source_uri": without}))
             self.con.execute("INSERT INTO outdated SELECT file, place FROM rows SEMI JOIN unwanted USING (source_uri)")
+        if columns:
+            self.con.execute(_SOURCES)
         self.con.execute(f"{_COMMITTED}; DROP TABLE rows")
 
     def stage(self, rows_per_file: int) -> list[str]:
@@ -81,9 +85,9 @@ class SourceFiles:
         return {self._names[file]: found["place"][found["file"] == file] for file in files}
 
 
-def _keys(root: str, names: Sequence[str]) -> list[pa.Table]:
+def _keys(root: str, names: Sequence[str], columns: list[str]) -> list[pa.Table]:
     dataset = Dataset(root)
-    return [numbered(dataset.source_part(name, _KEYS)) for name in names]
+    return [numbered(dataset.source_part(name, columns)) for name in names]
 
 
 def _current(root: str, outdated: dict[str, np.ndarray]) -> pa.Table:

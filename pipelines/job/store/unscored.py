@@ -4,7 +4,7 @@ Both are read from the dataset a file at a time: once for what there is to do, a
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,6 +22,8 @@ from curation.weights.registry import Choice
 from pipelines.catalog.corrected_rows import CorrectedRows
 from pipelines.catalog.corrected_scores import scoring_id
 from pipelines.catalog.dataset import SCORED, Dataset
+from pipelines.job.spill import of_sources
+from pipelines.job.store.lookups import RowsByFile, current_sources
 from workers.wire import message, pack
 
 _CLIPS_AT_ONCE = 64
@@ -66,7 +68,7 @@ class Unscored:
         self,
         dataset: Dataset,
         wanted: Mapping[str, Measure],
-        decision: pa.Table | None,
+        decision: pa.Table | Iterable[pa.Table] | None,
         most_bytes: int,
         schema: pa.Schema = CLIPS,
         *,
@@ -77,7 +79,7 @@ class Unscored:
 
         Args:
             wanted: what measures each column.
-            decision: `clip_id` and `keep`, where only the clips that it keeps are to be scored.
+            decision: `clip_id` and `keep`, whole or in parts, where only the clips that it keeps are to be scored.
             most_bytes: of a segment.
             schema: with the columns of users' scorers, which the dataset may not have yet.
             crop_limit: of the decision whose crops the scorers are to see.
@@ -88,10 +90,9 @@ class Unscored:
         self._schema = merged_schema([dataset.clip_schema(), schema])
         self._checked = [score for score in recorded(self._schema) if with_stale and score in wanted]
         self._with_stale, self._corrections = with_stale, CorrectedRows(dataset)
-        self._decision = None if decision is None else decision.combine_chunks()
-        sources = dataset.sources()
-        sources = sources.filter(pc.equal(sources["status"], "ok"))
-        self._source_ids, self._film_frames = (sources[name].combine_chunks() for name in ("source_id", "frames"))
+        decided = [decision] if isinstance(decision, pa.Table) else decision
+        self._decision = None if decided is None else RowsByFile(dataset, decided)
+        self._sources = current_sources(dataset, ["frames"])
         self._media = dataset.media.names()
         self.all = self.stale = 0
         self.left_out: Counter[str] = Counter()
@@ -124,8 +125,7 @@ class Unscored:
             left_out.add("embedding")  # most of a row's bytes
         sent = [name for name in self._schema.names if name not in left_out]
         for table, lacks, _ in self._tables(tuple(sent)):
-            films = pc.index_in(table["source_id"], value_set=self._source_ids)
-            table = table.select(sent).append_column("film_frames", self._film_frames.take(films.combine_chunks()))
+            table = table.select([*sent, "film_frames"])
             held: list[dict[str, Any]] = []
             size = 0
             batches = table.filter(pa.array(lacks == code)).to_batches(_CLIPS_AT_ONCE)
@@ -159,10 +159,10 @@ class Unscored:
         for name in self._dataset.part_files("clips"):
             table = self._dataset.clip_part(name, list(dict.fromkeys(columns)), self._schema)
             table = self._corrections.applied(table)
-            table = table.filter(pc.is_in(table["source_id"], value_set=self._source_ids))
+            table = self._committed(table)
             left_out, dropped = Counter[str](), np.zeros(table.num_rows, bool)
             if self._decision is not None:
-                ids, keep = (self._decision[name].combine_chunks() for name in ("clip_id", "keep"))
+                ids, keep = (each.combine_chunks() for each in self._decision.of(name).select(["clip_id", "keep"]))
                 places = pc.index_in(table["clip_id"], value_set=ids)
                 left_out["undecided"] = places.null_count
                 kept = np.asarray(pc.fill_null(keep.take(places.combine_chunks()), False))
@@ -184,6 +184,13 @@ class Unscored:
                 left_out[reason] = int((cannot & (lacks > 0)).sum())
                 lacks[cannot] = 0
             yield table, lacks, left_out
+
+    def _committed(self, table: pa.Table) -> pa.Table:
+        """The clips whose sources count, with the `film_frames` of these."""
+        sources = of_sources(self._sources, "sources", pc.unique(table["source_id"]))
+        sources = sources.filter(pc.field("status") == "ok")
+        places = pc.index_in(table["source_id"], value_set=sources["source_id"].combine_chunks())
+        return table.append_column("film_frames", sources["frames"].take(places)).filter(pc.is_valid(places))
 
     def _stale_scores(self, table: pa.Table) -> dict[str, np.ndarray]:
         found = stale_scores(table, self._checked, self.crop_limit) if self._with_stale else {}
