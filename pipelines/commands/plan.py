@@ -88,14 +88,15 @@ def show(plan: Plan, video_s: float, decision: str | None = None) -> None:
         row = [group.name, ", ".join(group.stages), count(group.cpu_hours), share, str(group.actors)]
         table.add_row(*row, _span(group.hours), str(group.balanced))
     console.print(table)
+    console.soft_wrap = True  # a narrow terminal must not part a number from its unit
     console.print()
     total = f"{count(plan.video_hours)} h of video, {count(plan.cpu_hours)} CPU hours"
-    console.print(f"projection: {total}, by the rates of {video_s / 3600:.2f} h of video", soft_wrap=True)
+    console.print(f"projection: {total}, by the rates of {video_s / 3600:.2f} h of video")
     console.print(f"as the spec is     {_span(plan.hours)} on {plan.nodes} nodes; {plan.bottleneck} is the bottleneck")
     if plan.hours > 1.5 * plan.balanced_hours:
         actors = {group.name: group.balanced for group in plan.groups}[plan.bottleneck]
         key = _KEYS.get(plan.bottleneck, f"resources.scorers.{plan.bottleneck}.actors")
-        console.print(f"                   first set {key} to {actors}", soft_wrap=True)
+        console.print(f"                   first set {key} to {actors}")
     if plan.partitions > 1:
         console.print(f"partitions         {plan.partitions} at once (`curate --partition`), then `merge`")
     console.print()  # the rows from here on add up

@@ -17,16 +17,16 @@ _SOURCES_PER_RUN = 10_000_000  # its driver holds the names of its segments' fil
 
 # On a single process.
 _LIST_S_PER_SOURCE = 3.5e-6
-_SEGMENT_S_PER_SOURCE = 92e-6
-_CHOOSE_S_PER_SOURCE, _MERGE_S_PER_SOURCE = 4.7e-6, 9.1e-6
-_RANK_S_PER_CLIP, _COMPACT_S_PER_CLIP = 6.4e-6, 1.7e-6
-_TRAIN_S_PER_CLUSTER_SQUARED = {"fingerprint": 1.4e-6, "embedding": 2.4e-6}
+_SEGMENT_S_PER_SOURCE = 89e-6
+_CHOOSE_S_PER_SOURCE, _MERGE_S_PER_SOURCE = 2.2e-6, 1.9e-6
+_RANK_S_PER_CLIP, _JOIN_S_PER_CLIP, _COMPACT_S_PER_CLIP = 2.3e-6, 2.5e-6, 1.6e-6
+_TRAIN_S_PER_CLUSTER_SQUARED = {"fingerprint": 0.95e-6, "embedding": 1.4e-6}
 _DECIDE_S_PER_CLIP = 0.63e-6
-_INDEX_S_PER_KEPT = 8e-6  # an upper bound: it was not measured apart from its tasks
+_INDEX_S_PER_SHARD, _SUMMARY_S_PER_KEPT = 380e-6, 0.05e-6
 
 # In tasks.
 _READ_S_PER_SOURCE = 21e-3
-_TABLES_S_PER_CLIP, _DECISION_S_PER_CLIP = 22e-6, 5.5e-6
+_TABLES_S_PER_CLIP, _DECISION_S_PER_CLIP = 20e-6, 5.5e-6
 _SAMPLE_S_PER_KEPT = 1.1e-3
 _PACK_S_PER_BYTE, _SHARD_S_PER_BYTE = 3.3e-9, 3.8e-9
 _CROP_S_PER_PIXEL = 20e-9
@@ -68,16 +68,18 @@ def steps(
     }
     in_turn, merged = sum(sizes), sources if partitions > 1 else 0  # what one driver after another sees
     pairs = sum(cluster_count(round(size)) ** 2 for size in sizes)
+    tars = max(kept / spec.shards.clips, kept_bytes / spec.shards.size)
     on_driver = {
         "reading the list of inputs": sources * _LIST_S_PER_SOURCE,
         "listing the segments": sources / partitions * _SEGMENT_S_PER_SOURCE,
         "merge, choosing the videos": merged * _CHOOSE_S_PER_SOURCE,
-        "merge, sorting the sources": merged * _MERGE_S_PER_SOURCE,
-        "ranking the clips, joining their matches": bool(compared) * in_turn * _RANK_S_PER_CLIP,
+        "merge, dividing the rows among the files": merged * _MERGE_S_PER_SOURCE,
+        "ranking the clips": bool(compared) * in_turn * _RANK_S_PER_CLIP,
         **{f"clusters of {column}s": pairs * _TRAIN_S_PER_CLUSTER_SQUARED[column] for column in compared},
+        "joining the clips' matches": bool(compared) * in_turn * _JOIN_S_PER_CLIP,
         "compaction": in_turn * _COMPACT_S_PER_CLIP,
         "percentiles, statistics": in_turn * _DECIDE_S_PER_CLIP,
-        "index of the shards, at most": shards * kept * _INDEX_S_PER_KEPT,
+        "index of the shards": shards * (tars * _INDEX_S_PER_SHARD + kept * _SUMMARY_S_PER_KEPT),
     }
     found = [Step(name, seconds / 3600) for name, seconds in in_tasks.items() if seconds]
     return found + [Step(name, seconds / 3600, on_driver=True) for name, seconds in on_driver.items() if seconds]

@@ -64,11 +64,15 @@ def measured_times(root: str, mean_s: float) -> list[tuple[float, float]]:
 
 @contextmanager
 def nodes(number: int, cpus: int) -> Iterator[None]:
-    """A head without CPUs, and so many nodes."""
+    """A head without CPUs, and so many nodes, all on the loopback address."""
     os.environ |= {"RAY_AUTH_MODE": "disabled", "RAY_enable_worker_prestart": "0", "RAY_worker_niceness": "0"}
     os.environ |= {"RAY_worker_register_timeout_seconds": "600", "RAY_prestart_worker_first_driver": "0"}
     small = {"object_store_memory": 80 << 20, "include_log_monitor": False}
-    with no_usage_requests():
+    with (
+        no_usage_requests(),
+        patch.dict(os.environ, RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER="0"),
+        patch("ray._private.ray_constants.ENABLE_RAY_CLUSTER", False),  # this process has read the variable already
+    ):
         cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False} | small)
         try:
             for _ in range(number):

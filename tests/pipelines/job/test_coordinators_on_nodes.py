@@ -47,6 +47,7 @@ def test_the_dataset_is_that_of_one_process(s3_bucket: str, tmp_path: Path, monk
 
     monkeypatch.setattr(_coordinators.Coordinators, "_take", take_and_kill)
     with nodes(NODES, 2):
+        assert {node["NodeManagerAddress"] for node in ray.nodes()} == {"127.0.0.1"}
         with pytest.raises(KeyboardInterrupt):
             curate(spec, show=show)
         stopped = seen[-1]

@@ -3,6 +3,7 @@
 import hashlib
 import shutil
 from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,10 @@ import pytest
 from curation.dataset.segment import FinishedClip, Segment, write_segment
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decide import DatasetError, decide
+from pipelines.catalog.snapshot import Snapshot
+from pipelines.export.shards.write import export
+from pipelines.job._stored_clips import unscored_clips
 from pipelines.job.merging import _clips
 from pipelines.job.merging.merge import Options, merge
 from pipelines.job.preflight import open_output
@@ -139,6 +143,38 @@ def test_remove_join_and_prune_reach_every_file(root: Path) -> None:
     prune_clips(root, ["good"], False, lambda _: True, lambda _: None)
     (tar,) = root.glob("media/*")
     assert (tar.read_bytes().count(b"<mp4"), b"<mp4 4-1>" in tar.read_bytes()) == (1, True)
+
+
+@contextmanager
+def never_whole() -> Iterator[None]:
+    """In this block, reading a whole table fails."""
+    with pytest.MonkeyPatch.context() as patch:
+        for owner, name in ((Dataset, "sources"), (Dataset, "clips"), (Snapshot, "__init__")):
+            patch.setattr(owner, name, lambda *_, name=name: pytest.fail(f"{name} reads a whole table"))
+        yield
+
+
+def test_remove_reads_no_whole_table_and_renews_the_card(root: Path) -> None:
+    decide(dataset := add(root, range(VIDEOS, VIDEOS + 2)), {}, "all")  # it is still large after the removal
+    export(dataset, "all")
+    with never_whole():
+        for name in ("_.mp4", "%"):  # wildcards of SQL
+            with pytest.raises(DatasetError, match="has no video"):
+                remove_videos(root, [name], True, lambda _: True, lambda _: None)
+        deletion = remove_videos(root, ["3-1", "v?deos/4.*"], False, lambda _: True, lambda _: None)
+    assert (deletion.sources, deletion.shards) == (("/videos/3.mp4", "/videos/4.mp4"), {"shards/all": 2 * CLIPS})
+    card = (root / "shards/all/README.md").read_text()
+    assert f"| train | {CLIPS * VIDEOS} | {VIDEOS} |" in card
+
+
+def test_the_kept_clips_to_score_are_found_in_whichever_file_they_are(root: Path) -> None:
+    spec, dataset = spec_of(root), Dataset(root)
+    decided = [pa.table({"clip_id": [f"{video}-0", f"{video}-1"], "keep": [True, False]}) for video in range(1, VIDEOS)]
+    with never_whole():
+        unscored = unscored_clips(spec, dataset, spec.scoring_tasks(), iter(decided))
+        found = [clip for part in unscored.parts for each in unscored.segments(part) for clip in each.clip_ids]
+    assert sorted(found) == [f"{video}-0" for video in range(1, VIDEOS)]
+    assert unscored.left_out["undecided"] == CLIPS
 
 
 def test_a_table_that_is_out_of_order_keeps_its_rows_when_it_is_small_again(root: Path) -> None:

@@ -12,6 +12,7 @@ from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import decide
 from pipelines.commands.main import main
+from pipelines.job._after_scoring import steps
 from pipelines.job.plan import Node, PlanError, make_plan, measured
 from pipelines.job.spec import parse_spec
 
@@ -72,6 +73,11 @@ def test_the_steps_after_scoring_are_counted_and_the_drivers_do_not_shrink_with_
     assert {step.name for step, _ in few.after} - {step.name for step, _ in plain.after} == {"cropping"}
     huge = make_plan(spec(), rates, 1e4, Node(), nodes=10**6)
     assert huge.total_hours > huge.driver_hours > huge.balanced_hours
+
+
+def test_no_step_on_one_process_takes_an_hour_for_the_papers_corpus() -> None:
+    found = steps(spec(), sources=480e6, clips=1.05e9, kept=592e6, small_bytes=0, kept_bytes=411e12, pixels=0)
+    assert 0.5 < max(step.cpu_hours for step in found if step.on_driver) < 1
 
 
 def test_tokens_are_planned_and_paid_where_a_server_writes_captions(tmp_path: Path) -> None:
@@ -158,7 +164,7 @@ def test_the_command_plans_the_papers_corpus(sample: Dataset, tmp_path: Path) ->
 def test_the_printed_times_add_up_to_the_total(sample: Dataset, tmp_path: Path, nodes: int, waits: bool) -> None:
     (tmp_path / "job.yaml").write_text("{input: {uris: films}}")
     arguments = ["plan", f"{tmp_path}/job.yaml", "--measured", str(sample), "--years", "212", "--nodes", str(nodes)]
-    result = CliRunner().invoke(main, arguments, catch_exceptions=False)
+    result = CliRunner().invoke(main, arguments, catch_exceptions=False, env={"COLUMNS": "50"})
     rows, units = (
         result.output.partition("actors as balanced")[2].partition("comes out")[0],
         {"days": 24, "h": 1, "min": 1 / 60},
