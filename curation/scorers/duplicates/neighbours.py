@@ -64,12 +64,12 @@ class Homes:
 
     def compare(self, clips: Records) -> np.ndarray:
         """Compare these clips with the homes of their probes. Returns their matches, and updates `best`."""
-        best = _unmatched(clips)
+        best, vectors = _unmatched(clips), clips["vector"].astype(np.float32)  # once, and not for each probe
         for cluster, visitors in _by_cluster(clips["probes"], clips["rank"]):
             for there in _blocks(self._members.get(cluster, visitors[:0])):
                 theirs = self._homes["vector"][there].astype(np.float32)
                 for here in _blocks(visitors):
-                    cosines = clips["vector"][here].astype(np.float32) @ theirs.T
+                    cosines = vectors[here] @ theirs.T
                     self._note(cosines, clips, here, there, best)
         return best[best["other"] >= 0]
 
@@ -98,10 +98,13 @@ def _unmatched(clips: Records) -> np.ndarray:
 
 def _by_cluster(probes: np.ndarray, ranks: np.ndarray) -> Iterator[tuple[int, np.ndarray]]:
     """Each cluster with the rows that name it, by rank: the result must not depend on the order of the files."""
-    rows, columns = np.nonzero(probes >= 0)
-    order = np.lexsort((ranks[rows], clusters := probes[rows, columns]))
-    numbers, starts = np.unique(clusters[order], return_index=True)
-    return zip(numbers.tolist(), np.split(rows[order], starts[1:]), strict=False)
+    by_rank = np.argsort(ranks, kind="stable")
+    probes = probes[by_rank]
+    rows, clusters = by_rank[np.nonzero(probes >= 0)[0]], probes[probes >= 0]
+    order = np.argsort(clusters.astype(np.min_scalar_type(_MOST_CLUSTERS)), kind="stable")  # 16 bits: a radix sort
+    sizes = np.bincount(clusters)
+    numbers = np.flatnonzero(sizes)
+    return zip(numbers.tolist(), np.split(rows[order], np.cumsum(sizes[numbers])[:-1]), strict=False)
 
 
 def _blocks(rows: np.ndarray) -> Iterator[np.ndarray]:

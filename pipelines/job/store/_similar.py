@@ -88,7 +88,8 @@ def _vectors(storage: Storage, space: Space, files: Sequence[str], wanted: np.nd
         for table in read_columns(storage, name, ["clip_id", space.column]):
             some, start = wanted[start : start + len(table)], start + len(table)
             if some.any():
-                values = pc.list_flatten(table[space.column].filter(some)).to_numpy()
+                lists = table[space.column] if some.all() else table[space.column].filter(some)
+                values = pc.list_flatten(lists).to_numpy()
                 yield clip_vectors(values.reshape(int(some.sum()), space.frames, -1)).astype(np.float16)
 
 
