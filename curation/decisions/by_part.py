@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from functools import cached_property, wraps
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
@@ -92,6 +93,23 @@ class ClipSet:
         return ClipSet, (self.clips, self.bits)
 
 
+@dataclass(frozen=True)
+class Spaced:
+    """Evenly spaced clips: the one at `first`, and every `stride`-th after it."""
+
+    stride: int
+    first: int = 0
+
+    @classmethod
+    def up_to(cls, most: int, clips: int) -> Spaced:
+        """The stride is a power of two, so that a dataset that grows keeps its sample until it has doubled."""
+        return cls(1 << (max(clips - 1, 0) // most).bit_length())
+
+    def of_part(self, rows: slice) -> Spaced:
+        """The same clips, by their places in these rows."""
+        return Spaced(self.stride, (self.first - rows.start) % self.stride)
+
+
 class Sorted(Protocol):
     """The finite values of a column in ascending order."""
 
@@ -156,7 +174,8 @@ class Scores(Protocol):
 def reusable(function: _Function) -> _Function:
     """Marks a function of a part whose result may be stored, and given again for the same file and arguments.
 
-    The result is JSON data and arrays, in which a tuple may come back as a list. It must not depend on `part.start`.
+    The result is an Arrow table, or JSON data and arrays, in which a tuple may come back as a list. It must not depend
+    on `part.start`.
     """
 
     @wraps(function)

@@ -1,13 +1,15 @@
 """What each score looks like, before and after a decision: quantiles, histograms, and how scores go together."""
 
+import math
 import operator
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
+import pyarrow as pa
 
 from curation.dataset import schema
-from curation.decisions.by_part import ClipSet, Scores, Sorted
+from curation.decisions.by_part import ClipSet, Scores, Sorted, Spaced, reusable
 from curation.decisions.columns import WITHOUT_COLUMN
 from curation.decisions.decide import Marked
 from curation.decisions.reasons import Bound, judged_score, read_for
@@ -16,6 +18,8 @@ from curation.decisions.score_table import QUANTILES, TOP, ScoreTable, high_colu
 
 BINS = 48
 FEW, FAR = 200, 10  # see `histogram`
+ROUNDED_FROM = 1_000_000  # clips; see `histogram`
+_AXIS_STEPS = 16  # at least so many between the ends of a rounded axis
 CORRELATED = 200_000  # clips that correlations are worked out on; evenly spaced ones where there are more
 
 
@@ -141,6 +145,7 @@ def _counts(scores: Scores, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
     return [_Counts._make(each) for each in totals]
 
 
+@reusable
 def _count_part(part: ScoreTable, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
     return [_count_axis(part, kept.where, axis) for axis in axes]
 
@@ -178,7 +183,8 @@ def histogram(scores: ScoreTable, column: str, marks: Marked, bound: Bound | Non
     """Counts in BINS equal bins from the smallest value to the 99.5th percentile, stretched to contain the bounds.
 
     The last bin also holds whatever lies above it: `beyond` says how many clips those are. Of fewer than FEW clips one
-    is half a percent already: there the axis ends at the highest value, unless that lies FAR times as far out.
+    is half a percent already: there the axis ends at the highest value, unless that lies FAR times as far out. From
+    ROUNDED_FROM clips on, the ends are rounded outwards, so that new clips seldom move them and counts can be reused.
     """
     axis = _axis(scores, column, bound)
     return _histogram(axis, _count_axis(scores, marks.keeps, axis))
@@ -196,6 +202,9 @@ def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
         low = 0.0
     if not high > low:
         high = low + (abs(low) * 0.01 or 1.0)
+    if scores.clips >= ROUNDED_FROM:
+        step = 2.0 ** math.floor(math.log2((high - low) / _AXIS_STEPS))
+        low, high = math.floor(low / step) * step, math.ceil(high / step) * step
     return _Axis(column, BINS + 1, (low, high))
 
 
@@ -222,14 +231,15 @@ def correlations(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
     return scores.once(("correlations", *columns.values()), lambda: _correlations(scores, columns))  # type: ignore[no-any-return]
 
 
-def _every(part: ScoreTable, stride: int, columns: list[str]) -> np.ndarray:
-    return np.stack([part.column(column)[-part.start % stride :: stride] for column in columns] or [np.empty(0)])
+@reusable
+def _sampled(part: ScoreTable, sample: Spaced, columns: list[str]) -> pa.Table:
+    return pa.table({column: part.column(column)[sample.first :: sample.stride] for column in columns})
 
 
 def _correlations(scores: Scores, columns: dict[str, str]) -> dict[str, Any]:
-    stride = -(-scores.clips // CORRELATED) or 1
-    names = list(columns.values())
-    values = np.concatenate(list(scores.map(_every, stride, names, step="sampling scores", columns=names)), axis=1)
+    sample, names = Spaced.up_to(CORRELATED, scores.clips), list(columns.values())
+    table = pa.concat_tables(scores.map(_sampled, sample, names, step="sampling scores", columns=names))
+    values = np.stack([table[name].to_numpy() for name in names] or [np.empty(0)])
     there = (~np.isnan(values)).astype(np.float64)
     n = there @ there.T  # clips that have both
     with np.errstate(invalid="ignore", divide="ignore"):

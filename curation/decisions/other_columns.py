@@ -6,9 +6,10 @@ from __future__ import annotations
 from typing import Any
 
 import duckdb
+import pyarrow as pa
 
 from curation.dataset import schema
-from curation.decisions.by_part import Scores, most_first, tallies
+from curation.decisions.by_part import Scores, Spaced, most_first, reusable, tallies
 from curation.decisions.score_table import ScoreTable
 
 FLOW = ("flow_dx", "flow_dy", "flow_divergence", "flow_curl", "flow_residual")
@@ -26,10 +27,15 @@ def other_columns(scores: Scores) -> dict[str, Any]:
         rectangles (edges as hundredths of the frame's sides, and clips), `cropped`: clips with any bars, of `measured`;
         `embedding`: {models: {model: clips}, errors: [{reason, clips}]}.
     """
-    stride = -(-scores.clips // READ) or 1
-    with scores.gathered("sampled", ScoreTable.every, stride, (*FLOW, *CROP), step="sampling columns"):
+    sample = Spaced.up_to(READ, scores.clips)
+    with scores.gathered("sampled", _sampled, sample, step="sampling columns"):
         found = {"flow": _flow(scores.con, "sampled")} | _crops(scores.con, "sampled")
-    return {"read": -(-scores.clips // stride)} | found | _embedding(scores)
+    return {"read": -(-scores.clips // sample.stride)} | found | _embedding(scores)
+
+
+@reusable
+def _sampled(part: ScoreTable, sample: Spaced) -> pa.Table:
+    return part.every(sample, (*FLOW, *CROP))
 
 
 def _flow(con: duckdb.DuckDBPyConnection, some: str) -> dict[str, Any]:

@@ -1,7 +1,8 @@
 """Exact order statistics of values that are never in one place: radix selection.
 
 A float becomes an integer key of the same order. Each pass over the parts counts the next 16 bits of those keys that
-begin like a wanted one, and the counts add up. So a float32 takes two passes, however many ranks are wanted.
+begin like a wanted one, and the counts add up. So a float32 takes two passes, however many ranks are wanted. A part's
+keys are stored in order, so a later search looks only at those near the wanted ranks.
 """
 
 from collections import defaultdict
@@ -9,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 
 from curation.decisions.by_part import Scores
 from curation.decisions.score_table import ScoreTable
@@ -75,12 +77,17 @@ def _next_digits(
 ) -> dict[tuple[str, int], tuple[np.ndarray, np.ndarray]]:
     found = {}
     for column, wanted in prefixes.items():
-        keys = _keys(part.column(column))
-        keys >>= 8 * keys.itemsize - known - _BITS
-        starts = keys >> _BITS
+        keys = part.shared(_sorted_keys, column)["key"].to_numpy()
+        unknown = 8 * keys.itemsize - known
         for prefix in wanted:
-            found[column, prefix] = np.unique(keys[starts == prefix].astype(np.uint16), return_counts=True)
+            start, stop = keys.searchsorted(np.array([prefix << unknown, prefix + 1 << unknown], keys.dtype))
+            digits = (keys[start:stop] >> unknown - _BITS).astype(np.uint16)
+            found[column, prefix] = np.unique(digits, return_counts=True)
     return found
+
+
+def _sorted_keys(part: ScoreTable, column: str) -> pa.Table:
+    return pa.table({"key": np.sort(_keys(part.column(column)))})
 
 
 def _keys(values: np.ndarray) -> np.ndarray:

@@ -35,7 +35,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.extra_columns import merged_schema
-from curation.decisions.by_part import ClipSet, Scores, most_first, value_counts
+from curation.decisions.by_part import ClipSet, Scores, Spaced, most_first, reusable, value_counts
 from curation.decisions.columns import CROPPED, DERIVED, OTHER, WITHOUT_COLUMN, Column, filterable, precision
 from curation.decisions.rules import Frames, RulesError
 from curation.decisions.score_columns import (
@@ -216,13 +216,14 @@ def listed_ids(scores: Scores, sets: Sequence[str] | None) -> pa.Array | None:
 def frequent_values(scores: Scores, name: str) -> list[str]:
     """The values of a text column that get a code of their own, sorted."""
     counts = Counter[str]()
-    for some in scores.map(_some_texts, name, -(-scores.clips // _TEXTS_READ) or 1, step=f"reading {name}"):
+    for some in scores.map(_some_texts, name, Spaced.up_to(_TEXTS_READ, scores.clips), step=f"reading {name}"):
         counts.update(some)
     return sorted(label for label in list(most_first(counts))[:_FREQUENT] if label != OTHER)
 
 
-def _some_texts(part: ScoreTable, name: str, stride: int) -> dict[str, int]:
-    return value_counts(part.every(stride, [name])[name].cast(pa.string()))
+@reusable
+def _some_texts(part: ScoreTable, name: str, sample: Spaced) -> dict[str, int]:
+    return value_counts(part.every(sample, [name])[name].cast(pa.string()))
 
 
 class ScoreTable:
@@ -453,15 +454,19 @@ class ScoreTable:
         """The result of a `reusable` function. With the scores in memory, computing it is faster than storing it."""
         return function(self, *arguments)
 
+    def shared(self, function: Callable[..., _T], *arguments: Any) -> _T:
+        """`reused`, for a large result that depends on no gate or label, nor on which scores are read: stored once."""
+        return function(self, *arguments)
+
     def stored(self, names: Sequence[str]) -> pa.Table:
         """These columns of all clips. For large ones, use `stream`."""
-        return self.every(1, names)
+        return self.every(Spaced(1), names)
 
-    def every(self, stride: int, names: Sequence[str]) -> pa.Table:
-        """These columns of the clips whose places among all parts are multiples of `stride`."""
-        types, pieces = pa.schema(map(self.clip_schema.field, names)), []
+    def every(self, sample: Spaced, names: Sequence[str]) -> pa.Table:
+        """These columns of some clips."""
+        types, pieces, stride = pa.schema(map(self.clip_schema.field, names)), [], sample.stride
         for rows, table in self.stream(names):
-            first = -(self.start + rows.start) % stride
+            first = sample.of_part(rows).first
             pieces.append((table if stride == 1 else table.take(np.arange(first, len(table), stride))).cast(types))
         return pa.concat_tables(pieces)
 

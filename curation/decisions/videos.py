@@ -32,7 +32,7 @@ def _counted(part: ScoreTable, chosen: ClipSet, draws: bool) -> pa.Table:
     def sums(values: np.ndarray) -> np.ndarray:
         return np.add.reduceat(values, edges[:-1]).astype(np.int64)
 
-    us = part.columns.us
+    us = part.shared(_durations)["us"].to_numpy()
     columns = {"source_id": ids, "start": part.start + edges[:-1], "clips": np.diff(edges), "us": sums(us)}
     columns |= {"chosen": sums(chosen.where), "chosen_us": sums(us * chosen.where)}
     return pa.table(columns | ({"draw": run_draws(part)} if draws else {}))
@@ -42,11 +42,21 @@ def runs_of(part: ScoreTable) -> tuple[pa.Array, np.ndarray]:
     """The `source_id` of each run of clips of one video; and the row where each begins, and the number of rows."""
 
     def find() -> tuple[pa.Array, np.ndarray]:
-        runs = pc.run_end_encode(part.stored(["source_id"])["source_id"].combine_chunks())
-        return runs.values, np.append(0, runs.run_ends).astype(np.int64)
+        runs = part.shared(_runs)
+        return runs["source_id"].combine_chunks(), np.append(0, runs["end"]).astype(np.int64)
 
     found: tuple[pa.Array, np.ndarray] = part.once("runs", find)
     return found
+
+
+def _runs(part: ScoreTable) -> pa.Table:
+    runs = pc.run_end_encode(part.stored(["source_id"])["source_id"].combine_chunks())
+    return pa.table({"source_id": runs.values, "end": runs.run_ends})
+
+
+def _durations(part: ScoreTable) -> pa.Table:
+    """Stored instead of the sums of `_counted`, of which every decision would leave its own."""
+    return pa.table({"us": part.columns.us})
 
 
 def run_draws(part: ScoreTable) -> np.ndarray:

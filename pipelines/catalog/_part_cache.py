@@ -1,9 +1,9 @@
 """Results of `reusable` functions, kept for each file of `clips/`, so that a dataset that grows repeats little work.
 
-    cache/decisions/STATE-CALL.json
+    cache/decisions/STATE-CALL
 
-STATE changes with the file and its corrections; CALL with the function, its arguments and the code. An entry is plain
-data, never a pickle: opening somebody's dataset must not run their code. Any entry may be deleted at any time.
+STATE changes with the file and its corrections; CALL with the function, its arguments and the code. An entry is JSON
+or an Arrow file, never a pickle: opening somebody's dataset must not run their code. Any may be deleted at any time.
 """
 
 import base64
@@ -19,12 +19,15 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 
+from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
 
 _FOLDER = "cache/decisions"
-_PACKAGES = ("curation/decisions", "pipelines/catalog", "pipelines/report")
+_PACKAGES = ("curation", "pipelines/catalog", "pipelines/report")
 _ARRAY = "\0array"  # no label or message has this key
+_ARROW = b"ARROW1"  # how an Arrow file begins
 
 
 def digest_of(*values: Any) -> str:
@@ -38,12 +41,12 @@ def digest_of(*values: Any) -> str:
 
 def reused(storage: Storage, state: str, call: tuple[Any, ...], compute: Callable[[], Any]) -> Any:
     """The stored result of a call, or else that of `compute`, which is stored if the dataset can be written to."""
-    name = f"{_FOLDER}/{state}-{digest_of(_code(), *call)}.json"
-    with suppress(OSError, ValueError, zlib.error):
-        return json.loads(storage.read(name), object_hook=_as_array)
+    name = f"{_FOLDER}/{state}-{digest_of(_code(), *call)}"
+    with suppress(OSError, ValueError, zlib.error, pa.ArrowException):
+        return _decoded(storage.read(name))
     result = compute()
     with suppress(OSError):
-        storage.write(name, json.dumps(result, default=_as_data).encode())
+        storage.write(name, _encoded(result))
     return result
 
 
@@ -57,9 +60,26 @@ def sweep(storage: Storage, states: Collection[str] = ()) -> None:
 
 @cache
 def _code() -> str:
-    """Of the packages whose functions are stored: another release may compute something else."""
+    """Of the packages whose functions are stored, and of what these call: another release may compute something else."""
     root = Path(__file__).parents[2]
-    return digest_of([path.read_bytes() for package in _PACKAGES for path in sorted((root / package).glob("*.py"))])
+    return digest_of([path.read_bytes() for package in _PACKAGES for path in sorted((root / package).rglob("*.py"))])
+
+
+def _encoded(result: Any) -> bytes | memoryview:
+    if not isinstance(result, pa.Table):
+        return json.dumps(result, default=_as_data).encode()
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_file(sink, result.schema) as writer:  # not compressed: that would take as long as computing it
+        writer.write_table(result)
+    return memoryview(sink.getvalue())
+
+
+def _decoded(data: bytes) -> Any:
+    if not data.startswith(_ARROW):
+        return json.loads(data, object_hook=_as_array)
+    table = pa.ipc.open_file(arrow_file(data)).read_all()
+    table.validate(full=True)
+    return table
 
 
 def _as_data(array: np.ndarray) -> dict[str, Any]:

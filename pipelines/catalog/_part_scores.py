@@ -97,8 +97,14 @@ class PartScores(ScoreTable):
     def reused(self, function: Callable[..., _T], *arguments: Any) -> _T:
         task = self.task
         wanted = [score.name for score in task.wanted]
-        call = (function.__module__, function.__name__, arguments, wanted, task.gates, task.labels)
-        result: _T = _part_cache.reused(self.storage, task.state, call, lambda: function(self, *arguments))
+        return self._reused(function, arguments, wanted, task.gates, task.labels)
+
+    def shared(self, function: Callable[..., _T], *arguments: Any) -> _T:
+        return self._reused(function, arguments)
+
+    def _reused(self, function: Callable[..., _T], arguments: tuple[Any, ...], *context: Any) -> _T:
+        call = (function.__module__, function.__name__, arguments, *context)
+        result: _T = _part_cache.reused(self.storage, self.task.state, call, lambda: function(self, *arguments))
         return result
 
 

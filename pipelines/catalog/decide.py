@@ -292,13 +292,16 @@ def write_parquet(
     schema: pa.Schema,
     batches: Iterable[pa.RecordBatch],
     ready: Callable[[], None] = lambda: None,
+    *,
+    repetitive: list[str] | bool = True,
 ) -> None:
     """Stream record batches into one Parquet file of the dataset; a failure leaves what was there.
 
-    `ready` is called once the file is whole, just before it takes its name.
+    `ready` is called once the file is whole, just before it takes its name. `repetitive`: the columns that get a
+    dictionary; for others, trying one doubles the time.
     """
     with dataset.storage.new_file(name) as file:
-        with pq.ParquetWriter(file, schema, compression="zstd") as writer:
+        with pq.ParquetWriter(file, schema, compression="zstd", use_dictionary=repetitive) as writer:
             for batch in batches:
                 writer.write_batch(batch)
         file.flush()  # a full disk is to be noticed while what was there still is

@@ -1,17 +1,21 @@
 """The bytes that 1 % more videos make a job write, by shard layout, and the CPU time of the steps after scoring.
 
-    python -m tests.benchmarks.growth --sources 500
+    python -m tests.benchmarks.growth
+    python -m tests.benchmarks.growth --sources 10000 --clips 100 --clip-bytes 400 --keep 0.25 --layout append
 
-Each source has ten clips of 200 kB of random bytes, so all are small and get packed. They are stored and committed as
-a job does it, and the job's steps after scoring run in this process. Bytes are all that the process writes.
+Clips are random bytes with five scores, a caption and a fingerprint; all sources are small and get packed. They are
+stored and committed as a job does it. The job's steps after scoring then run without Ray, in a new process for each of
+the two runs; its imports are not counted. Bytes are all that the process writes.
 """
 
 import argparse
 import hashlib
+import multiprocessing
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -35,31 +39,25 @@ from pipelines.job.store.duplicates import near_duplicates_of
 from tests.curation.clips.deliveries import cropped
 from tests.media import film
 
-CLIPS, CLIP_BYTES = 10, 200_000
 
-
-def add(dataset: Dataset, numbers: range) -> None:
+def add(dataset: Dataset, numbers: range, clips: int, clip_bytes: int) -> None:
     committer = Committer(dataset)
     for number in numbers:
         random, source = np.random.default_rng(number), hashlib.md5(str(number).encode()).hexdigest()
-        clips = []
-        for k in range(CLIPS):
-            row = {"clip_id": hashlib.md5(f"{number} {k}".encode()).hexdigest(), "source_id": source, "start_pts": k}
-            row |= {
-                "source_uri": source,
-                "duration_s": 4.0,
-                "frames": 96,
-                "rate_fps": 24.0,
-                "width": 640,
-                "height": 360,
-            }
-            row |= {"motion_coarse": random.random(), "fingerprint_model": "fingerprint@1"}
-            row["fingerprint"] = (random.normal(size=128) / 128**0.5).astype(np.float16).tolist()
-            clips.append(FinishedClip(row, random.bytes(CLIP_BYTES), b""))
-        write_segment(dataset.storage, Segment(source, 0, clips))
+        finished = [FinishedClip(_row(random, source, k), random.bytes(clip_bytes), b"") for k in range(clips)]
+        write_segment(dataset.storage, Segment(source, 0, finished))
         committer.receipt(source, 0)
-        committer.report(source, {"source_id": source, "source_uri": source, "status": "ok", "clips": CLIPS}, 1)
+        committer.report(source, {"source_id": source, "source_uri": source, "status": "ok", "clips": clips}, 1)
     committer.flush()
+
+
+def _row(random: np.random.Generator, source: str, number: int) -> dict[str, Any]:
+    row = {"clip_id": random.bytes(16).hex(), "source_id": source, "source_uri": source, "start_pts": number}
+    row |= {"duration_s": random.uniform(2, 20), "frames": 96, "rate_fps": 24.0, "width": 640, "height": 360}
+    row |= {"motion_coarse": random.random(), "camera": "static", "caption_merged": f"clip {number}"}
+    row |= {column: random.random(3).tolist() for column in ("aesthetic", "similarity", "text_area")}
+    fingerprint = (random.normal(size=128) / 128**0.5).astype(np.float16).tolist()
+    return row | {"fingerprint": fingerprint, "fingerprint_model": "fingerprint@1"}
 
 
 def after_scoring(spec: Spec, dataset: Dataset) -> Counter[str]:
@@ -90,9 +88,17 @@ def after_scoring(spec: Spec, dataset: Dataset) -> Counter[str]:
         complete = near_duplicates_of(spec, dataset)
         switch("compacting")
         compact(dataset, complete)
-        finish(spec, dataset, Progress(), lambda progress: switch(progress.stage))
+        finish(spec, dataset, Progress(), lambda progress: switch(progress.stage.partition(":")[0]))
     switch("")
     return spent
+
+
+def run(spec: Spec, numbers: range, clips: int, clip_bytes: int) -> tuple[int, Counter[str]]:
+    """Add these sources. Returns the bytes written, and the CPU seconds after scoring."""
+    dataset, before = Dataset(open_output(spec).root), psutil.Process().io_counters().write_chars
+    add(dataset, numbers, clips, clip_bytes)
+    spent = after_scoring(spec, dataset)
+    return psutil.Process().io_counters().write_chars - before, spent
 
 
 def reads_to_open(dataset: Dataset) -> str:
@@ -109,24 +115,28 @@ def reads_to_open(dataset: Dataset) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--sources", type=int, default=500)
+    parser.add_argument("--clips", type=int, default=10, help="of each source")
+    parser.add_argument("--clip-bytes", type=int, default=200_000)
     parser.add_argument("--layout", nargs="+", default=["append", "sorted"])
-    parser.add_argument("--drop-lowest", help="a percentage, whose threshold moves; by default a fixed one")
-    options, here = parser.parse_args(), psutil.Process()
-    rule = {"drop_lowest": options.drop_lowest} if options.drop_lowest else {"min": 0.25}
+    parser.add_argument("--keep", type=float, default=0.75, help="the fraction of clips that pass the fixed threshold")
+    parser.add_argument("--drop-lowest", help="a percentage, whose threshold moves, instead of the fixed one")
+    options = parser.parse_args()
+    rule = {"drop_lowest": options.drop_lowest} if options.drop_lowest else {"min": 1 - options.keep}
     for layout in options.layout:
         with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
-            data = {"input": {"uris": ["x"]}, "output": folder, "shards": {"layout": layout, "clips": 100}}
+            shards = {"layout": layout, "clips": 10 * options.clips}
+            data = {"input": {"uris": ["x"]}, "output": folder, "shards": shards}
             spec = parse_spec(data | {"decision": {"rules": {"motion.coarse": rule}}}, "benchmark")
-            dataset, written = Dataset(open_output(spec).root), []
+            runs = []
             for numbers in (range(options.sources), range(options.sources, options.sources * 101 // 100)):
-                before = here.io_counters().write_chars
-                add(dataset, numbers)
-                spent = after_scoring(spec, dataset)
-                written.append(here.io_counters().write_chars - before)
-                print(f"{layout}: {len(numbers)} sources write {written[-1] / 1e6:.0f} MB; CPU seconds:")
-                print("  " + ", ".join(f"{step} {seconds:.2f}" for step, seconds in spent.items()))
-            print(f"{layout}: 1 % more videos write {written[1] / written[0]:.1%} of the bytes")
-            print(reads_to_open(dataset))
+                with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+                    written, spent = pool.submit(run, spec, numbers, options.clips, options.clip_bytes).result()
+                runs.append((written, spent.total()))
+                print(f"{layout}: {len(numbers)} sources write {written / 1e6:.0f} MB in {spent.total():.1f} CPU s:")
+                print("  " + ", ".join(f"{step} {seconds:.2f}" for step, seconds in spent.items()), flush=True)
+            of_bytes, of_time = np.divide(runs[1], runs[0])
+            print(f"{layout}: 1 % more videos take {of_bytes:.1%} of the bytes and {of_time:.1%} of the CPU time")
+            print(reads_to_open(Dataset(folder)))
     path = Path(film("bikes.mp4"))
     info, began = probe(path), time.process_time()
     cropped(path.read_bytes(), (0, 2, info.width, info.height - 2))

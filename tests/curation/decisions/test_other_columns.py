@@ -58,6 +58,6 @@ def test_of_many_clips_evenly_spaced_ones_are_read(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(module, "READ", 4)
     with table([{"flow_dx": float(k)} for k in range(10)]) as scores:
         found = other_columns(scores)
-    assert found["read"] == 4
-    assert found["flow"]["flow_dx"]["quantiles"]["1"] == 9  # of 0, 3, 6, 9
-    assert found["flow"]["flow_dx"]["clips"] == 4
+    assert found["read"] == 3
+    assert found["flow"]["flow_dx"]["quantiles"]["1"] == 8  # of 0, 4, 8
+    assert found["flow"]["flow_dx"]["clips"] == 3

@@ -16,6 +16,8 @@ from click.testing import CliRunner
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from curation.dataset.schema import SOURCES
+from curation.decisions import distributions, other_columns
 from curation.decisions.by_part import ClipSet
 from curation.decisions.decide import resolve
 from curation.decisions.rules import RulesError, parse_rules
@@ -151,6 +153,65 @@ def test_fixed_thresholds_read_only_the_files_that_are_new_or_changed(large: Pat
     assert not any((large / "decisions/parts").iterdir())
 
 
+@pytest.fixture
+def sampled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As for millions of clips: samples, and rounded axes."""
+    monkeypatch.setattr(distributions, "ROUNDED_FROM", 1)
+    monkeypatch.setattr(distributions, "CORRELATED", 25)
+    monkeypatch.setattr(other_columns, "READ", 25)
+
+
+def add_a_file(root: Path, edit: Callable[[pa.Table], pa.Table] = lambda clips: clips) -> None:
+    """Three clips of a new video, with the scores of stored ones."""
+    clips, number = pq.read_table(root / "clips/part-00001.parquet")[:3], 10 + len(list((root / "clips").iterdir()))
+    for name, ids in (("clip_id", [f"{number}{k:030d}" for k in range(3)]), ("source_id", [f"{number}" * 16] * 3)):
+        clips = clips.set_column(clips.schema.get_field_index(name), clips.field(name), [ids])
+    pq.write_table(edit(clips), root / f"clips/part-{number:05d}.parquet")
+    source = pq.read_table(root / "sources/part-00000.parquet").to_pylist()[0]
+    source |= {"source_id": f"{number}" * 16, "source_uri": f"/new/{number}.mp4", "status": "ok", "clips": 3}
+    pq.write_table(pa.Table.from_pylist([source], SOURCES), root / f"sources/part-{number:05d}.parquet")
+
+
+def faster(clips: pa.Table) -> pa.Table:
+    field = clips.field("motion_coarse")
+    return clips.set_column(clips.schema.get_field_index(field.name), field, pa.array([90, 91, 92], field.type))
+
+
+@pytest.mark.usefixtures("sampled")
+def test_statistics_read_only_the_files_that_are_new(large: Path) -> None:
+    def read_for_statistics() -> set[str]:
+        open_clips(large).decide(FIXED)
+        with patch.object(parts.ClipPart, "read", autospec=True, side_effect=parts.ClipPart.read) as read:
+            saved(large)
+        return {call.args[0].name for call in read.call_args_list if not call.args[1][0].startswith("caption_")}
+
+    assert len(read_for_statistics()) == 5
+    add_a_file(large)
+    assert read_for_statistics() == {"part-00015.parquet"}
+
+
+@pytest.mark.usefixtures("sampled")
+def test_reused_statistics_are_those_from_scratch_after_every_change(tmp_path: Path) -> None:
+    ids, rules = awkward_dataset(tmp_path, 3, media=True), dict(FIXED)
+    changes: dict[str, Callable[[], object]] = {
+        "nothing": lambda: None,
+        "more videos": lambda: add_a_file(tmp_path),
+        "videos that move an axis": lambda: add_a_file(tmp_path, faster),
+        "another threshold": lambda: rules.update({"motion.coarse": {"min": 0.3}}),
+        "other scores": lambda: exchange_scores(tmp_path),
+        "a correction": lambda: open_clips(tmp_path).split_clip(ids[0], 0.25),
+        "a removal": lambda: remove_videos(tmp_path, ["/films/film 4.mp4"], False, lambda _: True, lambda _: None),
+    }
+    before = None
+    for change, make in changes.items():
+        with in_parts(), patch("pipelines.job.store.commit.ROWS_PER_FILE", 32):
+            make()
+            open_clips(tmp_path).decide(rules)
+            reused = saved(tmp_path)
+        assert reused == saved(tmp_path) != before, change  # in one piece, nothing is stored
+        before = reused
+
+
 def test_a_damaged_cache_and_lost_rows_are_made_again(large: Path) -> None:
     record, rows = open_clips(large).decide(FIXED), read_rows(Dataset(large), "default")
     shutil.rmtree(large / "decisions/parts")
@@ -160,6 +221,14 @@ def test_a_damaged_cache_and_lost_rows_are_made_again(large: Path) -> None:
         entry.write_text("{")
     assert open_clips(large).decide(FIXED) == record
     assert read_rows(Dataset(large), "default") == rows
+
+
+def test_a_stored_table_that_is_cut_short_is_made_again(large: Path) -> None:
+    open_clips(large).decide(FIXED)
+    expected = saved(large)
+    for entry in (large / "cache/decisions").iterdir():
+        entry.write_bytes(entry.read_bytes()[:-20])
+    assert saved(large) == expected
 
 
 def test_an_interrupted_save_leaves_the_earlier_decision_whole(large: Path) -> None:
