@@ -1,0 +1,131 @@
+"""The rows of `clips/` in DuckDB: a connection, the relation `clips`, and the check of their version."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import uuid
+from collections.abc import Sequence
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from curation.dataset import schema
+from curation.dataset.extra_columns import merged_schema
+
+_SQL_TYPES = {
+    pa.string(): "VARCHAR",
+    pa.int64(): "BIGINT",
+    pa.int32(): "INTEGER",
+    pa.float64(): "DOUBLE",
+    pa.float32(): "FLOAT",
+    pa.bool_(): "BOOLEAN",
+    pa.list_(pa.float32()): "FLOAT[]",
+    pa.list_(pa.string()): "VARCHAR[]",
+    schema.CLIPS.field("speech_times").type: "STRUCT(start_s DOUBLE, end_s DOUBLE)[]",
+    schema.CLIPS.field("transcript_words").type: "STRUCT(word VARCHAR, start_s DOUBLE, end_s DOUBLE)[]",
+}
+
+
+class SchemaError(ValueError):
+    """Rows that are not this version's. The message says which version they are and the way out."""
+
+
+def quote(name: str) -> str:
+    """`name` as an SQL identifier."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def text(value: str) -> str:
+    """`value` as an SQL string."""
+    return "'" + value.replace("'", "''") + "'"
+
+
+def connect(*, memory_limit: str = "500MB", threads: int | None = None) -> duckdb.DuckDBPyConnection:
+    """An in-memory DuckDB that never reaches for the network or for extensions."""
+    con = duckdb.connect(
+        config={"autoinstall_known_extensions": "false", "autoload_known_extensions": "false"},
+    )
+    con.execute(f"SET memory_limit = {text(memory_limit)}")
+    spilled = os.path.join(tempfile.gettempdir(), f"clipmill-{uuid.uuid4().hex}")  # all use the same file names in it
+    con.execute(f"SET temp_directory = {text(spilled)}")
+    con.execute("SET preserve_insertion_order = true")
+    if threads is not None:
+        con.execute(f"SET threads = {int(threads)}")
+    return con
+
+
+def check_version(metadata: dict[bytes, bytes] | None, where: str) -> None:
+    """Raises SchemaError unless the Parquet metadata is of this schema version."""
+    found = (metadata or {}).get(b"clipmill_schema")
+    if found is None:
+        raise SchemaError(f"{where} is not a table of a Clipmill dataset (no clipmill_schema in its metadata)")
+    if int(found) > schema.VERSION:
+        raise SchemaError(
+            f"{where} has schema version {int(found)}; this clipmill reads up to {schema.VERSION}: install a newer one"
+        )
+    if int(found) < schema.VERSION:
+        raise SchemaError(
+            f"{where} has the older schema version {int(found)} (this clipmill writes {schema.VERSION}): run "
+            "`clipmill curate` on the same job into a new folder, or read it with the clipmill that wrote it"
+        )
+
+
+def _without_halves(table: pa.Table) -> pa.Table:
+    """The table with half floats as floats: DuckDB reads them from Parquet, but not from Arrow."""
+    fields = [
+        field.with_type(pa.list_(pa.float32()))
+        if pa.types.is_list(field.type) and field.type.value_type == pa.float16()
+        else field
+        for field in table.schema
+    ]
+    return table.cast(pa.schema(fields, table.schema.metadata))
+
+
+def view_clips(con: duckdb.DuckDBPyConnection, clips: Sequence[str] | pa.Table) -> None:
+    """Create the relation `clips` from local Parquet paths or a table. Raises SchemaError."""
+    place = "row_number() OVER () - 1"
+    if isinstance(clips, pa.Table) or not clips:
+        table = clips if isinstance(clips, pa.Table) else schema.CLIPS.empty_table()
+        check_version(table.schema.metadata, "the table of clips")
+        con.register("clips_arrow", _without_halves(table))
+        source, present = "clips_arrow", table.column_names
+    else:
+        for path in clips:
+            rows = con.execute("SELECT key, value FROM parquet_kv_metadata(?)", [path]).fetchall()
+            check_version({bytes(key): bytes(value) for key, value in rows}, path)
+        names = "[" + ", ".join(text(path) for path in clips) + "]"
+        source = f"read_parquet({names}, union_by_name = true, filename = '_file', file_row_number = true)"
+        starts = zip(clips, _starts(clips), strict=False)
+        place = f"MAP {{{', '.join(f'{text(path)}: {start}' for path, start in starts)}}}[_file]"
+        place = f"{place}::BIGINT + file_row_number"
+        present = _columns(con, source)
+    con.execute(f"CREATE VIEW clips AS {_select(_clip_schema(clips), present, source, place)}")
+
+
+def _clip_schema(clips: Sequence[str] | pa.Table) -> pa.Schema:
+    return merged_schema([clips.schema] if isinstance(clips, pa.Table) else map(pq.read_schema, clips))
+
+
+def _starts(files: Sequence[str]) -> np.ndarray:
+    """The first row of each file, and the number of rows."""
+    return np.cumsum([0, *(pq.read_metadata(path).num_rows for path in files)])
+
+
+def _columns(con: duckdb.DuckDBPyConnection, source: str) -> list[str]:
+    """The names of a relation's columns."""
+    return [row[0] for row in con.execute(f"DESCRIBE SELECT * FROM {source}").fetchall()]
+
+
+def _select(whole: pa.Schema, present: Sequence[str], source: str, place: str, *, embeddings: bool = True) -> str:
+    """SQL for the rows of a relation, which has these columns, with every column of the schema, and `place`."""
+    columns = []
+    for field in whole:  # a type not listed, such as an embedding's, is read as it is
+        if field.name == "embedding" and not embeddings:
+            continue
+        value = quote(field.name) if field.name in present else "NULL"
+        cast = f"::{_SQL_TYPES[field.type]}" if field.type in _SQL_TYPES else ""
+        columns.append(f"{value}{cast} AS {quote(field.name)}")
+    return f"SELECT {', '.join(columns)}, {place} AS place FROM {source}"
