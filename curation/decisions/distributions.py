@@ -18,7 +18,7 @@ from curation.decisions.score_table import QUANTILES, TOP, ScoreTable, high_colu
 
 BINS = 48
 FEW, FAR = 200, 10  # see `histogram`
-ROUNDED_FROM = 1_000_000  # clips; see `histogram`
+ROUNDED_FROM = 500_000  # clips, well below a large dataset; see `histogram`
 _AXIS_STEPS = 16  # at least so many between the ends of a rounded axis
 CORRELATED = 200_000  # clips that correlations are worked out on; evenly spaced ones where there are more
 

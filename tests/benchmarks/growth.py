@@ -1,11 +1,13 @@
 """The bytes that 1 % more videos make a job write, by shard layout, and the CPU time of the steps after scoring.
 
     python -m tests.benchmarks.growth
-    python -m tests.benchmarks.growth --sources 10000 --clips 100 --clip-bytes 400 --keep 0.25 --layout append
+    python -m tests.benchmarks.growth --sources 5000 --clips 100 --clip-bytes 400 --rows-per-file 50000 \\
+        --keep 0.25 --layout append
 
 Clips are random bytes with five scores, a caption and a fingerprint; all sources are small and get packed. They are
 stored and committed as a job does it. The job's steps after scoring then run without Ray, in a new process for each of
-the two runs; its imports are not counted. Bytes are all that the process writes.
+three runs; its imports are not counted. Bytes are all that the process writes. The second run adds 1 % more sources.
+So does the third, but a tenth of its clips are copies of stored ones, whose rows then change.
 """
 
 import argparse
@@ -33,18 +35,23 @@ from pipelines.job.curate import finish
 from pipelines.job.preflight import open_output
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store import _clip_files, small_sources
+from pipelines.job.store import _clip_files, commit, small_sources
 from pipelines.job.store.commit import Committer, compact
 from pipelines.job.store.duplicates import near_duplicates_of
 from tests.curation.clips.deliveries import cropped
 from tests.media import film
 
+COPY_EVERY = 10
 
-def add(dataset: Dataset, numbers: range, clips: int, clip_bytes: int) -> None:
+
+def add(dataset: Dataset, numbers: range, clips: int, clip_bytes: int, copies: bool) -> None:
     committer = Committer(dataset)
     for number in numbers:
         random, source = np.random.default_rng(number), hashlib.md5(str(number).encode()).hexdigest()
-        finished = [FinishedClip(_row(random, source, k), random.bytes(clip_bytes), b"") for k in range(clips)]
+        rows = [_row(random, source, k) | _fingerprint(number, k) for k in range(clips)]
+        for row in rows[::COPY_EVERY] if copies else ():
+            row |= _fingerprint(int(random.integers(numbers.start)), row["start_pts"])
+        finished = [FinishedClip(row, random.bytes(clip_bytes), b"") for row in rows]
         write_segment(dataset.storage, Segment(source, 0, finished))
         committer.receipt(source, 0)
         committer.report(source, {"source_id": source, "source_uri": source, "status": "ok", "clips": clips}, 1)
@@ -55,9 +62,12 @@ def _row(random: np.random.Generator, source: str, number: int) -> dict[str, Any
     row = {"clip_id": random.bytes(16).hex(), "source_id": source, "source_uri": source, "start_pts": number}
     row |= {"duration_s": random.uniform(2, 20), "frames": 96, "rate_fps": 24.0, "width": 640, "height": 360}
     row |= {"motion_coarse": random.random(), "camera": "static", "caption_merged": f"clip {number}"}
-    row |= {column: random.random(3).tolist() for column in ("aesthetic", "similarity", "text_area")}
-    fingerprint = (random.normal(size=128) / 128**0.5).astype(np.float16).tolist()
-    return row | {"fingerprint": fingerprint, "fingerprint_model": "fingerprint@1"}
+    return row | {column: random.random(3).tolist() for column in ("aesthetic", "similarity", "text_area")}
+
+
+def _fingerprint(source: int, clip: int) -> dict[str, Any]:
+    vector = np.random.default_rng([source, clip, 1]).normal(size=128) / 128**0.5
+    return {"fingerprint": vector.astype(np.float16).tolist(), "fingerprint_model": "fingerprint@1"}
 
 
 def after_scoring(spec: Spec, dataset: Dataset) -> Counter[str]:
@@ -93,10 +103,11 @@ def after_scoring(spec: Spec, dataset: Dataset) -> Counter[str]:
     return spent
 
 
-def run(spec: Spec, numbers: range, clips: int, clip_bytes: int) -> tuple[int, Counter[str]]:
+def run(spec: Spec, numbers: range, copies: bool, options: argparse.Namespace) -> tuple[int, Counter[str]]:
     """Add these sources. Returns the bytes written, and the CPU seconds after scoring."""
+    commit.ROWS_PER_FILE = options.rows_per_file
     dataset, before = Dataset(open_output(spec).root), psutil.Process().io_counters().write_chars
-    add(dataset, numbers, clips, clip_bytes)
+    add(dataset, numbers, options.clips, options.clip_bytes, copies)
     spent = after_scoring(spec, dataset)
     return psutil.Process().io_counters().write_chars - before, spent
 
@@ -117,6 +128,7 @@ def main() -> None:
     parser.add_argument("--sources", type=int, default=500)
     parser.add_argument("--clips", type=int, default=10, help="of each source")
     parser.add_argument("--clip-bytes", type=int, default=200_000)
+    parser.add_argument("--rows-per-file", type=int, default=commit.ROWS_PER_FILE, help="of clips/")
     parser.add_argument("--layout", nargs="+", default=["append", "sorted"])
     parser.add_argument("--keep", type=float, default=0.75, help="the fraction of clips that pass the fixed threshold")
     parser.add_argument("--drop-lowest", help="a percentage, whose threshold moves, instead of the fixed one")
@@ -127,15 +139,15 @@ def main() -> None:
             shards = {"layout": layout, "clips": 10 * options.clips}
             data = {"input": {"uris": ["x"]}, "output": folder, "shards": shards}
             spec = parse_spec(data | {"decision": {"rules": {"motion.coarse": rule}}}, "benchmark")
-            runs = []
-            for numbers in (range(options.sources), range(options.sources, options.sources * 101 // 100)):
+            runs, ends = [], [0, *(options.sources * percent // 100 for percent in (100, 101, 102))]
+            for name, start, stop in zip(("first run", "1 % more", "1 % with copies"), ends, ends[1:], strict=False):
                 with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-                    written, spent = pool.submit(run, spec, numbers, options.clips, options.clip_bytes).result()
+                    written, spent = pool.submit(run, spec, range(start, stop), stop == ends[-1], options).result()
                 runs.append((written, spent.total()))
-                print(f"{layout}: {len(numbers)} sources write {written / 1e6:.0f} MB in {spent.total():.1f} CPU s:")
+                of_bytes, of_time = np.divide(runs[-1], runs[0])
+                print(f"{layout}, {name}: {written / 1e6:.0f} MB ({of_bytes:.1%}), ", end="")
+                print(f"{spent.total():.1f} CPU s ({of_time:.1%})")
                 print("  " + ", ".join(f"{step} {seconds:.2f}" for step, seconds in spent.items()), flush=True)
-            of_bytes, of_time = np.divide(runs[1], runs[0])
-            print(f"{layout}: 1 % more videos take {of_bytes:.1%} of the bytes and {of_time:.1%} of the CPU time")
             print(reads_to_open(Dataset(folder)))
     path = Path(film("bikes.mp4"))
     info, began = probe(path), time.process_time()
