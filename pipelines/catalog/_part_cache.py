@@ -62,7 +62,8 @@ def sweep(storage: Storage, states: Collection[str] = ()) -> None:
 def _code() -> str:
     """Of the packages whose functions are stored, and of what these call: another release may compute something else."""
     root = Path(__file__).parents[2]
-    return digest_of([path.read_bytes() for package in _PACKAGES for path in sorted((root / package).rglob("*.py"))])
+    paths = (path for package in _PACKAGES for path in sorted((root / package).rglob("*.py")))
+    return digest_of([path.read_bytes() for path in paths])
 
 
 def _encoded(result: Any) -> bytes | memoryview:
