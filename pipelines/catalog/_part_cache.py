@@ -60,7 +60,7 @@ def sweep(storage: Storage, states: Collection[str] = ()) -> None:
 
 @cache
 def _code() -> str:
-    """Of the packages whose functions are stored, and of what these call: another release may compute something else."""
+    """Of the stored functions and all that they call: another release may compute something else."""
     root = Path(__file__).parents[2]
     paths = (path for package in _PACKAGES for path in sorted((root / package).rglob("*.py")))
     return digest_of([path.read_bytes() for path in paths])
