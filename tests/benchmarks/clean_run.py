@@ -21,7 +21,7 @@ import pyarrow.parquet as pq
 
 from tests.benchmarks import clean_pixels
 from tests.benchmarks.clean_labels import Delivered
-from tests.benchmarks.cost import measured, of_command
+from tests.benchmarks.cost import of_command, of_decoding
 
 HD_PX = 720  # short side
 _CELL = (208, 156)
@@ -75,9 +75,7 @@ def curate(checkout: Path, paths: Sequence[str], dataset: Path) -> dict[str, flo
     spec = dataset.with_suffix(".yaml")
     spec.write_text(json.dumps({"input": {"uris": list(paths)}}))
     job = of_command("curate", spec, "-o", dataset, "--preset", "clean", environment=_environment(checkout))
-    ffmpeg = ["ffmpeg", "-nostdin", "-v", "quiet", "-threads", "1", "-i"]
-    decode = measured(lambda: [subprocess.run([*ffmpeg, path, "-an", "-f", "null", "-"], check=True) for path in paths])
-    return {"job_s": job.cpu_s, "decode_s": decode.cpu_s}
+    return {"job_s": job.cpu_s, "decode_s": of_decoding(paths).cpu_s}
 
 
 def detect_cuts(checkout: Path, paths: Sequence[str]) -> Any:

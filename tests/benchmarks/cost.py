@@ -51,8 +51,9 @@ def of_command(*arguments: object, environment: Mapping[str, str] | None = None)
 
 
 def of_decoding(paths: Iterable[str | Path]) -> Cost:
-    """One bare `ffmpeg -i VIDEO -f null -` for each video."""
-    commands = (["ffmpeg", "-nostdin", "-v", "quiet", "-i", path, "-f", "null", "-"] for path in paths)
+    """One decode of each video, single-threaded and without audio, which would both add CPU time."""
+    ffmpeg = ["ffmpeg", "-nostdin", "-v", "quiet", "-threads", "1", "-i"]
+    commands = ([*ffmpeg, path, "-an", "-f", "null", "-"] for path in paths)
     return measured(lambda: [subprocess.run(command, check=True) for command in commands])
 
 

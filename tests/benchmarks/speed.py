@@ -43,7 +43,7 @@ def main() -> None:
         ratio = f"{cost.cpu_s / decode.cpu_s:.2f} times the decode's"
         print(f"{name:34} {cost.wall_s:6.1f} s wall {cost.cpu_s:6.1f} s CPU, {ratio}; {more}", flush=True)
 
-    show("ffmpeg -f null", decode, f"{len(videos)} videos")
+    show("one single-threaded decode", decode, f"{len(videos)} videos")
     ours = []
     for preset in ((), ("--preset", "clean")):
         with tempfile.TemporaryDirectory() as folder:
