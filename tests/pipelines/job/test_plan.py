@@ -76,7 +76,7 @@ def test_the_steps_after_scoring_are_counted_and_the_drivers_do_not_shrink_with_
 
 
 def test_no_step_on_one_process_takes_an_hour_for_the_papers_corpus() -> None:
-    found = steps(spec(), sources=480e6, clips=1.05e9, kept=592e6, small_bytes=0, kept_bytes=411e12, pixels=0)
+    found = steps(spec(), sources=490e6, clips=1.06e9, kept=653e6, small_bytes=0, kept_bytes=465e12, pixels=0)
     assert 0.5 < max(step.cpu_hours for step in found if step.on_driver) < 1
 
 
