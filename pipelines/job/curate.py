@@ -172,10 +172,18 @@ def _compact(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> No
     compact(dataset, complete)
 
 
-def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: dict[str, Any] | None = None) -> None:
+def finish(
+    spec: Spec,
+    dataset: Dataset,
+    progress: Progress,
+    show: Show,
+    rules: dict[str, Any] | None = None,
+    *,
+    on_decided: Callable[[], None] = lambda: None,
+) -> None:
     """What follows the scores, and can be repeated from them at any time: decision, shards, statistics, report.
 
-    `rules`: of the decision, where they are not to be the spec's.
+    `rules`: of the decision, where they are not to be the spec's. `on_decided` is called once it is saved.
     """
     from pipelines.catalog.cache import open_catalog
     from pipelines.catalog.decide import write_decision
@@ -195,6 +203,7 @@ def finish(spec: Spec, dataset: Dataset, progress: Progress, show: Show, rules: 
     with catalog.lock, showing(partial(tell, "deciding")):
         scores = whole_scores(catalog, every_score=True)
         write_decision(dataset, scores, job_rules(spec, scores, rules), name)
+    on_decided()
     if spec.shards.write and spec.input.partition is None:  # a partition's percentiles and duplicates are not final
         progress.stage = "writing shards"
         show(progress)

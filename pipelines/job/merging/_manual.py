@@ -32,6 +32,7 @@ from pipelines.job.spec import Spec
 
 _CARRIED = ".carried.parquet"
 _EDIT, _CHOICE, _RULES, _SET = "edit", "choice", "rules", "set"
+_SAVED = "saved"  # the parts' rules as the merged dataset saved them: a number of videos has become a percentage
 
 
 class _Key(NamedTuple):
@@ -61,6 +62,7 @@ class Carrier:
         self._of_parts: list[_Values] = []
         self._sets: dict[str, list[pa.Table]] = defaultdict(list)
         self._theirs: _Values = {}
+        self._taken_rules: list[_Key] = []
         for member in members:
             with reading(member):
                 self._of_parts.append(_values_of_part(member))
@@ -77,6 +79,7 @@ class Carrier:
         ours = _by_video(ours, video_of)
         self._theirs = self._agreed(video_of, removed) | {_Key(_SET, name): _ids_of(sets[name]) for name in sets}
         changes = self._changes(ours, spec.decision.name)
+        self._taken_rules = [key for key, value in changes.items() if key.kind == _RULES and value]
         for name in (key.name for key, value in changes.items() if key.kind == _SET and value is not None):
             merged.storage.write(f"sets/{name}.parquet", parquet_bytes(sets[name]))
         for member in self._members:
@@ -86,7 +89,9 @@ class Carrier:
 
     def remember(self) -> None:
         """After the last decision is saved."""
-        pairs = [(_hash(tuple(key)), _hash(value)) for key, value in sorted(self._theirs.items())]
+        ours = _values(self._merged)
+        saved = {key._replace(kind=_SAVED): ours[key] for key in self._taken_rules if key in ours}
+        pairs = [(_hash(tuple(key)), _hash(value)) for key, value in sorted((self._theirs | saved).items())]
         columns = {name: pa.array([pair[k] for pair in pairs], pa.binary()) for k, name in enumerate(("key", "value"))}
         self._merged.storage.write(_CARRIED, parquet_bytes(pa.table(columns)))
 
@@ -118,6 +123,9 @@ class Carrier:
             own, theirs, was = ours.get(key), self._theirs.get(key), before.get(_hash(tuple(key)), _hash(None))
             if key.kind in (_CHOICE, _RULES) and _Key(_RULES, key.name) not in ours:  # the decision is made anew
                 was = _hash(None)
+            if key.kind == _RULES and theirs and before.get(_hash((_SAVED, *key[1:]))) == _hash(own):
+                changes[key] = theirs  # nobody has changed them here, so they are resolved for today's videos
+                continue
             if own == theirs or _hash(theirs) == was:
                 continue
             if _hash(own) == was:

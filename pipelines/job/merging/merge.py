@@ -131,8 +131,7 @@ def _merge(run: _Run, spec: Spec) -> Merged:
     with told(dataset.storage, lambda ended: describe(progress, ended)):
         _compact(run, spec, parts.copied)
         run.step("carrying over edits and decisions")
-        finish(spec, dataset, progress, run.show, carrier.carry_over(spec))
-        carrier.remember()
+        finish(spec, dataset, progress, run.show, carrier.carry_over(spec), on_decided=carrier.remember)
     return Merged(dataset, spec, parts, progress.sources, copies, progress.warnings)
 
 

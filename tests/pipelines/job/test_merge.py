@@ -251,6 +251,25 @@ def test_missing_and_unfinished_partitions_are_named(root: Path) -> None:
     assert len(clipmill.open(root / "new")) == len(clipmill.open(root / "part-0"))
 
 
+def test_a_number_of_validation_videos_is_counted_anew_until_the_rule_is_changed(
+    contents: list[bytes], tmp_path: Path
+) -> None:
+    put(tmp_path / "videos", contents, [(0, 0), (2, 1), (3, 1)], 2)
+    run_job = partial(curated, tmp_path / "videos", validation_split={"videos": 1})
+    parts = [str(run_job(tmp_path / f"part-{number}", f"{number}/2")) for number in range(2)]
+
+    def split_after(names: list[str]) -> Any:
+        merged = merge(names, f"{tmp_path}/all", Options(partial=True))
+        return read_decision(merged.dataset, "default")["rules"]["validation_split"]["rule"]
+
+    expected = read_decision(run_job(tmp_path / "one"), "default")["rules"]["validation_split"]["rule"]
+    assert split_after(parts[:1]) != expected
+    assert split_after(parts) == expected
+    clipmill.open(tmp_path / "all").decide(RULES | {"validation_split": {"fraction": "33%"}})
+    chosen = read_decision(Dataset(tmp_path / "all"), "default")["rules"]["validation_split"]["rule"]
+    assert split_after(parts) == split_after(parts) == chosen
+
+
 def test_remove_reaches_every_part_and_can_be_killed(root: Path) -> None:
     doomed = twice(root)
     ends = [clip.read_bytes()[-2000:] for clip in doomed]
