@@ -1,4 +1,4 @@
-"""What curation does to a model, on real videos: the comparison of the paper's section 3.3 at the size of a CPU.
+"""What curation does to a model, on real videos: the paper's comparison (section 3.3), small enough for a CPU.
 
     python -m tests.benchmarks.ablation_footage FOLDER... -o WORK
 
@@ -12,30 +12,33 @@ Sets. A fifth of the repositories is held out. The videos of the others give:
               The preset has no rule on motion, and the paper has.
 Every set is used whole, so `curated` pays for being smaller. All are squeezed to 32x24 at 4 fps.
 
-Models. One tiny UNet is pretrained on the frames of all three sets. From it, each set and seed trains for the same
-steps on windows of 8 frames, with the first frame given or left out at random. No model is told the motion score,
-which would hide static clips. One more run is stopped with SIGINT and SIGKILL and resumed, and must equal its twin.
+Models. A small autoencoder and then a tiny UNet are trained on the frames of all three sets together. From that UNet,
+each set and seed trains for the same steps on windows of 8 frames, with the first frame given or left out at random.
+No model is told the motion score, which would hide static clips. One more run is stopped with SIGINT and with SIGKILL
+and resumed. Unless it equals the uninterrupted run of its set and seed, the exit code is 1.
 
 Videos. Each model continues the first frames of held-out curated windows, and makes as many videos from noise alone.
 The models of a seed share windows and noise; other seeds have others. There is no guidance.
 
-Metrics, fixed before the run. Lower is better. The primary ones are those of `clipmill ablate`:
-    cuts, static      fractions of the continued videos
+Metrics, fixed before the run. Lower is better. The primary ones are those of `clipmill ablate`, and one more:
+    cuts, static      fractions of all videos
     bars              fraction of the videos from noise, because a first frame decides whether there are bars
     motion_distance   between the continued videos and the held-out windows
-The secondary ones see weaker effects, and decide nothing:
+    jump_distance     the same distance for `jump`. An undertrained model flickers instead of cutting, and `cuts`
+                      misses that.
+The secondary ones decide nothing:
     jump              a continued video's largest mean change between two frames, in grey levels
     dark_borders      fraction of the videos from noise with two opposite dark edges
     loss              the training loss on the held-out windows
-Windows of the sets themselves get the same metrics: their differences are what a perfect model would show.
+Real windows pass through the autoencoder. Those of the sets get the same metrics: what a perfect model would show.
 
 Decision rule, fixed before the run. A set is better than another if it wins by a primary metric and loses by none, in
-`ablate`'s test: Tukey's, with seeds as blocks, at 95 % for all pairs and the four metrics together. Anything else is
-"no difference is shown", or is reported as it is, with its wins and losses. The table's intervals are Tukey's for
-each metric alone. They cover training and sampling, but not another choice of videos.
+`ablate`'s test: Tukey's, with seeds as blocks, at 95 % for all pairs and the five metrics together. Every win and loss
+is reported. The table's intervals are Tukey's for each metric alone. They cover training and sampling, but not
+another choice of videos.
 
 Limits. The held-out windows are curated, and the scorers that judge are those that curated. Logos, text and blur do
-not show at this size.
+not show at this size. Flicker counts as motion, so `static` can be 0 for every model.
 """
 
 import argparse
@@ -49,43 +52,56 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+import torch
+
 from curation.machine import cpu_count
+from model.tasks.model_directory import _load_autoencoder
 from pipelines.ablation.study import _write
 from pipelines.ablation.trials import Load, Progress, TrialError, run_trials
 from tests.benchmarks import ablation_results as report
 from tests.benchmarks import ablation_sets as sets
 from tests.benchmarks import ablation_videos as videos
-from tests.benchmarks.ablation_sets import HELD_OUT, SETS
+from tests.benchmarks.ablation_autoencoder import reconstruct, train_autoencoder
+from tests.benchmarks.ablation_sets import HELD_OUT, SETS, Clip
 
 _RESUMED = "resumed"
+_CHANNELS = (64, 64)  # with 32, a group norm has one channel per group and removes a frame's mean colour
 _ALWAYS = 0.999  # the trainer refuses a dropout of 1
 _STAGE = {
     "height": sets.HEIGHT, "width": sets.WIDTH, "warmup_steps": 30, "beta2": 0.99, "ema_decay": 0.995,
     "drop_context": _ALWAYS, "p_mean": videos.NOISE.p_mean, "p_std": videos.NOISE.p_std,
 }  # fmt: skip
-_IMAGE_STAGE = _STAGE | {"preset": "image-finetune", "name": "image", "global_batch": 8, "learning_rate": 2e-3}
+_IMAGE_STAGE = _STAGE | {"preset": "image-finetune", "name": "image", "global_batch": 16, "learning_rate": 2e-3}
 _VIDEO_STAGE = _STAGE | {
     "preset": "image-to-video-320", "name": "video", "frames": sets.FRAMES, "fps": [sets.RATE_FPS] * 2,
-    "global_batch": 2, "learning_rate": 1.5e-3, "drop_concat": 0.4,
+    "global_batch": 4, "learning_rate": 1.5e-3, "drop_concat": 0.4,
 }  # fmt: skip
-_STEP_S, _SAMPLE_S = 0.45, 1.5  # only their ratio matters: the fraction of a run that is training
+_STEP_S, _SAMPLE_S = 0.39, 0.85  # only their ratio matters: the fraction of a run that is training
 
 
 def main() -> None:
     options = _options()
+    torch.set_num_threads(1)
     work = options.output.resolve()
     sources = sets.find_sources(options.folders, options.videos)
-    settings = {name: getattr(options, name) for name in ("image_steps", "steps", "samples", "seeds")}
+    settings = {
+        name: getattr(options, name) for name in ("autoencoder_steps", "image_steps", "steps", "samples", "seeds")
+    }
     _claim(work / "sources.json", sources)
     _claim(work / "settings.json", settings)
     _make_sets(sources, work, options.at_once)
+    clips = {name: sets.read_set(work / "sets" / f"{name}.tar") for name in (*SETS, HELD_OUT)}
+    if not (work / "vae").exists():
+        frames = np.concatenate([clip.frames for name in SETS for clip in clips[name]])
+        train_autoencoder(frames, options.autoencoder_steps, work / "vae")
     _run("image pretraining", [_image_run(work, options)], Load(options.image_steps, 1.0, 0, 0.0), 1)
     runs = {name: [work / "runs" / f"{name}-{seed}" for seed in range(options.seeds)] for name in SETS}
     folders = [_video_run(work / "runs" / _RESUMED, SETS[0], 0, options)]
     folders += [_video_run(runs[name][seed], name, seed, options) for seed in range(options.seeds) for name in SETS]
     load = Load(options.steps, options.steps * _STEP_S, options.samples, _SAMPLE_S)
     _run("video runs", folders, load, options.at_once)
-    results = {"settings": {"videos": len(sources)} | settings} | _results(work, runs, options.samples)
+    results = {"settings": {"videos": len(sources)} | settings} | _results(work, clips, runs, options.samples)
     _write(work / "results.json", json.dumps(results, indent=1) + "\n")
     _write(work / "results.md", report.markdown(results))
     first_seed = {name: seeds[0] for name, seeds in runs.items()}
@@ -99,9 +115,10 @@ def _options() -> argparse.Namespace:
     parser.add_argument("folders", nargs="+", type=Path, metavar="FOLDER")
     parser.add_argument("-o", "--output", type=Path, required=True, metavar="WORK")
     parser.add_argument("--videos", type=int, help="use only so many source videos")
-    parser.add_argument("--image-steps", type=int, default=3000, help="of the pretraining")
-    parser.add_argument("--steps", type=int, default=1800, help="of each video run")
-    parser.add_argument("--samples", type=int, default=96, help="videos of each kind from each model")
+    parser.add_argument("--autoencoder-steps", type=int, default=3000)
+    parser.add_argument("--image-steps", type=int, default=2000, help="of the pretraining")
+    parser.add_argument("--steps", type=int, default=2200, help="of each video run")
+    parser.add_argument("--samples", type=int, default=128, help="videos of each kind from each model")
     parser.add_argument("--seeds", type=int, default=3)
     parser.add_argument("--at-once", type=int, default=cpu_count(), help="runs side by side, one core each")
     options = parser.parse_args()
@@ -131,7 +148,7 @@ def _make_sets(sources: dict[str, str], work: Path, at_once: int) -> None:
 
 
 def _image_run(work: Path, options: argparse.Namespace) -> Path:
-    model = {"size": "tiny", "autoencoder": "haar-1", "text_encoder": "untrained", "image_encoder": "untrained"}
+    model = {"size": "tiny", "channels": _CHANNELS, "autoencoder": str(work / "vae"), "text_encoder": "untrained"}
     shards = [work / "sets" / f"{name}.tar" for name in SETS]
     stage = _IMAGE_STAGE | {"steps": options.image_steps}
     _write(work / "images" / "task.json", "{}")
@@ -148,7 +165,7 @@ def _video_run(folder: Path, name: str, seed: int, options: argparse.Namespace) 
 
 
 def _write_run_file(
-    folder: Path, shards: Sequence[Path], model: dict[str, str], stage: dict[str, Any], *, seed: int
+    folder: Path, shards: Sequence[Path], model: dict[str, Any], stage: dict[str, Any], *, seed: int
 ) -> Path:
     compute = {"precision": "fp32", "checkpointing": "none", "micro_batch": stage["global_batch"], "exact": False}
     run = {
@@ -156,7 +173,7 @@ def _write_run_file(
         "seed": seed,
         "data": {"shards": [str(shard) for shard in shards], "workers": 0},
         "model": model,
-        "compute": compute,
+        "compute": compute | {"encode_chunk": 32},
         "saving": {"every": max(1, stage["steps"] // 8), "keep": 1, "validate_every": 0, "log_every": 50},
         "stages": [stage],
     }
@@ -182,20 +199,19 @@ def _run(title: str, folders: Sequence[Path], load: Load, at_once: int) -> None:
     run_trials(folders, load, start, at_once, show)
 
 
-def _results(work: Path, runs: dict[str, list[Path]], samples: int) -> dict[str, Any]:
-    print("measuring the windows of the sets", flush=True)
-    seeds = range(len(runs[SETS[0]]))
-    clips = {name: sets.read_set(work / "sets" / f"{name}.tar") for name in (*SETS, HELD_OUT)}
-    held_out = [
-        videos.measure(videos.windows(clips[HELD_OUT], samples, seed), work / "windows" / f"{HELD_OUT}-{seed}")
-        for seed in seeds
-    ]
+def _results(work: Path, clips: dict[str, list[Clip]], runs: dict[str, list[Path]], samples: int) -> dict[str, Any]:
+    autoencoder = _load_autoencoder(work / "vae", torch.float32)
+
+    def measure(name: str, count: int, seed: int) -> list[videos.Measures]:
+        print(f"measuring {count} windows of {name}", flush=True)
+        windows = [reconstruct(autoencoder, window) for window in videos.windows(clips[name], count, seed)]
+        return videos.measure(windows, work / "windows" / f"{name}-{seed}")
+
+    held_out = [measure(HELD_OUT, samples, seed) for seed in range(len(runs[SETS[0]]))]
     reference = [window for windows in held_out for window in windows]
     of_sets = {}
     for name, own in clips.items():
-        windows = reference
-        if name != HELD_OUT:
-            windows = videos.measure(videos.windows(own, len(own), 0), work / "windows" / name)
+        windows = reference if name == HELD_OUT else measure(name, len(own), 0)
         counts = {"clips": len(own), "repositories": len({clip.repository for clip in own})}
         of_sets[name] = counts | report.metrics(windows, reference)
     finished = {name: [_result(folder) for folder in folders] for name, folders in runs.items()}

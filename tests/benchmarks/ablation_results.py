@@ -8,6 +8,7 @@ from typing import Any
 
 import cv2
 import numpy as np
+from scipy.stats import wasserstein_distance
 
 from model.evaluation._video_flaws import Flaws, flawed_fractions, motion_distance
 from model.evaluation.videos import find_videos, first_frames
@@ -15,11 +16,12 @@ from pipelines.ablation.verdict import judge
 from tests.benchmarks.ablation_sets import HELD_OUT, SETS
 from tests.benchmarks.ablation_videos import CONTINUED, FREE, Measures
 
-PRIMARY = ("cuts", "static", "bars", "motion_distance")
+PRIMARY = ("cuts", "static", "bars", "motion_distance", "jump_distance")
 SECONDARY = ("jump", "dark_borders", "loss")
 _FRACTIONS = ("cuts", "static", "bars", "dark_borders")
-_OF_FREE_VIDEOS = ("bars", "dark_borders")
-_DIGITS = {"motion_distance": 2, "jump": 1, "loss": 4}
+_OF_ALL_VIDEOS, _OF_FREE_VIDEOS = ("cuts", "static"), ("bars", "dark_borders")
+_STILL_JUMP = 2.0  # grey levels; added before the logarithm, so that still videos are close together
+_DIGITS = {"motion_distance": 2, "jump_distance": 2, "jump": 1, "loss": 4}
 
 _STRIP_VIDEOS = 6  # of each kind: the first ones of the first seed
 _STRIP_FRAMES = [0, 2, 4, 7]
@@ -31,7 +33,9 @@ def metrics(videos: Sequence[Measures], held_out: Sequence[Measures]) -> dict[st
     """Of some videos; all but the loss."""
     own, reference = ([Flaws(v["motion"], v["cuts"], v["bars"]) for v in each] for each in (videos, held_out))
     means = {name: float(np.mean([video[name] for video in videos])) for name in ("jump", "dark_borders")}
-    return flawed_fractions(own) | means | {"motion_distance": motion_distance(own, reference)}
+    jumps = [np.log2([video["jump"] + _STILL_JUMP for video in each]) for each in (videos, held_out)]
+    distances = {"motion_distance": motion_distance(own, reference), "jump_distance": wasserstein_distance(*jumps)}
+    return flawed_fractions(own) | means | distances
 
 
 def compare(runs: Mapping[str, Sequence[dict[str, Any]]], held_out: Sequence[Sequence[Measures]]) -> dict[str, Any]:
@@ -79,7 +83,7 @@ def markdown(results: dict[str, Any]) -> str:
         ", ".join(f"{name}: {value}" for name, value in results["settings"].items()),
         _table(models),
         "Lower is better. Differences have 95 % intervals. *: beyond the noise for that metric alone. "
-        "**: also for the four primary metrics together.",
+        "**: also for all primary metrics together.",
         _table(data),
         "\n".join(f"- {sentence}" for sentence in results["verdicts"]),
         f"After {stops}, the resumed run has {same} losses and weights as the uninterrupted one.",
@@ -98,8 +102,11 @@ def write_strip(held_out: Path, runs: Mapping[str, Path], path: Path) -> None:
 
 
 def _of_run(run: dict[str, Any], held_out: Sequence[Measures]) -> dict[str, float]:
-    free = metrics(run[FREE], held_out)
-    return metrics(run[CONTINUED], held_out) | {name: free[name] for name in _OF_FREE_VIDEOS} | {"loss": run["loss"]}
+    found = metrics(run[CONTINUED], held_out) | {"loss": run["loss"]}
+    for names, videos in ((_OF_ALL_VIDEOS, run[CONTINUED] + run[FREE]), (_OF_FREE_VIDEOS, run[FREE])):
+        measured = metrics(videos, held_out)
+        found |= {name: measured[name] for name in names}
+    return found
 
 
 def _side(verdict: dict[str, Any], before: int, after: int) -> int:

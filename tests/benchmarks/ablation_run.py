@@ -25,7 +25,7 @@ from model.video_io import to_bytes
 from pipelines.ablation.study import _write
 from pipelines.ablation.trials import _last_step
 from tests.benchmarks import ablation_videos as videos
-from tests.benchmarks.ablation_sets import read_set
+from tests.benchmarks.ablation_sets import CLIPMILL, read_set
 
 _INTERRUPTIONS = ((signal.SIGINT, 0.3, INTERRUPTED), (signal.SIGKILL, 0.65, -signal.SIGKILL))
 """The signal, the fraction of the steps after which it is sent, and the exit code that must follow."""
@@ -57,7 +57,7 @@ def main(folder: Path) -> None:
 
 @contextmanager
 def _training(folder: Path) -> Iterator["subprocess.Popen[bytes]"]:
-    trainer = subprocess.Popen([sys.executable, "-m", "pipelines.commands.main", "train", str(folder / "run.yaml")])
+    trainer = subprocess.Popen([*CLIPMILL, "train", str(folder / "run.yaml")])
     try:
         yield trainer
     finally:

@@ -3,6 +3,8 @@
 import hashlib
 import io
 import json
+import subprocess
+import sys
 import tarfile
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -18,9 +20,9 @@ from curation.video.color import shown_frames, to_rgb
 from model.data.decode import turned
 from model.evaluation._video_flaws import _STATIC_MOTION
 from tests.benchmarks.clean_run import stored_clips
-from tests.benchmarks.cost import of_command
 from tests.model.training.training_shards import encode, write_shard
 
+CLIPMILL = (sys.executable, "-m", "pipelines.commands.main")
 SETS = ("pieces", "shots", "curated")
 HELD_OUT = "held-out"
 HEIGHT, WIDTH, FRAMES, RATE_FPS = 24, 32, 8, 4
@@ -59,11 +61,11 @@ def curate(sources: dict[str, str], dataset: Path) -> None:
     """One job, and the shards of the decisions `shots` and `curated`."""
     spec = dataset.with_suffix(".yaml")
     spec.write_text(json.dumps({"input": {"uris": list(sources)}, "decision": {"name": "shots"}}))
-    of_command("curate", spec, "-o", dataset)
+    _clipmill("curate", spec, "-o", dataset)
     rules = dataset.with_name("curated.yaml")
     rules.write_text(json.dumps(_CURATED))
-    of_command("decide", dataset, "--rules", rules, "--name", "curated")
-    of_command("export", dataset, "--decision", "curated")
+    _clipmill("decide", dataset, "--rules", rules, "--name", "curated")
+    _clipmill("export", dataset, "--decision", "curated")
 
 
 def write_set(name: str, sources: dict[str, str], dataset: Path, folder: Path) -> None:
@@ -102,6 +104,11 @@ def small_frames(video: str | IO[bytes]) -> np.ndarray:
                 size = (HEIGHT, WIDTH) if round(frame.rotation / 90) % 2 else (WIDTH, HEIGHT)
                 frames.append(turned(to_rgb(frame, *size, "AREA"), frame))
     return np.array(frames)
+
+
+def _clipmill(*arguments: object) -> None:
+    if code := subprocess.call([*CLIPMILL, *map(str, arguments)]):
+        raise SystemExit(f"clipmill {arguments[0]} ended with {code}")
 
 
 def _pieces(sources: dict[str, str]) -> Iterator[Clip]:

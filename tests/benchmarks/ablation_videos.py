@@ -10,6 +10,7 @@ import torch
 from torch import Tensor
 
 from model.conditioning.conditioning import Conditioning
+from model.conditioning.latents import encode_video
 from model.conditioning.motion import DEFAULT
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.noise import CONDITIONING_AUGMENTATION, LogNormal
@@ -26,7 +27,7 @@ NOISE = LogNormal(p_mean=0.5, p_std=1.6)
 Measures = dict[str, Any]
 """Of one video: the fields of `Flaws`, `jump` and `dark_borders`."""
 
-_BATCH = 4
+_BATCH = 8
 _SAMPLING_STEPS = 12
 _SIGMA_MIN, _SIGMA_MAX = 0.03, 80.0  # training hardly draws a sigma outside of these
 _AUGMENTATION = CONDITIONING_AUGMENTATION.quantile(0.5)
@@ -79,7 +80,7 @@ def held_out_loss(model: VideoModel, held_out: np.ndarray, seed: int) -> float:
     sigmas = torch.tensor([NOISE.quantile((place + 0.5) / len(held_out)) for place in range(len(held_out))])
     losses = []
     for batch, sigma in zip(_signed(held_out).split(_BATCH), sigmas.split(_BATCH), strict=True):
-        latents = model.autoencoder.encode(batch.flatten(0, 1)).unflatten(0, batch.shape[:2])
+        latents = encode_video(model.autoencoder, batch)
         noise = torch.randn(latents.shape, generator=generator)
         losses.append(DiffusionLoss()(model.denoiser, latents, noise, sigma, _first_frame(model, batch, generator)))
     return float(torch.cat(losses).mean())
