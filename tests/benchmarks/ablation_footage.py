@@ -66,7 +66,8 @@ from tests.benchmarks.ablation_autoencoder import reconstruct, train_autoencoder
 from tests.benchmarks.ablation_sets import HELD_OUT, SETS, Clip
 
 _RESUMED = "resumed"
-_CHANNELS = (64, 64)  # with 32, a group norm has one channel per group and removes a frame's mean colour
+_SETTINGS = ("autoencoder_steps", "image_steps", "steps", "samples", "seeds")
+_CHANNELS = (64, 64)  # with 32, each group norm has one channel per group, which loses a frame's mean colour
 _ALWAYS = 0.999  # the trainer refuses a dropout of 1
 _STAGE = {
     "height": sets.HEIGHT, "width": sets.WIDTH, "warmup_steps": 30, "beta2": 0.99, "ema_decay": 0.995,
@@ -85,9 +86,7 @@ def main() -> None:
     torch.set_num_threads(1)
     work = options.output.resolve()
     sources = sets.find_sources(options.folders, options.videos)
-    settings = {
-        name: getattr(options, name) for name in ("autoencoder_steps", "image_steps", "steps", "samples", "seeds")
-    }
+    settings = {name: getattr(options, name) for name in _SETTINGS}
     _claim(work / "sources.json", sources)
     _claim(work / "settings.json", settings)
     _make_sets(sources, work, options.at_once)

@@ -99,6 +99,8 @@ def small_frames(video: str | IO[bytes]) -> np.ndarray:
         stream.codec_context.thread_count = 1
         start = None
         for frame in shown_frames(container, stream):
+            if frame.pts is None:
+                continue
             start = frame.pts if start is None else start
             while len(frames) <= (frame.pts - start) * stream.time_base * RATE_FPS:
                 size = (HEIGHT, WIDTH) if round(frame.rotation / 90) % 2 else (WIDTH, HEIGHT)
