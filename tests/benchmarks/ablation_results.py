@@ -96,7 +96,7 @@ def write_strip(held_out: Path, runs: Mapping[str, Path], path: Path) -> None:
     blocks = []
     for kind, title in ((CONTINUED, "from the first frame"), (FREE, "from noise")):
         columns = [_column(f"{name}, {title}", run / kind) for name, run in runs.items()]
-        truth = _column(HELD_OUT, held_out)
+        truth = _column(f"{HELD_OUT}, through the autoencoder", held_out)
         blocks.append(np.hstack([truth if kind == CONTINUED else np.full_like(truth, 255), *columns]))
     cv2.imwrite(str(path), np.vstack(blocks)[..., ::-1], [cv2.IMWRITE_JPEG_QUALITY, 85])
 
