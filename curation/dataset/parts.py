@@ -44,10 +44,16 @@ class Part:
 
 @dataclass(frozen=True)
 class Parts:
-    """`copied`: the merged dataset has its own copy of the media."""
+    """What the last merge joined.
+
+    Attributes:
+        copied: the merged dataset has its own copy of the media.
+        left_out: what `--partial` went on without, in words.
+    """
 
     parts: tuple[Part, ...] = ()
     copied: bool = False
+    left_out: tuple[str, ...] = ()
 
 
 def canonical_uri(storage: Storage) -> str:
@@ -60,11 +66,18 @@ def read_parts(storage: Storage) -> Parts | None:
     """None for a dataset that is not merged. Raises OSError, also for a damaged file."""
     try:
         data = json.loads(storage.read(NAME))
-        return Parts(tuple(Part(**each) for each in data["parts"]), data["copied"])
+        return Parts(tuple(Part(**each) for each in data["parts"]), data["copied"], tuple(data.get("left_out", ())))
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (ValueError, KeyError, TypeError):
         raise OSError(f"{storage.url(NAME)} is damaged; restore it, or merge the parts into a new folder") from None
+
+
+def partial_notice(storage: Storage) -> str | None:
+    """What a reader must know if the last merge went on without some parts."""
+    if left_out := (read_parts(storage) or Parts()).left_out:
+        return f"was merged with --partial: {'; '.join(left_out)}"
+    return None
 
 
 def write_parts(storage: Storage, parts: Parts) -> None:

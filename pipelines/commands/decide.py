@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from curation.data_files import read_yaml
+from curation.dataset.parts import partial_notice
 from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
 from curation.decisions.reasons import KEPT_BY_HAND
@@ -42,6 +43,7 @@ from pipelines.export.shards.layout import LAYOUTS
 from pipelines.export.shards.video_format import CODECS
 from pipelines.export.shards.write import export
 from pipelines.job.spec.units import size_bytes
+from pipelines.job.status.live import read_live
 from pipelines.report.page import write_report
 
 
@@ -130,6 +132,15 @@ def decide_command(
             rules = parse_rules(saved, scores=scores.filterable)
         record = write_decision(where, scores, _sampling.applied(rules, sampling), name)
     click.echo(as_table(record))
+    _warn_if_incomplete(where)
+
+
+def _warn_if_incomplete(dataset: Dataset) -> None:
+    if notice := partial_notice(dataset.storage):
+        click.echo(f"warning: {dataset} {notice}", err=True)
+    if live := read_live(dataset.storage):
+        state = "is still running" if live.running else "did not finish; run its command again"
+        click.echo(f"warning: the job that writes {dataset} {state}", err=True)
 
 
 def _warn_of_lost_rules(dataset: Dataset, name: str, rules: Rules) -> None:
@@ -241,6 +252,7 @@ def export_command(
             "was decided then. Run `clipmill decide` again to update it",
             err=True,
         )
+    _warn_if_incomplete(where)
     if words := by_hand_words(read_decision(where, name)):
         click.echo(f"decision {name}: {words}")
     if to_trainer:

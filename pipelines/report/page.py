@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 
 from curation.clips.delivery import plan_delivery
+from curation.dataset.parts import partial_notice
 from curation.decisions.by_part import ClipSet, Scores, reusable
 from curation.decisions.decide import Judged, judge, repaired
 from curation.decisions.reasons import Bound, Reason, columns_read, crop_limit, masks
@@ -118,6 +119,7 @@ def render(
             funnel=rows,
             parts=figures.steps_of_share(rows),
             cards=cards,
+            partial=partial_notice(dataset.storage),
             stale=outdated(scores, bounds, decision),
             then=decision["clips"]["candidates"],
             now=scores.clips,

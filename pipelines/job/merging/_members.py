@@ -54,16 +54,18 @@ def reading(name: object) -> Iterator[None]:
 
 def open_members(
     names: Sequence[str], output: Storage, before: Parts, partial: bool, warnings: list[str]
-) -> list[Member]:
+) -> tuple[list[Member], tuple[str, ...]]:
     """The parts of an earlier merge that are still there, then the new ones in the order of `names`.
 
-    `partial`: go on without those that are missing or unfinished.
+    `partial`: go on without those that are missing or unfinished, which are named in the second result.
     """
     former = {}
     for part in before.parts:
         with reading(part.uri):
             if (storage := Storage(part.location(output))).exists("job.yaml"):
                 former[canonical_uri(storage)] = part
+                if part.relative not in (None, Part.at(part.key, storage, output).relative):
+                    warnings.append(f"{output.root} has moved without its part {part.relative}; using {storage.root}")
     asked = {uri: uri for uri in former} | dict(_datasets(names, output))
     keys = count(1 + max((int(part.key) for part in before.parts), default=-1))
     members, begun, problems = [], [], []
@@ -94,7 +96,7 @@ def open_members(
         raise Refused("name at least one dataset to merge")
     warnings += [f"left out: {problem}" for problem in problems]
     warnings += _differing_inputs(members)
-    return members
+    return members, tuple(problems)
 
 
 def _datasets(names: Sequence[str], output: Storage) -> Iterator[tuple[str, str]]:

@@ -74,6 +74,7 @@ class _Run:
     """What the steps of one merge share. `before`: the parts of the last one."""
 
     members: Sequence[Member]
+    left_out: tuple[str, ...]
     dataset: Dataset
     before: Parts
     options: Options
@@ -109,8 +110,8 @@ def merge(
     with reading(output):
         dataset = Dataset(output)
     with written(dataset), _claimed(dataset.storage) as before:
-        members = open_members(names, dataset.storage, before, options.partial, progress.warnings)
-        run = _Run(members, dataset, before, options, progress, show)
+        members, left_out = open_members(names, dataset.storage, before, options.partial, progress.warnings)
+        run = _Run(members, left_out, dataset, before, options, progress, show)
         spec = _spec(run)
         try:
             with Workplace(spec, address, dataset, progress), enough_room():
@@ -239,15 +240,16 @@ def _write_tables(run: _Run, sources: MergedSources, spec: Spec) -> Parts:
         finish_compaction(dataset)  # deletes what is staged
         raise
     both = {part.key: part for part in (*run.before.parts, *(member.part for member in members))}
-    write_parts(storage, Parts(tuple(both.values()), copied))  # the old rows and the new ones find their media
+    # Until the tables are replaced, the old rows and the new ones must find their media.
+    write_parts(storage, Parts(tuple(both.values()), copied, run.before.left_out or run.left_out))
     storage.write("job.yaml", spec.as_yaml().encode())
     storage.remove(_additions.NAME)
     replace_tables(dataset, staged.names, source_files)
     _additions.remember(dataset, members, staged.files)
     models = (_additions.models_of(list(files.values())) for files in staged.files)
     parts = tuple(replace(member.part, models=its) for member, its in zip(members, models, strict=True))
-    write_parts(storage, Parts(parts, copied))
-    return Parts(parts, copied)
+    write_parts(storage, merged := Parts(parts, copied, run.left_out))
+    return merged
 
 
 def _check_models(members: Sequence[Member], staged: StagedClips, may_mix: bool) -> list[str]:

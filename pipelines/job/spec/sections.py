@@ -69,7 +69,7 @@ class Input(_Section):
             return None
         found = re.fullmatch(r" *([0-9]{1,6}) */ *([0-9]{1,6}) *", value)
         if not found or not int(found[2]) or int(found[1]) > int(found[2]):
-            raise ValueError(f"write NUMBER/TOTAL, e.g. 3/100, with a number from 0 to TOTAL - 1 (got {value!r})")
+            raise ValueError(f"write NUMBER/TOTAL, e.g. 3/100, numbered from 0 or from 1 to TOTAL (got {value!r})")
         return f"{int(found[1])}/{int(found[2])}"
 
     @field_validator("encoding")

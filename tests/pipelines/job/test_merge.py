@@ -251,6 +251,35 @@ def test_missing_and_unfinished_partitions_are_named(root: Path) -> None:
     assert len(clipmill.open(root / "new")) == len(clipmill.open(root / "part-0"))
 
 
+def test_a_partial_merge_is_named_until_it_is_complete(root: Path) -> None:
+    def notices() -> list[bool]:
+        texts = [run(*command, root / "new").output for command in (["decide", "--preset", "clean"], ["export"])]
+        return [
+            "--partial: partition 1/2 is missing" in text for text in (*texts, (root / "new/report.html").read_text())
+        ]
+
+    merge([f"{root}/part-0"], f"{root}/new", Options(partial=True))
+    assert all(notices())
+    merge([f"{root}/part-1"], f"{root}/new", Options())
+    assert not any(notices())
+
+
+def test_export_warns_of_an_interrupted_merge(root: Path) -> None:
+    def interrupt(progress: Any) -> None:
+        if progress.stage == "compacting":
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        merge([], f"{root}/all", Options(), show=interrupt)
+    assert "did not finish; run its command again" in run("export", root / "all").output
+
+
+def test_a_copy_that_falls_back_to_the_part_of_the_original_says_so(original: Path, root: Path) -> None:
+    shutil.rmtree(root / "part-1")
+    (warning,) = merge([f"{root}/part-0"], f"{root}/all", Options()).warnings
+    assert warning.endswith(f"without its part ../part-1; using {original}/part-1")
+
+
 def test_a_number_of_validation_videos_is_counted_anew_until_the_rule_is_changed(
     contents: list[bytes], tmp_path: Path
 ) -> None:
