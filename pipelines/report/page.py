@@ -12,6 +12,7 @@ import json
 import re
 from collections.abc import Sequence
 from importlib.metadata import version
+from itertools import zip_longest
 from typing import Any
 
 import numpy as np
@@ -174,8 +175,9 @@ def _some(scores: Scores, clips: ClipSet) -> list[int]:
 
 def _merged(scores: Scores, candidates: Sequence[list[int]], most: int) -> list[int]:
     """Of each part's rows, up to `most` places: spread over the dataset, the same ones every time."""
-    places = [start + row for start, rows in zip(scores.part_starts, candidates, strict=False) for row in rows]
-    return scattered(np.array(places), most)
+    parts = scattered(np.flatnonzero([len(rows) for rows in candidates]), most)
+    in_turn = zip_longest(*([scores.part_starts[part] + row for row in candidates[part]] for part in parts))
+    return [int(place) for places in in_turn for place in places if place is not None][:most]
 
 
 def _read_shown(dataset: Dataset, scores: Scores, groups: Sequence[dict[str, Any]]) -> None:

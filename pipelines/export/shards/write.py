@@ -56,7 +56,7 @@ from pipelines.catalog.media import MediaChanged as MediaChanged
 from pipelines.catalog.media import clip_media as clip_media
 from pipelines.export.shards._loader_config import OVERRIDE
 from pipelines.export.shards._plans import folder_of, open_plans
-from pipelines.export.shards._samples import SampleFormat
+from pipelines.export.shards._samples import RELATIVE, SampleFormat
 from pipelines.export.shards._shard import INDEX as INDEX
 from pipelines.export.shards._shard import write_shard
 from pipelines.export.shards._survey import Survey
@@ -154,11 +154,11 @@ def export(
 
     survey = Survey.sum(plan.survey for plan in plans.splits.values())
     copies = limit_of(decision) is None and video == AS_STORED and not survey.is_any_rendered
+    # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
+    texts = tuple(column for column in survey.texts if not (append and column in RELATIVE))
     for split, folder in folders.items():
         plan = plans.splits[split]
-        format = SampleFormat(
-            decision["name"], limit_of(decision), video, tuple(survey.texts), plan.survey.is_any_cropped, append
-        )
+        format = SampleFormat(decision["name"], limit_of(decision), video, texts, plan.survey.is_any_cropped, append)
         planned = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify)
         calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned)
         about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs

@@ -313,6 +313,16 @@ def test_the_report_has_the_same_text_apart_from_its_examples(tmp_path: Path) ->
     assert example.sub("", parted) == example.sub("", whole)
 
 
+def test_the_examples_of_a_report_come_from_several_files(tmp_path: Path) -> None:
+    awkward_dataset(tmp_path, 4, media=True)
+    open_clips(tmp_path).decide({})
+    with in_parts():
+        page = Path(write_report(str(tmp_path), "default")).read_text()
+    shown = set(re.findall(r"Middle frame of clip (\w+)", page))
+    files = [set(pq.read_table(path)["clip_id"].to_pylist()) for path in tmp_path.glob("clips/*.parquet")]
+    assert sum(bool(shown & clips) for clips in files) == min(len(shown), sum(map(bool, files))) > 1
+
+
 def test_the_command_shows_its_steps(large: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_part_progress, "_IN_LOG_S", 0)
     result = CliRunner().invoke(decide_command, [str(large), "--preset", "paper"])
