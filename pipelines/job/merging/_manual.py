@@ -118,7 +118,8 @@ class Carrier:
             before = dict(zip(table["key"].to_pylist(), table["value"].to_pylist(), strict=True))
         except FileNotFoundError:
             before = {}
-        changes, conflicts = {}, []
+        changes: dict[_Key, str | None] = {}
+        conflicts = []
         for key in sorted(ours.keys() | self._theirs.keys()):
             own, theirs, was = ours.get(key), self._theirs.get(key), before.get(_hash(tuple(key)), _hash(None))
             if key.kind in (_CHOICE, _RULES) and _Key(_RULES, key.name) not in ours:  # the decision is made anew
