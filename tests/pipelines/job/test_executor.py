@@ -47,9 +47,9 @@ class Writer(Reader):
         return message("receipt", item, note | {"read": len(list(self.folder.glob("read-*")))})
 
 
-def run(folder, names, way="ray", readers=Pool(2, 0.5), writer=(Writer, Pool(1, 0.5))):  # noqa: B008
+def run(folder, names, way="ray", readers=Pool(2, 0.5), writer=(Writer, Pool(1, 0.5)), processes=2):  # noqa: B008
     stages = [Stage("source", Reader, (str(folder),), readers), Stage("writer", writer[0], (str(folder),), writer[1])]
-    with closing(RayExecutor(stages, len(names)) if way == "ray" else LocalExecutor(stages, 2)) as executor:
+    with closing(RayExecutor(stages, len(names)) if way == "ray" else LocalExecutor(stages, processes)) as executor:
         yield from stream(executor, ((name, pa.table({"uri": [name]})) for name in names), attempts=2)
 
 
@@ -138,7 +138,9 @@ class Unloadable(Writer):
 def test_a_local_worker_that_dies_while_it_loads_costs_no_item_and_says_why(tmp_path):
     for number in range(5):
         (tmp_path / f"fail-{number}").touch()
+    # A second process would race with the first for the files.
+    alone = {"writer": (Unloadable, Pool(1, 0.5)), "processes": 1}
     with pytest.raises(Refused, match=r"while they load .*signal 9.*memory.*libmodel.so: illegal instruction"):
-        list(run(tmp_path, ["a"], "local", writer=(Unloadable, Pool(1, 0.5))))
-    events = run(tmp_path, ["a"], "local", writer=(Unloadable, Pool(1, 0.5)))
+        list(run(tmp_path, ["a"], "local", **alone))
+    events = run(tmp_path, ["a"], "local", **alone)
     assert [kind for kind, _, _ in events] == ["retry", "retry", "receipt", "done"]
