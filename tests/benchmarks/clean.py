@@ -1,6 +1,6 @@
 """How many kept clips are clean and unharmed, and how many usable clips are delivered, by kind of footage.
 
-    python -m tests.benchmarks.clean FOLDER WORK [--part tuning] [--checkout OTHER] [--kind phone] [--no-cuts] [--each]
+    python -m tests.benchmarks.clean FOLDER WORK [--part tuning] [--no-filters] [--checkout OTHER] [--kind phone]
 
 FOLDER holds the videos of clean_videos.json, under any names. WORK gets a folder for each version of the code, with the
 datasets and contact sheets of the exported clips; a second run skips the finished steps. Choose nothing by the part
@@ -117,6 +117,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--part", choices=("tuning", "test"), default="test")
     parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[2], help="of the product to measure")
     parser.add_argument("--kind", choices=labels.KINDS, action="append", help="only these kinds")
+    parser.add_argument("--no-filters", action="store_true", help="the baseline: curate without `--preset clean`")
     parser.add_argument("--no-cuts", action="store_true", help="skip the separate run of shot detection")
     parser.add_argument("--each", action="store_true", help="list the faulty clips and the videos that lose clips")
     return parser.parse_args()
@@ -129,6 +130,9 @@ def main() -> None:
     checkout = options.checkout.resolve()
     inputs = _hash(json.dumps([(path, video["sha256"]) for path, video in videos.items()]).encode())
     work = options.work.resolve() / f"{options.part}-{inputs}-{clean_run.code_version(checkout)}"
+    if options.no_filters:
+        work /= "no-filters"
+    filters = () if options.no_filters else ("--preset", "clean")
     work.mkdir(parents=True, exist_ok=True)
     print(f"{len(videos)} videos; datasets and contact sheets are in {work}", flush=True)
 
@@ -137,7 +141,7 @@ def main() -> None:
     rows = []
     for name, hd in (("hd", True), ("low-resolution", False)):
         if paths := [path for path in videos if clean_run.is_hd(path) == hd]:
-            cost = _cached(work / f"{name}-cost.json", clean_run.curate, checkout, paths, work / name)
+            cost = _cached(work / f"{name}-cost.json", clean_run.curate, checkout, paths, work / name, filters)
             ratio = cost["job_s"] / cost["decode_s"]
             print(f"{name}: {len(paths)} videos, {cost['job_s']:.0f} s of CPU time, {ratio:.2f} times the decode")
             exported |= _cached(work / f"{name}-exported-{judge}.json", clean_run.exported_clips, work / name)

@@ -69,12 +69,12 @@ def is_hd(path: str) -> bool:
         return min(container.streams.video[0].width, container.streams.video[0].height) >= HD_PX
 
 
-def curate(checkout: Path, paths: Sequence[str], dataset: Path) -> dict[str, float]:
-    """Runs `curate --preset clean`. Returns its CPU time, and that of one single-threaded decode without audio."""
+def curate(checkout: Path, paths: Sequence[str], dataset: Path, options: Sequence[str]) -> dict[str, float]:
+    """Runs `curate`. Returns its CPU time, and that of one single-threaded decode without audio."""
     shutil.rmtree(dataset, ignore_errors=True)  # a resumed job would cost less
     spec = dataset.with_suffix(".yaml")
     spec.write_text(json.dumps({"input": {"uris": list(paths)}}))
-    job = of_command("curate", spec, "-o", dataset, "--preset", "clean", environment=_environment(checkout))
+    job = of_command("curate", spec, "-o", dataset, *options, environment=_environment(checkout))
     return {"job_s": job.cpu_s, "decode_s": of_decoding(paths).cpu_s}
 
 

@@ -20,6 +20,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -30,10 +31,11 @@ import torch
 
 from curation.video.clip_frames import sample_clip
 from curation.weights.compat import ensure_torchvision
-from tests.benchmarks.model_stages import RATE_FPS, at, shots
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
+from tests.media import film
 
-CLIP_S = 4
+CLIP_S, RATE_FPS = 4, 25
+SHOTS = (("bikes.mp4", 30, 76), ("bikes.mp4", 137, 187), ("bigbuckbunny.mp4", 0, 100))  # first frame and end
 PAIRS = [("a dog sits on the grass", "a dog runs after a ball"), ("a red car", "a car drives up a hill")]
 
 
@@ -51,13 +53,16 @@ class Row:
 def clips(count: int) -> list[bytes]:
     """Clips of four seconds of the packaged films."""
     made = []
-    for shot in shots():
+    for name, start, end in SHOTS:
+        with av.open(film(name)) as video:
+            shot = [frame.to_ndarray(format="rgb24") for frame in islice(video.decode(video=0), start, end)]
+        to_and_fro = cycle(shot + shot[-2:0:-1])
         buffer = io.BytesIO()
         with av.open(buffer, "w", format="mp4") as out:
             stream = out.add_stream("libx264", rate=RATE_FPS, options={"preset": "veryfast"})
             stream.width, stream.height, stream.pix_fmt = shot[0].shape[1], shot[0].shape[0], "yuv420p"
-            for k in range(CLIP_S * RATE_FPS):
-                out.mux(stream.encode(av.VideoFrame.from_ndarray(at(shot, k / RATE_FPS), format="rgb24")))
+            for frame in islice(to_and_fro, CLIP_S * RATE_FPS):
+                out.mux(stream.encode(av.VideoFrame.from_ndarray(frame, format="rgb24")))
             out.mux(stream.encode())
         made.append(buffer.getvalue())
     return [made[k % len(made)] for k in range(count)]

@@ -26,6 +26,7 @@ def halfway(before: np.ndarray, after: np.ndarray) -> np.ndarray:
 
 def main(videos: list[str]) -> None:
     print("video, fps, size; median PSNR of previous frame, blend, interpolation; CPU seconds without, with")
+    medians, costs = [], []
     for path in map(Path, videos):
         info = probe(path)
         size, rate = best(info.display_size, 832 * 480, 16), round(1 / np.diff(info.times_s).mean())
@@ -41,7 +42,11 @@ def main(videos: list[str]) -> None:
             began = time.process_time()
             list(retimed(clip, [Stretch(0, 33)], rate_fps=16, size=size, sound=False, even_motion=even))
             cpu_s.append(time.process_time() - began)
-        print(path.name, rate, size, np.median(psnr, axis=0).round(1), np.round(cpu_s, 2))
+        medians.append(np.median(psnr, axis=0))
+        costs.append(cpu_s)
+        print(path.name, rate, size, medians[-1].round(1), np.round(cpu_s, 2))
+    print("median video:", np.median(medians, axis=0).round(1), np.median(costs, axis=0).round(2))
+    print("videos in which each is best:", np.bincount(np.argmax(medians, axis=1), minlength=3))
 
 
 if __name__ == "__main__":
