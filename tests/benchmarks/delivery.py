@@ -20,6 +20,7 @@ from PIL import Image
 import clipmill
 from curation.clips.delivery import Box
 from curation.video.color import interpreted
+from pipelines.export.trainers import _framing
 from tests.benchmarks.cost import of_command
 
 CLIPS = 20  # the first by id, which is a hash
@@ -51,13 +52,16 @@ def references(image: np.ndarray, box: Box, size: tuple[int, int]) -> list[np.nd
 
 def psnr_db(clip: clipmill.Clip, stored: list[av.VideoFrame], path: Path) -> float:
     start, found = int(path.stem.rpartition("-")[2]), []
+    square_size = clip.delivery.stored.width, clip.delivery.stored.height  # boxes count square pixels
     with av.open(path) as container:
         frames = list(container.decode(video=0))
     for number in SAMPLED:
         frame, at_s = frames[number], (start + number + 0.5) / FPS
-        size, box, made = (frame.width, frame.height), clip.delivery.box, rgb(frame)
+        size, made = (frame.width, frame.height), rgb(frame)
+        box = _framing.framed(clip.delivery, clip, size).box
         nearby = [each for each in stored if abs(each.time - at_s) < NEARBY_S]
-        ideals = (ideal for each in nearby for ideal in references(rgb(each), box, size))
+        squared = (bicubic(rgb(each), square_size) for each in nearby)
+        ideals = (ideal for image in squared for ideal in references(image, box, size))
         found.append(max(cv2.PSNR(made, ideal, 255) for ideal in ideals))
     return float(np.mean(found))
 

@@ -2,6 +2,7 @@
 
 Quality: every other frame of 41 from the middle of a video is rebuilt from its neighbours, which is twice the gap that
 an export bridges. Cost: CPU time to export the first 33 frames at 16 fps, with and without the option.
+Each video needs at least 81 frames and 2.2 s.
 """
 
 import sys
