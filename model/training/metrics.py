@@ -8,6 +8,7 @@ import math
 import resource
 import sys
 import time
+from datetime import timedelta
 from pathlib import Path
 from statistics import NormalDist
 from typing import Any
@@ -68,6 +69,7 @@ class Metrics:
         _forget_after(self.path, first)
         self._file = open(self.path, "a")  # noqa: SIM115 - open as long as the run
         self._every, self._steps = every, steps
+        self._timed_from: tuple[int, float] | None = None  # the first step of this attempt, and its end
         self._board: Any = None
         try:
             from torch.utils.tensorboard import SummaryWriter
@@ -85,8 +87,17 @@ class Metrics:
         if self._board is not None:
             for name, value in clean.items():
                 self._board.add_scalar(name, value, step)
+        self._timed_from = self._timed_from or (step, time.monotonic())
         if step % self._every == 0 or step in (1, self._steps):
-            log.info("step %d/%d  %s", step, self._steps, _for_people(clean))
+            log.info("step %d/%d  %s%s", step, self._steps, _for_people(clean), self._time_left(step))
+
+    def _time_left(self, step: int) -> str:
+        """From the steps after this attempt's first, which also pays for loading and compiling."""
+        if self._timed_from is None or step in (self._timed_from[0], self._steps):
+            return ""
+        first, since = self._timed_from
+        step_s = (time.monotonic() - since) / (step - first)
+        return f"  about {timedelta(seconds=round(step_s * (self._steps - step)))} left"
 
     def _flush(self) -> None:
         if self._board is not None:

@@ -65,8 +65,8 @@ def draw(
     wanted = min(held_out, len(common) // 4)
     if wanted < LEAST_HELD_OUT:
         raise DrawError(
-            f"only {len(common)} usable clips are in all of {', '.join(subsets)}, of which a quarter is held out: "
-            f"{4 * LEAST_HELD_OUT} are needed"
+            f"only {len(common)} usable clips are in every subset ({', '.join(subsets)}); "
+            f"{4 * LEAST_HELD_OUT} are needed, because a quarter is held out. Curate more videos"
         )
     films = defaultdict(list)
     for clip in every:

@@ -41,7 +41,7 @@ from pipelines.job.execution.cluster import ClusterError, cluster
 @click.option("--seeds", type=click.IntRange(2), default=3, show_default=True, help="Models per subset.")
 @click.option("--held-out", type=click.IntRange(4), default=64, show_default=True, help="Clips to evaluate on.")
 @click.option(
-    "--clips", type=click.IntRange(1), help="Training clips per model.  [default: the size of the smallest subset]"
+    "--clips", type=click.IntRange(1), help="Training clips per model.  [default: a seed's part of the smallest subset]"
 )
 @click.option("--jobs", type=click.IntRange(1), help="Models trained in parallel.  [default: one per GPU or CPU core]")
 @click.option("--ray", "on_ray", is_flag=True, help="Train on a Ray cluster, as many at once as fit.")

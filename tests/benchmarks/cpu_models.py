@@ -1,4 +1,4 @@
-"""The CPU paths of CLIP and RIFE against float32 as release a888632 ran it: CPU time and agreement, on one thread.
+"""The CPU paths of CLIP and RIFE against plain float32: CPU time and agreement, on one thread.
 
     python -m tests.benchmarks.cpu_models FOLDER [flow] [clip] [--part tuning] [--clips 60] [--profile small]
 

@@ -233,7 +233,7 @@ IDS = [hashlib.sha256(bytes([i % 256, i // 256])).hexdigest()[:8] for i in range
 def test_too_few_clips_are_refused_with_the_way_out() -> None:
     every = set(IDS[:40])
     film = {clip: clip for clip in every}
-    with pytest.raises(DrawError, match="only 8 usable clips are in all of all, half"):
+    with pytest.raises(DrawError, match=r"only 8 usable clips are in every subset \(all, half\)"):
         draw({"all": every, "half": set(IDS[:8])}, film, seeds=2, held_out=4, most=None, batch=1)
     with pytest.raises(DrawError, match="fewer --seeds"):
         draw({"all": every, "half": set(IDS[:20])}, film, seeds=4, held_out=4, most=None, batch=8)
