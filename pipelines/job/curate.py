@@ -13,11 +13,13 @@ from functools import partial
 from typing import Any
 
 from curation.dataset.steps import discard_steps
+from curation.decisions.rules import RulesError
 from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
-from pipelines.job._second_pass import deferred, job_rules, second_pass
+from pipelines.job._preset_rules import Gaps, record_left_out, without_gaps
+from pipelines.job._second_pass import deferred, job_rules, preset_gaps, second_pass
 from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
 from pipelines.job.custom_scorers import with_scorers
@@ -111,6 +113,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
         with (
             told(dataset.storage, lambda ended: describe(progress, ended)),
             written(dataset),
+            _applicable_rules(spec),
             Workplace(spec, address, dataset, progress) as place,
         ):
             if spec.input.partition is not None:
@@ -137,6 +140,16 @@ def written(dataset: Dataset) -> Iterator[None]:
     except OSError as error:
         where, said = error.filename or dataset, error.strerror or error
         raise JobFailed(f"cannot write to {where}: {said}") from error
+
+
+@contextmanager
+def _applicable_rules(spec: Spec) -> Iterator[None]:
+    """Refuse a rule of the user's that the dataset's clips have no score for."""
+    try:
+        yield
+    except RulesError as error:
+        way_out = f"Remove the rule, or add the score with `clipmill score {spec.output}`"
+        raise Refused(f"decision: {error}. {way_out}") from None
 
 
 @contextmanager
@@ -202,7 +215,10 @@ def finish(
     catalog = open_catalog(dataset)  # while it is open, shards and report use the scores that it has read
     with catalog.lock, showing(partial(tell, "deciding")):
         scores = whole_scores(catalog, every_score=True)
-        write_decision(dataset, scores, job_rules(spec, scores, rules), name)
+        gaps = preset_gaps(spec, scores) if rules is None else Gaps()
+        write_decision(dataset, scores, job_rules(without_gaps(spec, gaps), scores, rules), name)
+    record_left_out(dataset, gaps)
+    progress.warn(gaps.warnings(spec))
     on_decided()
     if spec.shards.write and spec.input.partition is None:  # a partition's percentiles and duplicates are not final
         progress.stage = "writing shards"
