@@ -2,7 +2,8 @@
 
 https://github.com/ostris/ai-toolkit: `DatasetConfig` in toolkit/config_modules.py, and toolkit/buckets.py. It spreads
 `num_frames` over the whole clip, which changes the speed of a clip of any other length: so each bucket is an entry.
-`resolution` is the side of a square whose area no frame exceeds.
+`resolution` is the side of a square whose area no frame exceeds. In a batch where only some clips have audio, it
+gives the others audio latents of zeros to learn, or goes by the first clip (data_transfer_object/data_loader.py).
 """
 
 import math
@@ -26,7 +27,7 @@ def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Mode
             "num_frames": bucket.frames,
             "fps": model.rate_fps,
             "shrink_video_to_frames": True,
-            "do_audio": model in (LTX_2, MINIMAX_H3),
+            "do_audio": model.makes_audio,
         }
         for bucket in buckets
     ]
@@ -39,4 +40,5 @@ TRAINER = Trainer(
     configure,
     "replace `datasets` in your ai-toolkit job with the contents of '{folder}/datasets.yaml', and start run.py",
     keeps_sound=True,
+    mixes_audio=False,
 )

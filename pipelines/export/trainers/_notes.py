@@ -4,14 +4,15 @@ from collections.abc import Iterable
 
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.export.trainers.plan import Plan, Planned
+from pipelines.export.trainers.target import Trainer
 
 
-def notes(plan: Plan, batch_size: int | None) -> list[str]:
+def notes(plan: Plan, trainer: Trainer) -> list[str]:
     """One sentence each on judder, audio, captions and repeated clips, where there is something to say."""
     if plan.model is None:
         return []
     rate, sizes = plan.model.rate_fps, [number for number, _ in plan.buckets().values()]
-    found = []
+    found = [plan.model.advice] if plan.model.advice else []
     if uneven := sum(_juddering(clip, rate) for clip in plan.clips):
         if plan.clips[0].even_motion:
             found.append(f"{uneven} of {sum(sizes)} clips get interpolated frames, for even motion at {rate} fps")
@@ -25,7 +26,8 @@ def notes(plan: Plan, batch_size: int | None) -> list[str]:
             f"{silent} of {sum(sizes)} clips have no audio and get a silent track, or the trainer would skip them; "
             "to train on video alone, pass --skip-audio to preprocess.sh and remove training_strategy.audio"
         )
-    found += _audio_notes(plan, sum(sizes)) + _caption_notes(plan, sum(sizes))
+    found += _audio_notes(plan, trainer, sum(sizes)) + _caption_notes(plan, sum(sizes))
+    batch_size = trainer.batch_size
     if batch_size and (small := sum(number < batch_size for number in sizes)):
         found.append(
             f"{small} of {len(sizes)} buckets are repeated to fill a batch of {batch_size}; "
@@ -34,10 +36,15 @@ def notes(plan: Plan, batch_size: int | None) -> list[str]:
     return found
 
 
-def _audio_notes(plan: Plan, files: int) -> list[str]:
+def _audio_notes(plan: Plan, trainer: Trainer, files: int) -> list[str]:
     found, audible = [], [clip for clip in plan.clips if clip.row["has_audio"] and not clip.mute]
     if plan.model and not plan.model.learns_silence and (without := files - _files(audible)):
         found.append(f"{without} of {files} clips have no audio or only silence; they get no audio track")
+    has_audio_loss = plan.model is not None and plan.model.makes_audio
+    if has_audio_loss and not trainer.mixes_audio and 0 < _files(audible) < files:
+        found.append(
+            f"only some clips have audio, so train with batch_size: 1; {trainer.name} cannot mix them in a batch"
+        )
     untranscribed = _files(clip for clip in audible if clip_transcript(clip.row) is None)
     if plan.template and plan.template.has_speech and untranscribed:
         found.append(

@@ -239,7 +239,7 @@ def _cut(
     frames = {row["clip_id"]: int(row["duration_s"] * model.rate_fps + _ENOUGH) for row, _ in clips}
     counts, longest = Counter(frames.values()), max(frames.values())
     if lengths is None:
-        lengths = extend(counts, model, _lengths(known)) if known else choose(counts, model)
+        lengths = extend(counts, model, _lengths(known, model)) if known else choose(counts, model)
     found.lengths = tuple(length for length in lengths if length <= longest)
     if not found.lengths or all(min(row["width"], row["height"]) < model.size_step_px for row, _ in clips):
         raise DatasetError(_too_small(len(clips), longest, lengths[0], model))
@@ -298,8 +298,9 @@ def _add(found: Plan, model: Model, clip: Planned, pieces: list[int], frames: in
         found.clips.append(replace(clip, stretches=captioned))
 
 
-def _lengths(buckets: Collection[Bucket]) -> Lengths:
-    return tuple(sorted({bucket.frames for bucket in buckets}))
+def _lengths(buckets: Collection[Bucket], model: Model) -> Lengths:
+    """Those of a folder. An earlier release wrote some that the trainer would trim."""
+    return tuple(sorted({max(model.fitting(bucket.frames), model.frame_step + 1) for bucket in buckets}))
 
 
 def _too_small(clips: int, longest: int, shortest: int, model: Model) -> str:

@@ -19,7 +19,7 @@ from pipelines.export.trainers.lengths import Lengths
 from pipelines.export.trainers.locations import remember
 from pipelines.export.trainers.plan import Plan, plan
 from pipelines.export.trainers.sizes import Size
-from pipelines.export.trainers.target import Model, Trainer
+from pipelines.export.trainers.target import MODELS, Model, Trainer
 from pipelines.export.trainers.write import Record, Written, open_folder, write
 
 
@@ -86,7 +86,9 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
     ]
     if template and "caption" in template.fields and order.piece_captions is not False:
         _plan_piece_captions(found, dataset, order)
-    found.notes = [*notes(found, trainer.batch_size), *found.notes]
+    found.notes = [*notes(found, trainer), *found.notes]
+    if model and (trimmed := [str(frames) for frames in order.lengths or () if model.fitting(frames) != frames]):
+        found.notes.append(f"--frames {','.join(trimmed)}: shortened to {model.frame_step}n+1, as {trainer.name} would")
     return found
 
 
@@ -190,16 +192,17 @@ def _lengths(order: Order, model: Model | None) -> Lengths | None:
         return None
     if model is None:
         raise DatasetError(f"{order.trainer} copies clips as they were cut; name a model (--model) to convert them")
+    published = next(each for each in MODELS if each.name == model.name)  # a trainer may take fewer lengths
     for frames in order.lengths or ():
         if model.only_lengths and frames not in model.only_lengths:
             raise DatasetError(
                 f"{model.name} takes clips of {model.frame_step}n+{model.extra_frames} frames, not of {frames}: "
                 f"with {order.trainer}, choose from {', '.join(map(str, model.only_lengths))}"
             )
-        if frames <= 1 or model.fitting(frames) != frames:
+        if model.fitting(frames) <= 1 or published.fitting(frames) != frames:
             near = max(model.fitting(frames), model.frame_step + 1)
             raise DatasetError(
                 f"{model.name} takes clips of {model.frame_step}n+1 frames, not of {frames}: try {near} or "
                 f"{near + model.frame_step}"
             )
-    return tuple(sorted(set(order.lengths or ()))) or None
+    return tuple(sorted({model.fitting(frames) for frames in order.lengths or ()})) or None

@@ -4,7 +4,9 @@ https://github.com/bghira/SimpleTuner/blob/main/documentation/DATALOADER.md. Its
 the aspect ratio, rounded to 32 or 64 pixels as its model files say: so the export's sizes are multiples of these.
 It stops at a bucket whose clips, with their repeats, do not fill a batch (helpers/metadata/backends/base.py).
 It takes clips for LTX-2 to have 25 fps (helpers/models/ltxvideo2/model.py), and trains on their audio only where a
-data set has an `audio` block (helpers/data_backend/factory.py).
+data set has an `audio` block (helpers/data_backend/factory.py). MiniMax-H3 also needs `minimax_h3_target_mode` in the
+main configuration: `init_backend_config` there does not pass that key on from a data set, whatever the manual says.
+It trims clips for Wan to 8n+1 frames (`adjust_video_frames` in helpers/models/wan/model.py).
 """
 
 import json
@@ -14,7 +16,18 @@ from pathlib import Path
 from typing import Any
 
 from pipelines.export.trainers._destination import Destination
-from pipelines.export.trainers.target import LTX_2, WAN, Bucket, Model, Trainer, _models, captioned
+from pipelines.export.trainers.target import (
+    HUNYUAN_VIDEO,
+    LTX_2,
+    MINIMAX_H3,
+    WAN,
+    WAN_5B,
+    Bucket,
+    Model,
+    Trainer,
+    _models,
+    captioned,
+)
 
 _BATCH_SIZE = 4  # its default train_batch_size
 _AUDIO = {
@@ -22,10 +35,15 @@ _AUDIO = {
     "minimax-h3": {"auto_split": True, "sample_rate": 32000},  # that of its audio VAE; the default is 16000
 }
 _LTX_2 = replace(LTX_2, rate_fps=25, keeps_audio=True, label="-25fps")
+_H3 = replace(
+    MINIMAX_H3, advice='set minimax_h3_target_mode to "av" in SimpleTuner\'s main configuration, or it trains no audio'
+)
 _ALIGNED_TO_64 = (
-    *_models("wan-5b", "hunyuan-video"),
+    replace(WAN_5B, frame_step=8),
+    HUNYUAN_VIDEO,
     _LTX_2,
-    *_models("ltx-video", "hunyuan-video-1.5", "kandinsky-5", "minimax-h3"),
+    *_models("ltx-video", "hunyuan-video-1.5", "kandinsky-5"),
+    _H3,
 )
 
 
@@ -59,7 +77,7 @@ def configure(
 
 TRAINER = Trainer(
     "simpletuner",
-    (replace(WAN, size_step_px=32), *(replace(model, size_step_px=64) for model in _ALIGNED_TO_64)),
+    (replace(WAN, frame_step=8, size_step_px=32), *(replace(model, size_step_px=64) for model in _ALIGNED_TO_64)),
     configure,
     'set data_backend_config to "{folder}/multidatabackend.json" in SimpleTuner\'s configuration, and train',
     batch_size=_BATCH_SIZE,

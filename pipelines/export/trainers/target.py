@@ -63,10 +63,17 @@ class Model:
     """Only for models that no release has exported without one."""
     dialogue: tuple[str, str] = QUOTED_DIALOGUE
     """`{dialogue}` if the language is unknown, and if it is known."""
+    advice: str = ""
+    """A setting that this model needs in the trainer's own configuration, which the export does not write."""
 
     def fitting(self, frames: int) -> int:
         """The longest length that a clip of so many frames has; 1 is a picture."""
         return frames - (frames - self.extra_frames) % self.frame_step
+
+    @property
+    def makes_audio(self) -> bool:
+        """Whether the model generates audio, and so has spoken words in its prompts."""
+        return "{dialogue}" in self.template
 
     @property
     def lengths(self) -> Sequence[int]:
@@ -153,6 +160,8 @@ class Trainer:
     """Skips clips without audio, so these get a silent track."""
     batch_size: int | None = None
     """Its default, if it stops on a bucket smaller than a batch; `configure` then takes this keyword."""
+    mixes_audio: bool = True
+    """Whether a batch may hold clips with and without audio."""
 
     def audio(self, model: Model | None) -> Audio:
         """What becomes of the clips' audio."""

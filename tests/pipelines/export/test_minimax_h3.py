@@ -121,6 +121,23 @@ def test_every_trainer_of_the_model_is_told_to_read_the_audio(tmp_path: Path) ->
     assert "examples/minimax_h3/model_training/train.py" in (tmp_path / "diffsynth/train.sh").read_text()
 
 
+def test_settings_outside_the_exported_files_are_pointed_out(tmp_path: Path) -> None:
+    def change(i: int, row: Row) -> None:
+        row |= {"frames": 144, "rate_fps": 24, "duration_s": 6, "width": 64, "height": 64, "has_audio": i > 0}
+        row |= {"caption_short": "A player.", "motion_coarse": float(i), "motion_coarse_error": None}
+
+    made = make_dataset(tmp_path, clips=3, change=change, media=False)
+    decide(str(made), {}, "default")
+    decide(str(made), {"motion.coarse": {"min": 0.5}}, "audible")
+
+    def notes(trainer: str, decision: str = "default") -> str:
+        return " ".join(preview(Dataset(made), order(trainer, decision=decision)).notes)
+
+    assert 'minimax_h3_target_mode to "av"' in notes("simpletuner")
+    assert "batch_size: 1" in notes("ai-toolkit")
+    assert "batch_size: 1" not in notes("ai-toolkit", "audible") + notes("diffusion-pipe")
+
+
 @pytest.mark.parametrize("frames", [107, 129, 362])
 def test_other_lengths_are_refused(tmp_path: Path, frames: int) -> None:
     with pytest.raises(DatasetError, match=rf"17n\+5 frames, not of {frames}: .* choose from 124, 141, .* 345"):

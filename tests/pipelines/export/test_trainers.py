@@ -133,6 +133,18 @@ def test_simpletuner_gets_the_rate_that_it_assumes_and_audio_for_ltx_2(
     assert entry.get("audio") == ({"auto_split": True, "allow_zero_audio": True} if has_audio else None)
 
 
+@pytest.mark.parametrize("model", ["wan", "wan-5b"])
+def test_simpletuner_gets_no_length_that_it_would_trim(root: Path, tmp_path: Path, model: str) -> None:
+    dataset = Dataset(root)
+    assert {frames % 8 for frames in preview(dataset, order("simpletuner", model=model)).lengths} == {1}
+    asked = preview(dataset, order("simpletuner", model=model, lengths=(45, 61)))
+    assert asked.lengths == (41, 57)
+    assert "--frames 45,61: shortened to 8n+1" in asked.notes[-1]
+    record = {"trainer": "simpletuner", "model": model, "files": {"64x64x45/other-0001": {"dataset": "other"}}}
+    (tmp_path / ".clipmill.json").write_text(json.dumps(record))
+    assert {frames % 8 for frames in preview(dataset, order("simpletuner", model=model), tmp_path).lengths} == {1}
+
+
 @pytest.mark.parametrize("trainer", [name for name in TRAINERS if name != "folder"])
 def test_every_clip_fits_its_bucket_and_the_trainers_file_names_it(root: Path, tmp_path: Path, trainer: str) -> None:
     plan, written = export_for(Dataset(root), order(trainer, trigger="ohwx"), tmp_path / "out")
