@@ -21,8 +21,11 @@ from pipelines.catalog.saved_rows import current_rows, is_current, replace_rows,
 def judge_again(dataset: Dataset, scores: Scores, clip_ids: Collection[str], parents: Mapping[str, str]) -> None:
     """The caller holds `locked`. `parents`: by new clip, the one whose manual choices it starts with."""
     for name in names(dataset):
-        with suppress(DatasetError, RulesError):  # it cannot be read, or its set or column is gone
+        try:
             record = read_decision(dataset, name)
+        except DatasetError:  # it cannot be read
+            continue
+        with suppress(RulesError):  # its set or column is gone
             _inherit_choices(record, parents)
             _judge(dataset, scores, record, pa.array(clip_ids, pa.string()))
 

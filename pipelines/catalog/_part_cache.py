@@ -2,7 +2,7 @@
 
     cache/decisions/STATE-CALL
 
-STATE changes with the file and its corrections; CALL with the function, its arguments and the code. An entry is JSON
+STATE changes with the file, its corrections and the code; CALL with the function and its arguments. An entry is JSON
 or an Arrow file, never a pickle: opening somebody's dataset must not run their code. Any may be deleted at any time.
 """
 
@@ -39,9 +39,14 @@ def digest_of(*values: Any) -> str:
     return hashlib.sha256(written.getbuffer()).hexdigest()[:32]
 
 
+def state_of(*values: Any) -> str:
+    """The STATE of a file that these values describe. With the code in it, `sweep` drops what other releases left."""
+    return digest_of(_code(), *values)
+
+
 def reused(storage: Storage, state: str, call: tuple[Any, ...], compute: Callable[[], Any]) -> Any:
     """The stored result of a call, or else that of `compute`, which is stored if the dataset can be written to."""
-    name = f"{_FOLDER}/{state}-{digest_of(_code(), *call)}"
+    name = f"{_FOLDER}/{state}-{digest_of(*call)}"
     with suppress(OSError, ValueError, zlib.error, pa.ArrowException):
         return _decoded(storage.read(name))
     result = compute()

@@ -38,5 +38,4 @@ def name_for(snapshot: Snapshot, selected: Selected) -> str:
 
 
 def _sorted_ids(snapshot: Snapshot, selected: Selected) -> list[str]:
-    ids: list[str] = snapshot.take(selected.places, ["clip_id"])["clip_id"].sort().to_pylist()
-    return ids
+    return sorted(snapshot.take(selected.places, ["clip_id"])["clip_id"].to_pylist())

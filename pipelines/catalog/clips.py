@@ -149,11 +149,11 @@ class Clips:
     # --- reading ---
 
     def __iter__(self) -> Iterator[Clip]:
-        """The clips that it has at the start, so that a loop may drop or tag them."""
+        """The clips that it has at the start, so that a loop may drop, tag or correct them."""
         with self.current() as (snapshot, selected):
             limit = _crop_limit(snapshot, selected)
         for start in range(0, len(selected.places), _CLIPS_AT_ONCE):
-            if self.catalog.now().files != snapshot.files:
+            if snapshot.is_replaced():
                 raise RuntimeError(f"{self.path} changed during iteration")
             yield from self._clips(snapshot, selected.places[start : start + _CLIPS_AT_ONCE], limit)
 

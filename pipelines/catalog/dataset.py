@@ -10,6 +10,7 @@ While a job runs, `sources/` grows by small files (`part-live-*.parquet`), `clip
 """
 
 import json
+import re
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
@@ -32,6 +33,11 @@ NEW_FILES = {"clips": "rename", "sources": "sources"}
 """By folder, the key of the plan that lists its new files."""
 SCORED = ".scored-"
 """Scores that `clipmill score` has measured and that are not yet among the clips' rows: see `pipelines.job.score`."""
+
+
+def is_compacted(name: str) -> bool:
+    """Whether a file of `clips/` or `sources/` is one that a compaction wrote, and none of a running job."""
+    return re.fullmatch(r"part-\d{5}\.parquet", name) is not None
 
 
 class Dataset:

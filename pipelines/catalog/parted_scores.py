@@ -90,7 +90,7 @@ class PartedScores:
     def _state(self, file: ClipPart) -> str:
         corrections = _corrections(self._stamps) if file.corrections else None
         stamp = self._stamps.get(f"clips/{file.name}")
-        return _part_cache.digest_of(file.name, stamp, self._extra_columns, corrections)
+        return _part_cache.state_of(file.name, stamp, self._extra_columns, corrections)
 
     def map(
         self,

@@ -19,7 +19,7 @@ from curation.dataset.storage import Storage
 from curation.decisions.score_columns import THREADS
 from pipelines.catalog._column_reader import read_columns
 from pipelines.catalog.corrected_rows import CorrectedRows
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.edits import Edits
 from workers.tasks import each
 
@@ -64,11 +64,15 @@ class ClipPart:
         return self.corrections.applied(table).select(list(dict.fromkeys(columns))) if self.corrections else table
 
 
+def is_large_table(files: int) -> bool:
+    """Whether a table that has, or will have, so many compacted files is handled file by file."""
+    return files > SMALL_FILES
+
+
 def is_large(dataset: Dataset) -> bool:
     """Whether the dataset is handled part by part. One that a job is adding to has no parts yet."""
     clips, sources = dataset.part_files("clips"), dataset.part_files("sources")
-    is_compacted = all(name.removeprefix("part-").removesuffix(".parquet").isdigit() for name in [*clips, *sources])
-    return is_compacted and len(clips) > SMALL_FILES
+    return all(map(is_compacted, [*clips, *sources])) and is_large_table(len(clips))
 
 
 def clip_parts(dataset: Dataset, edits: Edits | None = None) -> list[ClipPart]:

@@ -4,7 +4,6 @@ A file has the videos of a range of `source_id`, which is a hash, so they are a 
 sample: decisions are saved through the dataset's own catalog.
 """
 
-import re
 import zlib
 from collections.abc import Collection, Iterable
 from functools import cached_property
@@ -16,18 +15,17 @@ import pyarrow.parquet as pq
 
 from curation.dataset.schema import SOURCES
 from curation.decisions.score_columns import THREADS
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, is_compacted
 from workers.tasks import in_threads
 
 SAMPLE_FILES = 8
 SAMPLED_ABOVE = 32
 """Files of `clips/`, four million clips. More take over half a minute to open."""
-_COMPACTED = re.compile(r"(^|/)part-\d+\.parquet$")
 
 
 def compacted(names: Iterable[str]) -> list[str]:
     """Those of these files that are not a running job's."""
-    return [name for name in names if _COMPACTED.search(name)]
+    return [name for name in names if is_compacted(name.rpartition("/")[2])]
 
 
 class Sample(Dataset):

@@ -6,7 +6,6 @@ A clip's *place* is its row number in a snapshot. It means nothing in another on
 from __future__ import annotations
 
 import os
-import re
 import tempfile
 import threading
 import weakref
@@ -27,18 +26,18 @@ from curation.dataset.schema import SCORES
 from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
 from curation.decisions.statistics import open_sources
 from pipelines.catalog.corrected_rows import CorrectedRows, Row
-from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
+from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset, is_compacted
 from pipelines.catalog.decide import DatasetError, check_is_dataset
 from pipelines.catalog.edits import Edits
 from pipelines.catalog.sample import Sample
 from pipelines.catalog.sets import read_set
 
 _T = TypeVar("_T")
-_COMPACTED = re.compile(r"part-\d{5}\.parquet")
 _CORRECTIONS = "edits"
 _CORRECTED_PARTS: dict[tuple[int, str], deque[tempfile.TemporaryDirectory[str]]] = {}
 """By process and dataset, the folders of its latest snapshots. They outlast these, because a connection can."""
 _SNAPSHOTS_KEPT = 4
+_BYTES_AT_ONCE = 1 << 28  # on average: an eighth of what an Arrow array holds, as rows differ in size
 
 Stamps = dict[str, tuple[Any, ...]]
 """Files by name, each with what is different once it is replaced."""
@@ -165,29 +164,30 @@ class Snapshot:
         """
         scores, ordered = self.scores, np.sort(places)
         schema = pa.schema(map(scores.clip_schema.field, columns))
-        edges = np.searchsorted(ordered, scores.starts)
         pieces = [schema.empty_table()]
-        for number in np.flatnonzero(np.diff(edges)).tolist():
+        for number, rows in _by_piece(ordered, scores.starts):
             try:
                 part = scores.part(number, columns)
             finally:
                 self._check_part(number)
-            pieces.append(part.take(ordered[edges[number] : edges[number + 1]] - scores.starts[number]).cast(schema))
+            pieces.append(part.take(rows).cast(schema))
         table = pa.concat_tables(pieces)
-        return table if np.array_equal(places, ordered) else table.take(np.searchsorted(ordered, places))
+        return table if np.array_equal(places, ordered) else _reordered(table, np.searchsorted(ordered, places))
 
     def _check_part(self, number: int) -> None:
         if self._identities and self._identities[number] != _identity(self._clips[number]):
             raise DatasetError(f"{self.dataset} changed while its clips were being read; try again")
+
+    def is_replaced(self) -> bool:
+        """Whether a file that it reads clips from has been replaced or deleted."""
+        return bool(self._identities) and self._identities != list(map(_identity, self._clips))
 
     def is_readable(self) -> bool:
         """Whether its rows can still be read: they are in memory, or no file of them was replaced or deleted.
         After a correction they are never those of now."""
         if self.sample:  # every thumbnail asks, and listing thousands of files takes long
             is_corrected = self.edits.refresh().corrections_stamp != self.files.get(_CORRECTIONS, ())
-            return not is_corrected and self._identities == list(
-                map(_identity, self._clips if self._identities else ())
-            )
+            return not is_corrected and not self.is_replaced()
         now = current_files(self.dataset, self.edits)
         if now.get(_CORRECTIONS) != self.files.get(_CORRECTIONS):
             return False
@@ -208,6 +208,25 @@ def join_edits(con: duckdb.DuckDBPyConnection, edited: Sequence[pa.Table], place
     con.execute(f"CREATE VIEW clips AS {query}")
 
 
+def _by_piece(ascending: np.ndarray, starts: np.ndarray) -> Iterator[tuple[int, np.ndarray]]:
+    """The number of each piece that has some of these rows, and their places in it."""
+    edges = np.searchsorted(ascending, starts)
+    for number in np.flatnonzero(np.diff(edges)).tolist():
+        yield number, ascending[edges[number] : edges[number + 1]] - starts[number]
+
+
+def _reordered(table: pa.Table, order: np.ndarray) -> pa.Table:
+    """`table.take(order)`, which would join all chunks of a column and so fail above 2 GB of text."""
+    batches = table.to_batches()
+    starts = np.cumsum([0, *map(len, batches)])
+    blocks = []
+    for block in np.array_split(order, 1 + table.nbytes // _BYTES_AT_ONCE):
+        ascending = np.sort(block)
+        found = [batches[number].take(rows) for number, rows in _by_piece(ascending, starts)]
+        blocks.append(pa.Table.from_batches(found, table.schema).take(np.searchsorted(ascending, block)))
+    return pa.concat_tables(blocks)
+
+
 def _identity(path: str) -> tuple[int, ...]:
     try:
         found = os.stat(path)
@@ -220,7 +239,7 @@ def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Tabl
     """The clips and the sources: as files where nobody is going to change those, else as they are now."""
     check_is_dataset(dataset)
     parts, source_parts = dataset.part_files("clips"), dataset.part_files("sources")
-    if dataset.storage.is_local and all(_COMPACTED.fullmatch(name) for name in [*parts, *source_parts]):
+    if dataset.storage.is_local and all(map(is_compacted, [*parts, *source_parts])):
         clips = [dataset.storage.path(f"clips/{name}") for name in parts]
         if not any(map(_has_renamed_column, clips)):
             if isinstance(dataset, Sample):

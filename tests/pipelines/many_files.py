@@ -1,11 +1,23 @@
 """Small synthetic datasets in the layout of large ones: many files of `clips/`."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pyarrow.parquet as pq
 
+from pipelines.catalog import parts
 from pipelines.catalog.dataset import Dataset
+from pipelines.job.store import commit
 from tests.synthetic import make_dataset
+
+
+@contextmanager
+def table_sizes(rows_per_file: int = commit.ROWS_PER_FILE, small_files: int = parts.SMALL_FILES) -> Iterator[None]:
+    """In this block and process, files have so many rows, and a table with more than `small_files` is large."""
+    with patch.object(commit, "ROWS_PER_FILE", rows_per_file), patch.object(parts, "SMALL_FILES", small_files):
+        yield
 
 
 def in_files(root: Path, rows: int) -> Path:

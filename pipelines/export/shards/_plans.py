@@ -131,7 +131,8 @@ class _LargePlans:
         stamps, edits = dataset.storage.stamps("clips"), dataset.storage.stamps("edits")
         edited = catalog.edits.refresh().captions(), catalog.edits.transcripts()
         parts = clip_parts(dataset, catalog.edits)
-        files = {part.name: KeptFile(part, decided.get(part.name) or decided.get(None, []), edited) for part in parts}
+        of_any = decided.get(None, [])
+        files = {part.name: KeptFile(part, [*decided.get(part.name, []), *of_any], edited) for part in parts}
         limit, in_one_file = limit_of(self.record), None in decided and dataset.storage.stamps("decisions")
         common = _digest(parts[0].schema.to_string(), edits, limit, in_one_file)
         keys = {name: _digest(common, stamps.get(name), file.decided) for name, file in files.items()}

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from heapq import merge
 from itertools import groupby, pairwise, repeat
+from math import ceil
 from typing import NamedTuple
 
 import duckdb
@@ -21,10 +22,10 @@ from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.media import is_in_part
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
-from pipelines.catalog.dataset import NEXT, Dataset
-from pipelines.catalog.parts import SMALL_FILES, over_parts
+from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
+from pipelines.catalog.parts import is_large_table, over_parts
 from pipelines.job.spill import insert, number, of_sources
-from pipelines.job.store.files import is_compacted, names_after, read_columns, source_of
+from pipelines.job.store.files import names_after, read_columns, source_of
 from pipelines.job.store.small_sources import Piece, put_together
 from workers.tasks import each
 
@@ -124,9 +125,8 @@ class ClipFiles:
 
     def _is_small(self) -> bool:
         """A table that once was large may be out of order."""
-        if number(self._con, "SELECT sum(clips) FROM committed") > SMALL_FILES * self._rows_per_file:
-            return False
-        if len(self._stored) > SMALL_FILES:
+        needed = ceil(number(self._con, "SELECT sum(clips) FROM committed") / self._rows_per_file)
+        if is_large_table(max(needed, len(self._stored))):
             return False
         ids = (_about(name, self._dataset.storage.uri, self._schema).sources for name in self._stored)
         ends = [(some[0].as_py(), some[-1].as_py()) for some in ids if len(some)] if self._stored[1:] else []

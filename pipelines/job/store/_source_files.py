@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import ceil
 
 import numpy as np
 import pyarrow as pa
 
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
-from pipelines.catalog.dataset import NEXT, Dataset
-from pipelines.catalog.parts import SMALL_FILES
+from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
+from pipelines.catalog.parts import is_large_table
 from pipelines.job.spill import insert, number, spilling
-from pipelines.job.store.files import in_groups, is_compacted, names_after, numbered
+from pipelines.job.store.files import in_groups, names_after, numbered
 from workers.tasks import each
 
 _KEYS = ["source_uri", "source_id", "status", "clips"]
@@ -66,7 +67,8 @@ class SourceFiles:
         A small table is sorted anew. Of a large one, only the new rows and the files that lose a row are written.
         """
         root, files = self._dataset.storage.uri, range(len(self._names))
-        if sum(self._rows) - number(self.con, "SELECT count(*) FROM outdated") <= SMALL_FILES * rows_per_file:
+        current = sum(self._rows) - number(self.con, "SELECT count(*) FROM outdated")
+        if not is_large_table(ceil(current / rows_per_file)):
             table, names = _current(root, self._outdated(files)), names_after([])
             starts = range(0, max(1, len(table)), rows_per_file)
             return [_write(root, next(names), table.slice(start, rows_per_file)) for start in starts]

@@ -10,12 +10,9 @@ import pyarrow.parquet as pq
 from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
+from pipelines.catalog.dataset import is_compacted as is_compacted
 
 _ROWS = 8192  # read at once
-
-
-def is_compacted(name: str) -> bool:
-    return len(name) == len("part-00000.parquet") and name[5:10].isdigit()
 
 
 def names_after(names: Sequence[str]) -> Iterator[str]:

@@ -10,6 +10,7 @@ from operator import itemgetter
 from pathlib import Path
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
@@ -25,6 +26,7 @@ from pipelines.catalog.sets import write_set
 from pipelines.commands.main import main
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.view import read_view, write_rules
+from tests.pipelines.many_files import in_files
 from tests.synthetic import exchange_scores, make_dataset
 
 TALL = {"height": {"min": 720}}
@@ -312,3 +314,35 @@ def test_processes_and_threads_that_save_at_once_lose_no_choice(root, on_store, 
     assert manual(place) == dict.fromkeys(ids(clips), "drop")
     assert clips.dataset.storage.list("decisions") == ["default.parquet", "default.yaml"]
     assert clips.dataset.storage.list("") == ["job.yaml"]
+
+
+def test_a_loop_may_correct_its_clips_but_not_outlast_their_files(root, monkeypatch):
+    monkeypatch.setattr("pipelines.catalog.clips._CLIPS_AT_ONCE", 1)
+    clips = clipmill.open(root)
+    for clip in clips[:3]:
+        clips.crop_clip(clip.clip_id, (0, 0, 0.5, 1))
+    assert clips.to_arrow(["manual_right"])["manual_right"].to_pylist() == [0.5] * 3 + [None] * 9
+    loop = iter(clips)
+    next(loop)
+    exchange_scores(root)
+    with pytest.raises(RuntimeError, match="changed during iteration"):
+        next(loop)
+
+
+def test_a_sorted_selection_is_put_together_in_pieces(root, monkeypatch):
+    monkeypatch.setattr("pipelines.catalog.snapshot._BYTES_AT_ONCE", 100)
+    captions = clipmill.open(root).sort("caption_short").to_arrow(["caption_short"])["caption_short"]
+    assert captions.to_pylist() == sorted(clip.caption_short for clip in clipmill.open(root))
+    assert captions.num_chunks > 2
+
+
+@pytest.mark.long
+def test_a_sorted_selection_has_more_than_2_gb_of_text(tmp_path):
+    root = in_files(make_dataset(tmp_path, clips=24, media=False), 4)
+    for path in (root / "clips").iterdir():
+        table = pq.read_table(path)
+        texts = pc.binary_repeat(table["clip_id"], 3_000_000)
+        pq.write_table(table.drop_columns("caption_short").append_column("caption_short", texts), path)
+    found = clipmill.open(root).sort("duration_s").to_arrow(["clip_id", "caption_short"])
+    assert found["caption_short"].nbytes > 2**31
+    assert pc.binary_slice(found["caption_short"].cast(pa.binary()), 0, 32).cast(pa.string()) == found["clip_id"]

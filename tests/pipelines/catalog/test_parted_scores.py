@@ -1,5 +1,6 @@
 """A dataset that is decided part by part gives what it gives in one piece."""
 
+import os
 import re
 import shutil
 from collections.abc import Callable, Iterator
@@ -23,9 +24,10 @@ from curation.decisions.decide import resolve
 from curation.decisions.rules import RulesError, parse_rules
 from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import per_source, statistics
-from pipelines.catalog import _decision_parts, parts
+from pipelines.catalog import _decision_parts, _part_cache, parts
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.clips import open_clips
+from pipelines.catalog.correcting import finish_correction
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, decision_parts, open_decision, read_decision, read_rows
 from pipelines.catalog.diff import diff
@@ -268,6 +270,30 @@ def test_files_that_change_during_a_decision_are_refused(large: Path) -> None:
     exchange_scores(large)
     with pytest.raises(DatasetError, match="changed while its clips were being read"):
         resolve(scores, parse_rules(FIXED))
+
+
+def test_a_correction_during_a_compaction_reaches_the_decision_later(tmp_path: Path) -> None:
+    ids = awkward_dataset(tmp_path, 3, media=True)
+
+    def compact_meanwhile(step: str, done: int, _: int) -> None:
+        if (step, done) == ("checking default", 1):
+            os.utime(tmp_path / "clips/part-00000.parquet")
+
+    with in_parts():
+        before = open_clips(tmp_path).decide({})
+        with parts.showing(compact_meanwhile), pytest.raises(DatasetError, match="changed while"):
+            open_clips(tmp_path).split_clip(ids[0], 0.25)
+        finish_correction(open_catalog(tmp_path))
+    assert read_decision(Dataset(tmp_path), "default")["clips"]["kept"] == before["clips"]["kept"] + 1
+
+
+def test_the_cache_drops_the_entries_of_other_code(large: Path) -> None:
+    with patch.object(_part_cache, "_code", lambda: "an earlier release"):
+        open_clips(large).decide(FIXED)
+    earlier = set((large / "cache/decisions").iterdir())
+    open_clips(large).decide(FIXED)
+    assert earlier
+    assert earlier.isdisjoint((large / "cache/decisions").iterdir())
 
 
 def test_a_manifest_cannot_name_other_files(large: Path) -> None:

@@ -16,7 +16,7 @@ from pipelines.export.shards import _plans
 from pipelines.export.shards.write import Exported, export
 from tests.pipelines.export.test_export import samples
 from tests.pipelines.many_files import in_files
-from tests.synthetic import make_dataset
+from tests.synthetic import exchange_scores, make_dataset
 
 RULES = {"motion.coarse": {"min": 0.1}}
 
@@ -26,7 +26,12 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Ten files, which give three groups."""
     monkeypatch.setattr(_plans, "GROUP_CLIPS", 10)
     monkeypatch.setattr(shard_summary, "FROM_SHARDS", 4)
-    return in_files(make_dataset(tmp_path / "large", sources=7), 4)
+    return in_files(make_dataset(tmp_path / "large", sources=7, change=as_encoded), 4)
+
+
+def as_encoded(_: int, row: dict[str, Any]) -> None:
+    """As the tiny clips are, so that they can be cropped."""
+    row |= {"frames": 6, "rate_fps": 12.0, "duration_s": 0.5}
 
 
 def members(folder: Path) -> dict[str, bytes]:
@@ -120,6 +125,16 @@ def test_clips_that_cannot_be_read_are_left_out_of_the_card_and_tried_again(root
     assert f"| train | {index['clips']} |" in card(root)
     tar.write_bytes(whole)
     exported(root)
+
+
+def test_a_clip_that_is_corrected_in_an_outdated_decision_is_exported(root: Path) -> None:
+    decide(str(root), {"motion.coarse": {"drop_lowest": "25%"}}, "default")
+    before = {clip.clip_id for clip in clipmill.open(root, "default")}
+    exchange_scores(root)
+    best = next(clip for clip in clipmill.open(root).sort("motion.coarse", descending=True) if clip.clip_id in before)
+    clipmill.open(root).crop_clip(best.clip_id, (0, 0, 0.5, 1))
+    exported(root)
+    assert {each["__key__"] for each in samples(root)} == before
 
 
 def test_a_decision_whose_clips_are_gone_is_refused(root: Path) -> None:
