@@ -42,8 +42,8 @@ def main() -> None:
 
 
 def release() -> str:
-    """The last commit that changed the program."""
-    command = ["git", "log", "-1", "--format=%h", "--", *PACKAGES]
+    """The commit of this checkout."""
+    command = ["git", "rev-parse", "--short=7", "HEAD"]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
 

@@ -16,7 +16,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tarfile
 import time
 from pathlib import Path
 
@@ -32,7 +31,7 @@ from safetensors.torch import save_file
 from tests.model.training.training_shards import encode, moving_square
 from tests.pipelines.service.service_rig import Rig
 from tests.released.list_names import release
-from tests.released.stored import SAMPLE, alone
+from tests.released.stored import SAMPLE, alone, pack
 
 FILMS = {"one-shot.mp4": (1,), "three-shots.mp4": (2, 3, 4), "two-shots.mp4": (5, 6)}
 CLIPS = {"min": "1 s", "max": "4 s"}
@@ -177,20 +176,6 @@ def serve_jobs(place: Path) -> None:
     os.environ["CLIPMILL_TOKENS"] = str(folder / "tokens.json")
     command = [Path(sys.executable).with_name("clipmill"), "token", "make", "ann", "--role", "submit"]
     (folder / "token.txt").write_text(subprocess.run(command, check=True, capture_output=True, text=True).stdout)
-
-
-def pack(place: Path, archive: Path) -> None:
-    """All of it without owners and times, so that it tells nothing of the machine."""
-
-    def plain(member: tarfile.TarInfo) -> tarfile.TarInfo:
-        member.uid = member.gid = member.mtime = 0
-        member.uname = member.gname = ""
-        return member
-
-    with tarfile.open(archive, "w:xz", preset=9) as tar:
-        for path in sorted(place.iterdir()):
-            tar.add(path, path.name, filter=plain)
-    print(f"{archive}: {archive.stat().st_size / 1e6:.1f} MB")
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 import fcntl
 import shutil
+import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -35,3 +36,17 @@ def unpacked(archive: Path) -> Iterator[Path]:
     with alone() as folder:
         shutil.unpack_archive(archive, folder)
         yield folder
+
+
+def pack(place: Path, archive: Path) -> None:
+    """All of it without owners and times, so that it tells nothing of the machine."""
+
+    def plain(member: tarfile.TarInfo) -> tarfile.TarInfo:
+        member.uid = member.gid = member.mtime = 0
+        member.uname = member.gname = ""
+        return member
+
+    with tarfile.open(archive, "w:xz", preset=9) as tar:
+        for path in sorted(place.iterdir()):
+            tar.add(path, path.name, filter=plain)
+    print(f"{archive}: {archive.stat().st_size / 1e6:.1f} MB")

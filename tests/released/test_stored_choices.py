@@ -1,0 +1,82 @@
+"""What a person decided about footage in a release's datasets gives the answers that the release gave.
+
+`tests.released.make_choices` says what was decided.
+"""
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.pipelines.job.in_process import in_process
+from tests.released import answers
+from tests.released.answers import approximately, run
+from tests.released.make_choices import DATASETS, EXPORTED, LATER, trainer_export
+from tests.released.stored import unpacked
+
+ARCHIVES = sorted(Path(__file__).parent.glob("choices/*.tar.xz"))
+
+
+@pytest.fixture(params=ARCHIVES, ids=lambda path: path.name.partition(".")[0])
+def place(request: pytest.FixtureRequest) -> Iterator[Path]:
+    with unpacked(request.param) as folder, in_process():
+        yield folder
+
+
+@pytest.fixture
+def said(place: Path) -> dict[str, Any]:
+    """The release's answers."""
+    return approximately(json.loads((place / "answers.json").read_text()))
+
+
+@pytest.mark.parametrize("name", DATASETS)
+def test_a_dataset_has_the_same_clips_decisions_and_sets(place: Path, said: dict[str, Any], name: str) -> None:
+    assert answers.of_dataset(place / name) == said["datasets"][name]
+
+
+@pytest.mark.parametrize("name", ["spans", "large"])
+def test_its_job_run_again_changes_nothing_and_adds_no_removed_video(
+    place: Path, said: dict[str, Any], name: str
+) -> None:
+    run("curate", place / f"{name}.yaml")
+    assert answers.of_dataset(place / name) == said["datasets"][name]
+    assert answers.of_shards(place / name / "shards/default") == said["shards"][name]
+
+
+@pytest.mark.parametrize("name", [*EXPORTED, "large"])
+def test_its_shards_are_valid_and_a_new_export_has_the_same_samples(
+    place: Path, said: dict[str, Any], name: str
+) -> None:
+    shards = place / name / "shards/default"
+    run("export", place / name, "--verify")
+    shutil.rmtree(shards)
+    run("export", place / name)
+    assert answers.of_shards(shards) == said["shards"][name]
+
+
+@pytest.mark.parametrize("name", EXPORTED)
+def test_its_trainer_folder_stays_the_same_and_loses_a_video_that_is_removed(
+    place: Path, said: dict[str, Any], name: str
+) -> None:
+    folder, before = place / f"{name}-set", said["trainer_folders"][name]
+    run(*trainer_export(name))
+    assert answers.of_trainer_folder(folder) == before
+    clips = said["datasets"][name]["clips"]
+    removed = [clip_id for clip_id, clip in clips.items() if clip["source_uri"].endswith("/0.mp4")]
+    staying = {path: video for path, video in before.items() if not any(each[:8] in path for each in removed)}
+    assert len(staying) < len(before)
+    run("remove", place / name, "0.mp4", "--yes")
+    run(*trainer_export(name))
+    assert answers.of_trainer_folder(folder) == staying
+
+
+@pytest.mark.parametrize("name", LATER)
+def test_an_undo_a_rerun_and_another_merge_do_what_they_did_in_the_release(
+    place: Path, said: dict[str, Any], name: str
+) -> None:
+    for command in LATER[name]:
+        run(*command)
+    assert answers.of_dataset(place / name) == said["later"][name]
