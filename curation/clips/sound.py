@@ -19,6 +19,8 @@ from av.audio.frame import AudioFrame
 from av.audio.resampler import AudioResampler
 from av.audio.stream import AudioStream
 
+from curation.video.mixing import to_mono, to_stereo, within_full_scale
+
 # Copied: every packet decodes without the ones before it (but for the overlap of one transform window). Not MP3, whose
 # packets borrow bits from earlier ones; a copied clip of it begins with a decoding error.
 COPIED_CODECS = ("aac", "ac3", "eac3", "opus", "flac", "alac")
@@ -174,6 +176,8 @@ class SoundReader:
         samples = samples[:, begin : begin + int((end_s - start_s) * rate)]
         if samples.shape[1] == 0:
             return None
+        if any(frame.layout.nb_channels > 2 for frame in heard):
+            samples = within_full_scale(samples)
         if fill:
             samples = np.pad(samples, ((0, 0), (0, int((end_s - start_s) * rate) - samples.shape[1])))
         frames = []
@@ -188,27 +192,31 @@ def _resampled(frames: Sequence[AudioFrame], times: Sequence[Fraction | None], r
     """The frames' samples, (channels, N), in one format. Each is at its time: lost ones become silence."""
     channels = 1 if layout == "mono" else 2
     pieces: list[np.ndarray] = [np.empty((channels, 0), np.float32)]
-    resampler: AudioResampler | None = None
-    form: tuple[str, str, int] | None = None
+    resampler = AudioResampler()
+    form: tuple[str, av.AudioLayout, int] | None = None
     # A lost packet shifts the rest by a whole frame. Where frames vary in length (Vorbis), timestamps do that anyway.
     longest_s = max(frame.samples / frame.sample_rate for frame in frames)
     limit_s = max(_DRIFT_S, longest_s * (2 if len({frame.samples for frame in frames[1:-1]}) > 1 else 0.7))
     due_s = first_s = times[0] or Fraction(0)
     for frame, at in zip(frames, times, strict=True):
         drifted = at is not None and abs(at - due_s) > limit_s
-        if drifted or form != (frame.format.name, frame.layout.name, frame.sample_rate):
-            form = (frame.format.name, frame.layout.name, frame.sample_rate)
-            if resampler is not None:
-                pieces += [each.to_ndarray() for each in resampler.resample(None)]
-            resampler = AudioResampler(format="fltp", layout=layout, rate=rate)
+        if drifted or form != (frame.format.name, frame.layout, frame.sample_rate):
+            form = (frame.format.name, frame.layout, frame.sample_rate)
+            pieces += _mixed(resampler, None, channels)
+            resampler = AudioResampler(format="fltp", rate=rate)
             due_s = due_s if at is None else at
             length = max(0, round((due_s - first_s) * rate))
             before = np.concatenate(pieces, axis=1)[:, :length]
             pieces = [before, np.zeros((channels, length - before.shape[1]), np.float32)]
         due_s += Fraction(frame.samples, frame.sample_rate)
         frame.pts = None
-        assert resampler is not None
-        pieces += [each.to_ndarray() for each in resampler.resample(frame)]
-    if resampler is not None:
-        pieces += [each.to_ndarray() for each in resampler.resample(None)]
-    return np.concatenate(pieces, axis=1)
+        pieces += _mixed(resampler, frame, channels)
+    return np.concatenate(pieces + _mixed(resampler, None, channels), axis=1)
+
+
+def _mixed(resampler: AudioResampler, frame: AudioFrame | None, channels: int) -> list[np.ndarray]:
+    """What the resampler gives for a frame, or for the end, in one or two channels."""
+    made = resampler.resample(frame)
+    if channels == 1:
+        return [to_mono(np.asarray(each.to_ndarray(), np.float32), each.layout, each.sample_rate) for each in made]
+    return [to_stereo(np.asarray(each.to_ndarray(), np.float32), each.layout) for each in made]

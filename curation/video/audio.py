@@ -12,9 +12,9 @@ from av.stream import Discard
 from numpy.typing import NDArray
 
 from curation.errors import NO_AUDIO, CannotDecode
+from curation.video.mixing import to_mono
 from curation.video.probe import VideoInfo, first_audio_stream, open_video, packets_of
 
-_MOST_PLANES = 7  # PyAV 18 crashes on the planes of a frame with more, so 7.1 is read interleaved
 _BLOCK_S = 30.0
 _DRIFT_S = 0.1  # further from its timestamps, audio has a gap; those of Vorbis are off by up to 50 ms anyway
 _MOST_DAMAGED = 0.05  # of a clip's packets: each is a gap, which would count as silence
@@ -50,7 +50,7 @@ def clip_audio(data: bytes | memoryview, rate: int | None = None, mono: bool = F
                 video.discard = Discard.all
             packets = [each for each in container.demux(container.streams.audio[0]) if each.size]
             damaged: list[av.Packet] = []
-            blocks = list(_blocks(_decoded(packets, damaged), rate, "mono" if mono else None))
+            blocks = list(_blocks(_decoded(packets, damaged), rate, mono))
     except av.error.FFmpegError as error:
         raise CannotDecode("damaged_audio", f"the clip's audio cannot be decoded: {error.strerror}") from error
     if not blocks or len(damaged) > _MOST_DAMAGED * len(packets) or not all(_is_finite(each) for each in blocks):
@@ -71,7 +71,7 @@ def source_audio(info: VideoInfo, rate: int) -> Iterator[Samples]:
         packets = packets_of(container, video, audio)  # the video's say where the clock restarts
         own = (each for each in packets if each.size and each.stream_index == audio.index)
         try:
-            yield from _blocks(_decoded(own, []), rate, "mono")
+            yield from _blocks(_decoded(own, []), rate, mono=True)
         except av.error.FFmpegError:
             return
 
@@ -84,16 +84,19 @@ def _decoded(packets: Iterable[av.Packet], damaged: list[av.Packet]) -> Iterator
             damaged.append(packet)
 
 
-def _blocks(frames: Iterable[AudioFrame], rate: int | None, layout: str | None) -> Iterator[Samples]:
-    """Without a rate or layout, the first frame's."""
+def _blocks(frames: Iterable[AudioFrame], rate: int | None, mono: bool) -> Iterator[Samples]:
+    """Without a rate, the first frame's; and unless they are mono, its layout."""
+    layout = None
     for start_s, run in _runs(frames):
-        rate, layout = rate or run.sample_rate, layout or run.layout.name
-        channels = av.AudioLayout(layout).nb_channels
-        form = "fltp" if channels <= _MOST_PLANES else "flt"
-        resampler = AudioResampler(form, layout, rate, options={"rematrix_maxval": "1"})  # a downmix must not clip
+        rate = rate or run.sample_rate
+        layout = run.layout if mono else layout or run.layout
+        resampler = AudioResampler("fltp", layout, rate, options={"rematrix_maxval": "1"})  # a downmix must not clip
         if parts := [each.to_ndarray() for frame in (run, None) for each in resampler.resample(frame)]:
             values = np.concatenate(parts, axis=1, dtype=np.float32)
-            yield Samples(values if form == "fltp" else values.reshape(-1, channels).T, rate, layout, start_s)
+            if mono:
+                yield Samples(to_mono(values, layout, rate), rate, "mono", start_s)
+            else:
+                yield Samples(values, rate, layout.name, start_s)
 
 
 def _runs(frames: Iterable[AudioFrame]) -> Iterator[tuple[float, AudioFrame]]:
@@ -101,7 +104,7 @@ def _runs(frames: Iterable[AudioFrame]) -> Iterator[tuple[float, AudioFrame]]:
     fifo, form, start_s, due_s = av.AudioFifo(), None, 0.0, 0.0
     for frame in frames:
         at_s = due_s if frame.time is None else frame.time
-        own = frame.format.name, frame.layout.nb_channels, frame.sample_rate
+        own = frame.format.name, frame.layout, frame.sample_rate
         has_gap = form is None or abs(at_s - due_s) > _DRIFT_S
         if has_gap or own != form or due_s - start_s > _BLOCK_S:
             if run := fifo.read():

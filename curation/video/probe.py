@@ -163,7 +163,7 @@ def _indexed(path: str | Path, times: np.ndarray | None) -> tuple[VideoInfo, Ord
         aspect, stated = stream.sample_aspect_ratio or context.sample_aspect_ratio or Fraction(1), Color.of(context)
         check_supported(str(path), max(context.width, round(context.width * aspect)), context.height, stated)
         is_h264 = context.codec.canonical_name == "h264"
-        scan = _PacketScan(str(path), context, keep=container.size <= _KEPT_BYTES)
+        scan = _PacketScan(str(path), context, keep=(container.size or 0) <= _KEPT_BYTES)
         pts, sizes, keys, durations, is_b = scan.read(container, stream, times)
         entries, untimed, damaged, references = scan.entries, scan.untimed, scan.damaged, scan.references
         if any(packet.has_sidedata("encryption_info") for packet in entries):
