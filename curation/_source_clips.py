@@ -24,6 +24,7 @@ from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range
 from curation.dataset.entries import Entry
+from curation.dataset.schema import CONTENT_ID
 from curation.dataset.segment import FinishedClip, Segment
 from curation.dataset.steps import Steps
 from curation.decisions.gates import apply_gates
@@ -106,6 +107,7 @@ class _ClipMaker:
                 if failure := damage_in(here, frames, cut.span) or unfit:
                     made.failures.append(failure)
                     continue
+                clip.row[CONTENT_ID] = source.known[CONTENT_ID]
                 made.add(clip.row)
                 held.append(clip)
                 if sum(each.nbytes for each in held) >= chosen.segment_bytes or len(held) >= chosen.segment_clips:

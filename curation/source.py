@@ -31,6 +31,7 @@ from curation.cuts.margins import with_margins
 from curation.cuts.paper.detector import cuts_per_pass
 from curation.cuts.ranges import Frames, split, tapered
 from curation.dataset.entries import Entry
+from curation.dataset.schema import CONTENT_ID
 from curation.dataset.segment import Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.timings import add_timings
@@ -156,6 +157,7 @@ class SourceStage:
         known = source.known
         with source.clock("probe_s"):
             known |= _identify(source.path)
+            known[CONTENT_ID] = known.get("source_id")
             info = probe(source.path)
             known |= _properties(info)
             note, spans = remark(info), Spans(info, source.entries)

@@ -20,6 +20,7 @@ from curation.scoring.dependencies import columns_of
 from curation.video.scan import Scan as Scan
 
 VERSION = 1
+CONTENT_ID = "source_content_id"  # lists often have a column `video_id` or `content_id` of their own
 
 
 Score = Column
@@ -84,7 +85,8 @@ def _table(fields: list[pa.Field]) -> pa.Schema:
 CLIPS: pa.Schema = _table(
     [
         _field("clip_id", pa.string(), "hash of source_id, start_pts, end_pts and clipping mode"),
-        _field("source_id", pa.string(), "hash of the source's content"),
+        _field("source_id", pa.string(), "hash of the source's content, and of its time spans if a list gives any"),
+        _field(CONTENT_ID, pa.string(), "hash of the content alone: the same for all time spans of a video"),
         _field("source_uri", pa.string(), "where the source was read from"),
         _field("start_pts", pa.int64(), "first frame's pts in the source", "time_base"),
         _field("end_pts", pa.int64(), "pts at which the last frame's display ends, exclusive", "time_base"),
@@ -126,6 +128,7 @@ SOURCES: pa.Schema = _table(
             pa.string(),
             "hash of the content, and of its time spans if a list gives any; null when it could not be read",
         ),
+        _field(CONTENT_ID, pa.string(), "hash of the content alone: the same for all time spans of a video"),
         _field("source_uri", pa.string(), "where it was read from"),
         _field("status", pa.string(), "ok, failed or duplicate"),
         _field("reason", pa.string(), "why it failed, or a note on it"),

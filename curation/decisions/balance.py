@@ -21,7 +21,7 @@ from curation.decisions.by_part import ClipSet, Scores, clip_numbers, most_first
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance
 from curation.decisions.score_table import ScoreTable, low_column
-from curation.decisions.videos import runs_of
+from curation.decisions.videos import run_videos, runs_of
 from curation.scorers.duplicates import clusters as _clusters
 from curation.scorers.duplicates.groups import clip_vectors
 
@@ -199,8 +199,8 @@ def _drawn(
 
 def _with_source(part: ScoreTable, passing: ClipSet, *others: Any) -> pa.Table:
     ids, edges = runs_of(part)
-    sources = ids.take(np.repeat(np.arange(len(ids)), np.diff(edges))[passing.where])
-    return pa.table(_drawn(part, passing, *others) | {"source_id": sources})
+    videos = run_videos(part).take(np.repeat(np.arange(len(ids)), np.diff(edges))[passing.where])
+    return pa.table(_drawn(part, passing, *others) | {"video": videos})
 
 
 def _with_cluster(part: ScoreTable, fitted: Fitted | None, passing: ClipSet, *others: Any) -> pa.Table:
@@ -208,7 +208,7 @@ def _with_cluster(part: ScoreTable, fitted: Fitted | None, passing: ClipSet, *ot
 
 
 def _over_limit(scores: Scores, most: int) -> Iterator[np.ndarray]:
-    rank = f"row_number() OVER (PARTITION BY hash(source_id) ORDER BY {_BEST_FIRST})"
+    rank = f"row_number() OVER (PARTITION BY hash(video) ORDER BY {_BEST_FIRST})"
     for batch in scores.con.sql(f"SELECT place FROM drawn QUALIFY {rank} > {most}").to_arrow_reader():
         yield batch["place"].to_numpy()
 

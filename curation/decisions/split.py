@@ -1,6 +1,6 @@
 """Train and validation by source video.
 
-A video's side follows from its id and the fraction alone, so no clip ever changes sides when videos come or go, and a
+A video's side follows from its content and the fraction alone, so no clip changes sides when videos come or go, and a
 larger fraction only adds videos to validation. Joining the videos that share a near-duplicate would move them, and one
 intro would join a whole channel. So near-duplicates are kept on the training side, and dropped from validation.
 """
@@ -84,8 +84,8 @@ def _is_duplicate(part: ScoreTable) -> np.ndarray:
 def _with_mostly_copied(scores: Scores, leaks: ClipSet) -> ClipSet:
     if not leaks:
         return leaks
-    copied = f"SELECT hash(source_id) FROM runs GROUP BY 1 HAVING sum(chosen) >= {_COPY} * sum(clips)"
-    sql = f"SELECT unnest(range(start, start + clips)) AS place FROM runs WHERE hash(source_id) IN ({copied})"
+    copied = f"SELECT hash(video) FROM runs GROUP BY 1 HAVING sum(chosen) >= {_COPY} * sum(clips)"
+    sql = f"SELECT unnest(range(start, start + clips)) AS place FROM runs WHERE hash(video) IN ({copied})"
     with counted_runs(scores, leaks):
         batches = scores.con.sql(sql).to_arrow_reader()
         return leaks | ClipSet.at(scores.clips, (batch["place"].to_numpy() for batch in batches))
@@ -93,7 +93,7 @@ def _with_mostly_copied(scores: Scores, leaks: ClipSet) -> ClipSet:
 
 def counts(scores: Scores, fraction: Fraction, keeps: ClipSet) -> dict[str, dict[str, float]]:
     """Clips, seconds and sources that a decision keeps on each side."""
-    sums = "coalesce(sum(chosen), 0), coalesce(sum(chosen_us), 0), count(DISTINCT hash(source_id))"
+    sums = "coalesce(sum(chosen), 0), coalesce(sum(chosen_us), 0), count(DISTINCT hash(video))"
     sql = f"SELECT {sums} FROM runs WHERE chosen > 0 AND (draw < ?) = ?"
     with counted_runs(scores, keeps, draws=True):
         rows = [scores.con.execute(sql, [float(fraction), name == VALIDATION]).fetchall()[0] for name in SPLITS]

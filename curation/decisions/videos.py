@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.decisions.by_part import ClipSet, Scores
 from curation.decisions.score_table import ScoreTable
 
@@ -20,8 +21,8 @@ PER_VIDEO = (
 
 @contextmanager
 def counted_runs(scores: Scores, chosen: ClipSet, *, draws: bool = False) -> Iterator[None]:
-    """The relation `runs`, with a row for each run of clips of one video: `source_id`, `start` (a place), `clips`,
-    `us`, the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`."""
+    """The relation `runs`, with a row for each run of clips of one source: `source_id`, `video`, `start` (a place),
+    `clips`, `us`, the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`."""
     with scores.gathered("runs", _counted, chosen, draws, step="counting videos"):
         yield
 
@@ -33,7 +34,8 @@ def _counted(part: ScoreTable, chosen: ClipSet, draws: bool) -> pa.Table:
         return np.add.reduceat(values, edges[:-1]).astype(np.int64)
 
     us = part.shared(_durations)["us"].to_numpy()
-    columns = {"source_id": ids, "start": part.start + edges[:-1], "clips": np.diff(edges), "us": sums(us)}
+    columns = {"source_id": ids, "video": run_videos(part), "start": part.start + edges[:-1]}
+    columns |= {"clips": np.diff(edges), "us": sums(us)}
     columns |= {"chosen": sums(chosen.where), "chosen_us": sums(us * chosen.where)}
     return pa.table(columns | ({"draw": run_draws(part)} if draws else {}))
 
@@ -50,8 +52,15 @@ def runs_of(part: ScoreTable) -> tuple[pa.Array, np.ndarray]:
 
 
 def _runs(part: ScoreTable) -> pa.Table:
-    runs = pc.run_end_encode(part.stored(["source_id"])["source_id"].combine_chunks())
-    return pa.table({"source_id": runs.values, "end": runs.run_ends})
+    clips = part.stored(VIDEO_COLUMNS)
+    runs = pc.run_end_encode(clips["source_id"].combine_chunks())
+    videos = video_ids(clips).take(pc.subtract(runs.run_ends, 1))
+    return pa.table({"source_id": runs.values, "video": videos, "end": runs.run_ends})
+
+
+def run_videos(part: ScoreTable) -> pa.Array:
+    """Return the video of each run. Sources that are different time spans of one file have the same."""
+    return part.once("videos", lambda: part.shared(_runs)["video"].combine_chunks())
 
 
 def _durations(part: ScoreTable) -> pa.Table:
@@ -61,7 +70,7 @@ def _durations(part: ScoreTable) -> pa.Table:
 
 def run_draws(part: ScoreTable) -> np.ndarray:
     """`draws_of` each run."""
-    return np.asarray(part.once("draws", lambda: draws_of(runs_of(part)[0])))
+    return np.asarray(part.once("draws", lambda: draws_of(run_videos(part))))
 
 
 def draws_of(source_ids: pa.Array | pa.ChunkedArray) -> np.ndarray:

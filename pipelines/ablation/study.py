@@ -19,6 +19,7 @@ from typing import Any
 
 import pyarrow.compute as pc
 
+from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.decisions.rules import write_share
 from pipelines.ablation.draws import Draw, DrawError, draw
 from pipelines.ablation.subsets import SHARES, ablate
@@ -130,8 +131,8 @@ def prepare(asked: Asked, folder: Path, start: Start, say: Callable[[str], None]
     say("timing a few steps")
     survey = _survey(asked.train, list(places.values()), folder, start)
     usable = frozenset(survey["usable"])
-    table = corrected_clips(dataset, [])
-    film = dict(zip(table["clip_id"].to_pylist(), table["source_id"].to_pylist(), strict=True))
+    table = corrected_clips(dataset, VIDEO_COLUMNS)
+    film = dict(zip(table["clip_id"].to_pylist(), video_ids(table).to_pylist(), strict=True))
     laid_out = []
     for each in comparisons:
         subsets = {name: _kept(dataset, decision) & usable for name, decision in each.subsets.items()}

@@ -28,6 +28,7 @@ import yaml
 
 from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND
+from curation.dataset.video_identity import VIDEO_COLUMNS
 from curation.decisions import decide as decisions
 from curation.decisions import presets
 from curation.decisions.by_part import Scores
@@ -252,7 +253,7 @@ def decided_rows(scores: ScoreTable, bounds: Sequence[Bound]) -> tuple[pa.Schema
     """The schema and the rows of a decision's file."""
     if (fraction := fraction_of(bounds)) is None:
         return decisions.TABLE, decisions.decided(scores, bounds)
-    return decisions.TABLE.append(COLUMN), with_split(decisions.decided(scores, bounds, extra=["source_id"]), fraction)
+    return decisions.TABLE.append(COLUMN), with_split(decisions.decided(scores, bounds, extra=VIDEO_COLUMNS), fraction)
 
 
 def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Iterable[pa.RecordBatch]) -> None:

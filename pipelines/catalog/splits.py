@@ -6,6 +6,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.decisions.sampling_rules import SPLIT
 from curation.decisions.split import COLUMN, SPLITS, sides
 
@@ -16,6 +17,7 @@ def splits_of(decision: dict[str, Any]) -> tuple[str, ...]:
 
 
 def with_split(batches: Iterable[pa.RecordBatch], fraction: Fraction) -> Iterator[pa.RecordBatch]:
-    """Rows of a decision with the column `split` in place of `source_id`."""
+    """Rows of a decision with the column `split` in place of those that name the video."""
     for batch in batches:
-        yield batch.drop_columns("source_id").append_column(COLUMN, sides(batch["source_id"], fraction))
+        others = [name for name in batch.schema.names if name not in VIDEO_COLUMNS]
+        yield batch.select(others).append_column(COLUMN, sides(video_ids(batch), fraction))
