@@ -7,6 +7,7 @@
     tally.py     what a dataset holds so far, in numbers
     tokens.py    who may do what
     auth.py      which requests are let in
+    ownership.py who may change which job
     routes.py    the HTTP interface
     pages.py     the jobs page and the log-in page
     app.py       all of it as one application

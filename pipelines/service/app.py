@@ -18,6 +18,7 @@ from starlette.types import Receive, Scope, Send
 from pipelines.job.spec import Spec
 from pipelines.service.auth import Failures, Gate, refusal
 from pipelines.service.jobs import JobError, Jobs
+from pipelines.service.ownership import Ownership
 from pipelines.service.pages import pages
 from pipelines.service.routes import Fault, api
 from pipelines.service.tokens import TokenError, TokenStore
@@ -75,6 +76,7 @@ def create_app(
 
         datasets = Registry(lambda: {job.record.id: jobs.storage(job.record.id).root for job in jobs.list()})
         attach(app, datasets, home="Jobs")
+    app.add_middleware(Ownership, jobs=jobs)
     app.add_middleware(Gate, tokens=tokens, failures=failures, require_token=require_token)
     if not require_token:
         app.add_middleware(TrustedHostMiddleware, allowed_hosts=_LOCAL_NAMES)

@@ -22,7 +22,7 @@ from pipelines.service.tokens import Principal, TokenStore
 COOKIE = "clipmill_session"
 LOCAL = Principal("local", "admin")
 _PUBLIC = ("/api/health", "/login")
-_SAFE = ("GET", "HEAD", "OPTIONS")
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 _FAILURES, _WINDOW_S = 10, 60.0
 _HEADERS = {
     "X-Content-Type-Options": "nosniff",
@@ -114,7 +114,7 @@ class Gate:
                 answer.delete_cookie(COOKIE)
             return answer
         scope["principal"] = principal
-        scope["may_change"] = principal is not None and principal.may("submit")  # what the dashboard asks
+        scope["may_change"] = principal is not None and principal.may("submit")  # `Ownership` narrows it
         return None
 
     def refused(self, scope: Scope, message: str) -> Response:
@@ -127,7 +127,7 @@ class Gate:
 
     def _from_here(self, scope: Scope, headers: Headers) -> bool:
         """Whether a request that needs care comes from the service's own pages, or from no browser at all."""
-        if scope["type"] == "http" and scope["method"] in _SAFE:
+        if scope["type"] == "http" and scope["method"] in SAFE_METHODS:
             return True
         if (origin := headers.get("origin")) is not None:
             return urlsplit(origin).netloc == headers.get("host")

@@ -98,6 +98,13 @@ class Jobs:
                 raise JobError(404, f"no job is called {job!r}")
             return self._job(record)
 
+    def owner(self, job: str) -> str:
+        """Who submitted a job. It waits for no lock, so the event loop may ask. Raises JobError(404)."""
+        record = self._store.records.get(job)
+        if record is None:
+            raise JobError(404, f"no job is called {job!r}")
+        return record.owner
+
     def spec(self, job: str) -> Spec:
         """The resolved spec of a job. Raises JobError."""
         self.get(job)

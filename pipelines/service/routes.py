@@ -14,9 +14,10 @@ from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order
 from pipelines.job.spec import Spec
 from pipelines.job.spec.changes import Scoring, job_models
-from pipelines.service.auth import principal_of
+from pipelines.service.auth import SAFE_METHODS, principal_of
 from pipelines.service.exports import Export, Exports
 from pipelines.service.jobs import Job, JobError, Jobs
+from pipelines.service.ownership import check_may_change
 from pipelines.service.pulse import Pulse
 from pipelines.service.record import ENDED, JOB_ID, State
 from pipelines.service.tokens import Principal, Role
@@ -220,13 +221,14 @@ _BODY = {
 
 def api(jobs: Jobs) -> APIRouter:
     """The routes for these jobs."""
-    router, pulse, exports = APIRouter(prefix="/api"), Pulse(jobs.ray), Exports(jobs)
 
-    def own(job: str, principal: Principal) -> None:
-        """Raise JobError unless this principal may manage the job."""
-        found = jobs.get(job)
-        if principal.role != "admin" and found.record.owner != principal.name:
-            raise JobError(403, f"{job} is {found.record.owner}'s; only they or an admin may do that")
+    def owned(request: Request) -> None:
+        """For a program that mounts these routes behind a `Gate` of its own, without `Ownership`."""
+        if request.method not in SAFE_METHODS and "job" in request.path_params:
+            check_may_change(jobs, principal_of(request), request.path_params["job"])
+
+    router = APIRouter(prefix="/api", dependencies=[Depends(owned)])
+    pulse, exports = Pulse(jobs.ray), Exports(jobs)
 
     @router.get("/health", responses=_faults(), tags=["service"])
     def health() -> Health:
@@ -284,27 +286,23 @@ def api(jobs: Jobs) -> APIRouter:
         return StreamingResponse(_followed(jobs, job, text), media_type="text/plain; charset=utf-8")
 
     @router.post("/jobs/{job}/cancel", responses=_faults(404, 409), tags=["jobs"])
-    def cancel(job: JobId, principal: Submitter) -> JobOut:
+    def cancel(job: JobId) -> JobOut:
         """Stop a job or take it out of the queue. What it has finished is kept."""
-        own(job, principal)
         return JobOut.of(jobs.cancel(job))
 
     @router.post("/jobs/{job}/resume", responses=_faults(404, 409), tags=["jobs"])
-    def resume(job: JobId, principal: Submitter, retry_failed: bool = False) -> JobOut:
+    def resume(job: JobId, retry_failed: bool = False) -> JobOut:
         """Queue an ended job again. It resumes where it stopped; with `retry_failed`, also with all failed videos."""
-        own(job, principal)
         return JobOut.of(jobs.resume(job, retry_failed))
 
     @router.post("/jobs/{job}/score", responses=_faults(404, 409, 503), tags=["jobs"])
-    def score(job: JobId, wanted: ScoreIn, principal: Submitter) -> JobOut:
+    def score(job: JobId, wanted: ScoreIn) -> JobOut:
         """Queue an ended job again, to add scores to its clips. Sources are not read."""
-        own(job, principal)
         return JobOut.of(jobs.score(job, Scoring(tuple(wanted.changes), wanted.decision)))
 
     @router.post("/jobs/{job}/inputs", responses=_faults(404, 409, 503), tags=["jobs"])
-    def add_inputs(job: JobId, wanted: InputsIn, principal: Submitter) -> JobOut:
+    def add_inputs(job: JobId, wanted: InputsIn) -> JobOut:
         """Queue an ended job again, with more inputs. They are curated with the settings that it has."""
-        own(job, principal)
         return JobOut.of(jobs.add(job, wanted.uris))
 
     @router.get("/jobs/{job}/exports", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])
@@ -313,9 +311,8 @@ def api(jobs: Jobs) -> APIRouter:
         return [ExportOut.of(export) for export in exports.list(job)]
 
     @router.post("/jobs/{job}/exports", status_code=202, responses=_faults(404, 409), tags=["jobs"])
-    def export(job: JobId, wanted: ExportIn, principal: Submitter) -> ExportOut:
+    def export(job: JobId, wanted: ExportIn) -> ExportOut:
         """Write a decision's clips for a trainer, into the job's dataset. Repeating it updates the export."""
-        own(job, principal)
         order = Order(
             wanted.trainer,
             wanted.decision,
@@ -332,9 +329,8 @@ def api(jobs: Jobs) -> APIRouter:
         return ExportOut.of(exports.plan(job, order) if wanted.dry_run else exports.start(job, order))
 
     @router.delete("/jobs/{job}", status_code=204, responses=_faults(404, 409), tags=["jobs"])
-    def delete(job: JobId, principal: Submitter) -> None:
+    def delete(job: JobId) -> None:
         """Delete an ended job and its whole dataset."""
-        own(job, principal)
         jobs.delete(job)
 
     return router

@@ -19,6 +19,7 @@ from types import ModuleType
 from typing import Any, TypeVar
 
 import click
+from fastapi import FastAPI
 from fastapi.routing import iter_route_contexts
 from starlette.routing import BaseRoute, Mount
 
@@ -174,6 +175,11 @@ def routes() -> dict[str, Entry]:
 
     with tempfile.TemporaryDirectory() as folder:
         app = create_app(Jobs(folder, RayJobs(), InputPolicy.of([])), None)
+    return routes_of(app)
+
+
+def routes_of(app: FastAPI) -> dict[str, Entry]:
+    """Every route of an application, also of those that it mounts."""
     return dict(_routes(app.routes))
 
 

@@ -1,0 +1,59 @@
+"""Asks every route of a service with its dashboard, as each kind of user, and prints the answers as JSON.
+
+It is a process of its own, since NiceGUI keeps one set of pages for each process.
+"""
+
+import json
+import re
+import sys
+from pathlib import Path
+
+from fastapi import Request
+from starlette.responses import Response
+from starlette.routing import Route
+from starlette.testclient import TestClient
+
+from curation.fetch.input_policy import InputPolicy
+from pipelines.service.app import create_app
+from pipelines.service.jobs import Jobs
+from pipelines.service.tokens import TokenStore
+from tests.pipelines.fake_ray import FakeRay
+from tests.released.list_names import routes_of
+
+USERS = {"reader": "read", "stranger": "submit", "owner": "submit", "admin": "admin"}
+
+
+def main(folder: Path) -> None:
+    from nicegui import Client
+
+    (folder / "videos").mkdir()
+    jobs = Jobs(str(folder / "data"), FakeRay(), InputPolicy.of([str(folder / "videos")]))
+    jobs.submit({"input": {"uris": [str(folder / "videos")]}, "output": "job", "scores": {"text": "off"}}, "owner")
+    store = TokenStore(folder / "tokens.json")
+    tokens = {name: {"Authorization": f"Bearer {store.make(name, role)}"} for name, role in USERS.items()}
+    app = create_app(jobs, store)
+    app.router.routes[:0] = [Route(path, unchecked, methods=["PUT"]) for path in ("/d/{name}/new", "/new")]
+    found = {"writes": {}, "page_may_change": {}}
+    with TestClient(app, follow_redirects=False) as http:
+        for user, headers in tokens.items():
+            before = set(Client.instances)
+            http.get("/d/job/live", headers=headers)
+            (page,) = set(Client.instances) - before
+            found["page_may_change"][user] = Client.instances[page].request.scope["may_change"]
+        writing = [route for route in routes_of(app) if not route.startswith(("GET ", "OPTIONS "))]
+        for route in sorted(writing, key=lambda route: route.startswith("DELETE ")):
+            method, path = re.sub(r"\{[^}]*\}", "job", route).split()
+            found["writes"][route] = {
+                user: http.request(method, path, headers=headers, json={}).status_code
+                for user, headers in tokens.items()
+            }
+    print(json.dumps(found))
+
+
+def unchecked(request: Request) -> Response:
+    """A route whose author has not thought of ownership."""
+    return Response(status_code=204)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))

@@ -1,0 +1,34 @@
+"""Only its owner and admins change a job or its dataset, by any route that the service has."""
+
+import json
+import subprocess
+import sys
+from typing import Any
+
+import pytest
+
+FOR_EVERYBODY = {"POST /login", "POST /logout", "POST /d/{name}/browse/image"}
+NEW_JOB = "POST /api/jobs"
+
+
+@pytest.fixture(scope="module")
+def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+    command = [sys.executable, "-m", "tests.pipelines.service.ownership_probe", tmp_path_factory.mktemp("ownership")]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+def test_every_route_that_writes_refuses_all_but_the_owner_and_admins(answers: dict[str, Any]) -> None:
+    refused = {
+        route: {user for user, status in statuses.items() if status == 403}
+        for route, statuses in answers["writes"].items()
+    }
+    assert {"POST /d/{name}/browse/edit", "DELETE /api/jobs/{job}", "PUT /d/{name}/new"} <= refused.keys()
+    expected = {route: {"reader", "stranger"} for route in refused} | {route: set() for route in FOR_EVERYBODY}
+    expected |= {NEW_JOB: {"reader"}, "PUT /new": {"reader", "stranger", "owner"}}
+    assert refused == expected
+
+
+def test_the_buttons_of_a_page_may_write_only_for_the_owner_and_admins(answers: dict[str, Any]) -> None:
+    assert answers["page_may_change"] == {"reader": False, "stranger": False, "owner": True, "admin": True}
