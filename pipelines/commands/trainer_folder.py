@@ -43,7 +43,7 @@ _OPTIONS = {
     ),
     "trigger": click.option("--trigger", default="", metavar="WORD", help="Prefix for every caption."),
     "frames": click.option(
-        "--frames", metavar="N,N,...", help="Clip lengths in frames [default: up to three, of 2 s or more]."
+        "--frames", metavar="N,N,...", help="Clip lengths in frames [default: those that fit, of 2 s or more]."
     ),
     "size": click.option(
         "--size",
@@ -53,6 +53,12 @@ _OPTIONS = {
     ),
     "exact_size": click.option(
         "--exact-size", metavar="WxH", help="With --for: crop every clip to this size, and leave out smaller ones."
+    ),
+    "max_sizes": click.option(
+        "--max-sizes",
+        type=click.IntRange(1),
+        metavar="N",
+        help="With --for: at most N sizes, for fuller buckets. A clip may then lose 45 % of its image, not 10 %.",
     ),
     "even_motion": click.option(
         "--even-motion", is_flag=True, help="Interpolate frames where the new frame rate would cause judder."
@@ -114,6 +120,7 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         caption_template=chosen.get("caption_template"),
         piece_captions=chosen.get("piece_captions"),
         job_models=job_models,
+        max_sizes=chosen.get("max_sizes"),
     )
     folder = chosen["output"] or None
     if chosen["dry_run"] or folder is None:

@@ -33,6 +33,11 @@ def notes(plan: Plan, trainer: Trainer) -> list[str]:
             f"{small} of {len(sizes)} buckets are repeated to fill a batch of {batch_size}; "
             "set --batch-size to your batch size x GPUs x gradient accumulation steps"
         )
+    elif trainer.full_buckets and not batch_size and (single := sizes.count(1)):
+        found.append(
+            f"{single} of {len(sizes)} buckets hold one clip, and {trainer.name} drops a bucket that does not fill a "
+            "batch on all GPUs; --max-sizes and fewer --frames make fuller ones"
+        )
     return found
 
 
@@ -51,6 +56,8 @@ def _audio_notes(plan: Plan, trainer: Trainer, files: int) -> list[str]:
             f"{untranscribed} of {files} clips have audio but no transcript, so their captions lack any spoken words; "
             "add it with clipmill score and --set models.roles.transcript=whisper_base"
         )
+    if cut := sum(len(clip.mid_sentence) for clip in plan.clips):
+        found.append(f"{cut} of {files} clips end in the middle of a sentence, as none of the lengths reaches a pause")
     return found
 
 

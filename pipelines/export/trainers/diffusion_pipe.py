@@ -29,4 +29,5 @@ TRAINER = Trainer(
     _models("wan", "wan-5b", "hunyuan-video", "ltx-2", "ltx-video", "hunyuan-video-1.5", "minimax-h3"),
     configure,
     'set dataset = "{folder}/dataset.toml" in diffusion-pipe\'s configuration, and start train.py',
+    full_buckets=True,
 )

@@ -8,15 +8,19 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from curation.clips.clip import Stretch
+from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
 from curation.dataset.schema import CAPTIONS, clip_caption
+from curation.scorers.transcript import words
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.missing_captions import caption_command, missing_captions_note
 from pipelines.export.kept import Kept, open_kept
 from pipelines.export.trainers import _framing, sizes
-from pipelines.export.trainers._shared_sizes import Sizing
+from pipelines.export.trainers._pauses import Speech, with_lengths_for_speech
+from pipelines.export.trainers._shared_sizes import Clips, Shape, Sizing
+from pipelines.export.trainers._size_costs import size_notes
 from pipelines.export.trainers._template import Piece, Template
 from pipelines.export.trainers.captions import Captioner
 from pipelines.export.trainers.lengths import MOST, Lengths, choose, extend, kept, pack, placed
@@ -29,7 +33,9 @@ _COLUMNS = (
     *(f"caption_{kind}" for kind in (*CAPTIONS, "edited")),
 )
 _OPTIONAL_COLUMNS = (*_framing.COLUMNS, "loudness", *(f"caption_{kind}_model" for kind in CAPTIONS))
-_NO_CAPTION = "no caption"
+NO_CAPTION = "no caption"
+TOO_SHORT = "shorter than"
+TRIMMED = "trimmed at both ends to fit the lengths"
 _ENOUGH = 0.01  # of a frame: durations are sums of rounded numbers
 _SILENT_LUFS = -70  # the `loudness` of a track on which nothing is heard
 
@@ -51,6 +57,8 @@ class Planned:
     """Its audio is silent, and is removed."""
     anew: str | None = None
     """The kind of caption that is written anew for each piece that shows only a part of it."""
+    mid_sentence: frozenset[Stretch] = frozenset()
+    """The stretches that end in the middle of a sentence."""
 
     def delivery(self, model: Model | None, audio: Audio) -> Delivery:
         """What makes its files."""
@@ -62,6 +70,11 @@ class Planned:
     @property
     def _repaired(self) -> Delivery:
         return self.row.get("_delivery") or plan_delivery(self.row, None)
+
+    @property
+    def cropped(self) -> float:
+        """The fraction of its image that is cut off to give it its size's shape."""
+        return sizes._cut(self.size, (self.row["width"], self.row["height"]))
 
     def pieces(self, model: Model | None) -> list[Piece]:
         """What each of its files shows."""
@@ -78,11 +91,15 @@ class Planned:
         clip_id, repaired = self.row["clip_id"], self._repaired
         is_changed = repaired.is_repaired if self.stretches else not repaired.is_stored  # pieces are always tone-mapped
         if is_changed:
-            clip_id += f"-crop{repaired.key}"
+            clip_id = _repaired_stem(clip_id, repaired)
         if not self.stretches:
             return [(clip_id, AS_CUT)]
         kind = "-even" * self.even_motion + "-silent" * self.silent + "-mute" * self.mute + self.label
         return [(f"{clip_id}-{each.start:04d}{kind}", Bucket(*self.size, each.frames)) for each in self.stretches]
+
+
+def _repaired_stem(clip_id: str, delivery: Delivery) -> str:
+    return f"{clip_id}-crop{delivery.key}"
 
 
 class LeftOut(NamedTuple):
@@ -113,6 +130,8 @@ class Plan:
     """Composes each file's caption; `Planned.caption` is then only its `{caption}`."""
     captioners: Mapping[str, Choice] = field(default_factory=dict)
     """By role, the models that write `Planned.anew`."""
+    at_pauses: bool = False
+    """Whether pieces with dialogue end between sentences. In the folder of an earlier release they stay in place."""
 
     def captions(self, clip: Planned) -> list[str]:
         """Of the clip's files, before any is captioned anew."""
@@ -161,6 +180,7 @@ def plan(
     split: str = "train",
     sizing: Sizing | None = None,
     template: Template | None = None,
+    known_lengths: Lengths = (),
 ) -> Plan:
     """Plan the export of a decision's clips for a model; for none, as they were cut.
 
@@ -171,15 +191,17 @@ def plan(
         split: of a decision with a validation split; the other one is left out.
         sizing: in place of `size`. Without it, known buckets are taken for those of an earlier release.
         template: composes the captions; `caption` gives its `{caption}`.
+        known_lengths: those that the earlier export was planned with; earlier releases did not record them.
 
     Raises:
         DatasetError: there is no such decision, or no clip of it can be exported: which, and what to do.
     """
     exported = open_kept(dataset, decision)
     stored = exported.clips.columns
-    columns = [name for name in _OPTIONAL_COLUMNS if name in stored]
+    spoken = (*words.COLUMNS, words.EDITED) if model and model.makes_audio else ()
+    columns = [name for name in (*_OPTIONAL_COLUMNS, *spoken) if name in stored]
     rows = _rows(exported, split, [*columns, *(template.columns(stored) if template else ())])
-    found = Plan(model, notes=exported.warnings(), template=template)
+    found = Plan(model, notes=exported.warnings(), template=template, at_pauses=bool(known_lengths) or not known)
     captioned = []
     for row in rows:
         text = caption(row)
@@ -188,20 +210,26 @@ def plan(
         elif template.caption(_whole(row), text) if template else text:
             captioned.append((row, text))
         else:
-            found.left_out.append(_left_out(row, row["duration_s"], _NO_CAPTION))
+            found.left_out.append(_left_out(row, row["duration_s"], NO_CAPTION))
     if not captioned:
         raise DatasetError(
             f"no clip that {decision!r} keeps has such a caption. Generate captions "
             f"({shlex.join(caption_command(dataset, decision))}), give a list of your own "
             "(--caption FILE.csv), or train on a trigger word alone (--caption none --trigger WORD)"
         )
-    left_out = {each.clip_id for each in found.left_out if each.reason == _NO_CAPTION}
+    left_out = {each.clip_id for each in found.left_out if each.reason == NO_CAPTION}
     if missing := sum(row["clip_id"] in left_out and not clip_caption(row) for row in rows):
         found.notes.append(missing_captions_note(dataset, decision, missing))
     if model is None:
         found.clips = [Planned(row, text, (row["width"], row["height"])) for row, text in captioned]
     else:
         found.sizing = sizing or (None if known else Sizing(size or model.size))
+        counts = Counter(_frames(row, model) for row, _ in captioned)
+        earlier = tuple(sorted({*_lengths(known, model), *known_lengths}))
+        if lengths is None and earlier:
+            lengths = extend(counts, model, earlier)
+        elif lengths is None:
+            lengths = _new_lengths(found, captioned, counts, model)
         _cut(found, captioned, model, lengths, size or model.size, known)
     return found
 
@@ -227,29 +255,47 @@ def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, 
     return sorted(rows, key=lambda row: row["clip_id"])
 
 
+def _frames(row: Mapping[str, Any], model: Model) -> int:
+    return int(row["duration_s"] * model.rate_fps + _ENOUGH)
+
+
+def _speech(found: Plan, row: Mapping[str, Any], model: Model) -> Speech | None:
+    """None if the clip is cut without regard to its sentences."""
+    is_heard = model.makes_audio or (found.template is not None and found.template.has_speech)
+    return Speech.of(row, _frames(row, model), model.rate_fps) if is_heard and found.at_pauses else None
+
+
+def _new_lengths(found: Plan, clips: list[tuple[dict[str, Any], str]], counts: Counter[int], model: Model) -> Lengths:
+    """For a new folder. Dialogue gets more of them, unless the buckets are to be few."""
+    lengths, sizing = choose(counts, model), found.sizing
+    if sizing is None or sizing.full_buckets or sizing.most:
+        return lengths
+    spoken = [speech for row, _ in clips if (speech := _speech(found, row, model))]
+    return with_lengths_for_speech(lengths, spoken, counts, model) if spoken else lengths
+
+
 def _cut(
     found: Plan,
     clips: list[tuple[dict[str, Any], str]],
     model: Model,
-    lengths: Lengths | None,
+    lengths: Lengths,
     size: Size,
     known: Collection[Bucket],
 ) -> None:
-    """Choose sizes and lengths, and cut every clip into pieces."""
-    frames = {row["clip_id"]: int(row["duration_s"] * model.rate_fps + _ENOUGH) for row, _ in clips}
+    """Choose sizes, and cut every clip into pieces."""
+    frames = {row["clip_id"]: _frames(row, model) for row, _ in clips}
     counts, longest = Counter(frames.values()), max(frames.values())
-    if lengths is None:
-        lengths = extend(counts, model, _lengths(known, model)) if known else choose(counts, model)
     found.lengths = tuple(length for length in lengths if length <= longest)
     if not found.lengths or all(min(row["width"], row["height"]) < model.size_step_px for row, _ in clips):
         raise DatasetError(_too_small(len(clips), longest, lengths[0], model))
-    shapes = {row["clip_id"]: ((row["width"], row["height"]), frames[row["clip_id"]]) for row, _ in clips}
+    shapes = {row["clip_id"]: (_shape(row), frames[row["clip_id"]]) for row, _ in clips}
     if found.sizing is None:
         chosen = _own_sizes(shapes, size, model, known)
     else:
         long_enough = {name: shape for name, shape in shapes.items() if shape[1] >= found.lengths[0]}
-        chosen = found.sizing.assign(long_enough, model.size_step_px)
-    shortest = f"shorter than {found.lengths[0]} frames ({found.lengths[0] / model.rate_fps:.1f} s)"
+        chosen = found.sizing.assign(long_enough, model.size_step_px, _staying(found.sizing, clips))
+        found.notes += size_notes(found.sizing, long_enough, chosen, model.size_step_px)
+    shortest = f"{TOO_SHORT} {found.lengths[0]} frames ({found.lengths[0] / model.rate_fps:.1f} s)"
     if lengths[0] == model.shortest and not model.only_lengths:
         shortest += "; --frames takes shorter ones"
     for row, text in clips:
@@ -268,15 +314,32 @@ def _cut(
         found.others[other] = kept(counts, other) / model.rate_fps
 
 
-def _own_sizes(
-    clips: Mapping[str, tuple[Size, int]], size: Size, model: Model, known: Collection[Bucket]
-) -> dict[str, Size | str]:
+def _shape(row: Mapping[str, Any]) -> Shape:
+    return Shape((row["width"], row["height"]), is_manual=row.get(MANUAL_CROP[0]) is not None)
+
+
+def _staying(sizing: Sizing, clips: list[tuple[dict[str, Any], str]]) -> dict[str, Size]:
+    """The sizes of the clips that the folder has as they are now. One that was cropped since gets a size anew."""
+    sizes_by_id = {stem.partition("-")[0]: size for stem, size in sizing.placed.items()}
+    found = {}
+    for row, _ in clips:
+        clip_id = row["clip_id"]
+        if size := sizes_by_id.get(clip_id):
+            framed = _framing.framed(row["_delivery"], row, size)
+            stem = _repaired_stem(clip_id, framed) if framed.is_repaired else clip_id
+            if sizing.placed.get(stem) == size:
+                found[clip_id] = size
+    return found
+
+
+def _own_sizes(clips: Clips, size: Size, model: Model, known: Collection[Bucket]) -> dict[str, Size | str]:
     """As `Sizing.assign`, for the folder of an earlier release, whose files so stay as they are."""
     amounts: Counter[Size] = Counter()
     for shape, frames in clips.values():
-        amounts[shape] += frames
+        amounts[shape.size] += frames
     chosen = sizes.choose(amounts, math.prod(size), model.size_step_px, dict.fromkeys(each[:2] for each in known))
-    return {name: chosen.get(shape, f"smaller than {model.size_step_px} pixels") for name, (shape, _) in clips.items()}
+    too_small = f"smaller than {model.size_step_px} pixels"
+    return {name: chosen.get(shape.size, too_small) for name, (shape, _) in clips.items()}
 
 
 def _add(found: Plan, model: Model, clip: Planned, pieces: list[int], frames: int) -> None:
@@ -284,18 +347,27 @@ def _add(found: Plan, model: Model, clip: Planned, pieces: list[int], frames: in
     row = clip.row
     if found.sizing is not None:
         row = {**row, "_delivery": _framing.framed(row["_delivery"], row, clip.size)}
-    avoids_words = model.keeps_audio and model.template_is_default  # the pieces of released models stay in place
-    words = (row.get("transcript_words") or ()) if avoids_words else ()
-    spoken = [(word["start_s"] * model.rate_fps, word["end_s"] * model.rate_fps) for word in words]
+    if speech := _speech(found, row, model):
+        stretches = speech.pieces(found.lengths)
+        clip = replace(clip, mid_sentence=frozenset(filter(speech.is_cut, stretches)))
+    else:
+        stretches = placed(pieces, frames, () if found.at_pauses else _words_of_earlier_releases(row, model))
+    used = sum(each.frames for each in stretches)
     is_silent = row.get("loudness") is not None and row["loudness"] <= _SILENT_LUFS
-    clip = replace(clip, row=row, stretches=placed(pieces, frames, spoken), mute=is_silent and not model.learns_silence)
-    if spare := frames - sum(pieces):
-        found.left_out.append(_left_out(row, spare / model.rate_fps, "trimmed at both ends to fit the lengths"))
+    clip = replace(clip, row=row, stretches=stretches, mute=is_silent and not model.learns_silence)
+    if spare := frames - used:
+        found.left_out.append(_left_out(row, spare / model.rate_fps, TRIMMED))
     captioned = tuple(each for each, text in zip(clip.stretches, found.captions(clip), strict=True) if text)
-    if lost := sum(pieces) - sum(each.frames for each in captioned):
-        found.left_out.append(_left_out(row, lost / model.rate_fps, _NO_CAPTION))
+    if lost := used - sum(each.frames for each in captioned):
+        found.left_out.append(_left_out(row, lost / model.rate_fps, NO_CAPTION))
     if captioned:
         found.clips.append(replace(clip, stretches=captioned))
+
+
+def _words_of_earlier_releases(row: Mapping[str, Any], model: Model) -> list[tuple[float, float]]:
+    """The words, in frames, around which they placed pieces: only for MiniMax-H3."""
+    timed = (row.get("transcript_words") or ()) if model.keeps_audio and model.template_is_default else ()
+    return [(word["start_s"] * model.rate_fps, word["end_s"] * model.rate_fps) for word in timed]
 
 
 def _lengths(buckets: Collection[Bucket], model: Model) -> Lengths:

@@ -1,5 +1,6 @@
 """The whole export for a trainer: what the command, the dashboard and the service ask for."""
 
+import re
 import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -51,6 +52,8 @@ class Order:
     """Caption each piece of a clip anew; by default where a template is used."""
     job_models: Callable[[Dataset], Mapping[str, Choice]] | None = None
     """Gives the models of the dataset's job by role, for `piece_captions`: `pipelines.job.spec.changes.job_models`."""
+    max_sizes: int | None = None
+    """The number of sizes, for fuller buckets. Clips may then lose up to 45 % of their image in place of 10 %."""
 
 
 def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> Plan:
@@ -77,8 +80,9 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         size=order.size,
         known=record.buckets,
         split=order.split,
-        sizing=_sizing(order, model, record) if model else None,
+        sizing=_sizing(order, trainer, model, record) if model else None,
         template=template,
+        known_lengths=tuple(record.lengths),
     )
     found.clips = [
         replace(clip, even_motion=order.even_motion, silent=trainer.needs_audio and not clip.row["has_audio"])
@@ -167,8 +171,10 @@ def _plan_piece_captions(found: Plan, dataset: Dataset, order: Order) -> None:
         raise DatasetError(f"--piece-captions: the job of {dataset} has no captioner; see models.roles in its job.yaml")
 
 
-def _sizing(order: Order, model: Model, record: Record) -> Sizing | None:
-    """What is asked, else what the folder was written with; None for the folder of an earlier release."""
+def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Sizing | None:
+    """What is asked, else the size that the folder was written with; None for the folder of an earlier release."""
+    if order.max_sizes is not None and (order.max_sizes < 1 or order.exact_size is not None):
+        raise DatasetError("--max-sizes takes a number from 1 up, and does not go with --exact-size")
     if order.exact_size is not None:
         step = model.size_step_px
         if order.size is not None:
@@ -176,19 +182,25 @@ def _sizing(order: Order, model: Model, record: Record) -> Sizing | None:
         if any(side < step or side % step for side in order.exact_size):
             near = "x".join(str(max(step, side // step * step)) for side in order.exact_size)
             raise DatasetError(f"--exact-size: {order.trainer} takes multiples of {step} for {model.name}: try {near}")
-        return Sizing(order.exact_size, exact=True)
-    if not record.files:
-        return Sizing(order.size or model.size)
-    if not record.sizing:
+        return Sizing(order.exact_size, exact=True, full_buckets=trainer.full_buckets)
+    if record.files and not record.sizing and order.max_sizes is None:
         return None
-    earlier = Sizing.parse(record.sizing)
-    asked = Sizing(order.size) if order.size else earlier
-    return replace(asked, placed=record.sizes) if asked == earlier else asked
+    earlier = Sizing.parse(record.sizing) if record.files and record.sizing else Sizing(model.size)
+    stays_exact = earlier.exact and order.size is None and order.max_sizes is None
+    asked = Sizing(order.size or earlier.size, stays_exact, order.max_sizes, trainer.full_buckets)
+    return replace(asked, placed=_placed(record)) if str(asked) == record.sizing else asked
+
+
+def _placed(record: Record) -> dict[str, Size]:
+    """`Sizing.placed`."""
+    names = (re.match(r"(\d+)x(\d+)x\d+/([^-]+(?:-crop\w+)?)", name) for name in record.files)
+    return {found[3]: (int(found[1]), int(found[2])) for found in names if found}
 
 
 def _lengths(order: Order, model: Model | None) -> Lengths | None:
     """The lengths that are asked for, if the model takes them."""
-    if order.lengths is None and order.size is None and order.exact_size is None and not order.even_motion:
+    conversions = (order.lengths, order.size, order.exact_size, order.max_sizes)
+    if all(each is None for each in conversions) and not order.even_motion:
         return None
     if model is None:
         raise DatasetError(f"{order.trainer} copies clips as they were cut; name a model (--model) to convert them")

@@ -81,4 +81,5 @@ TRAINER = Trainer(
     configure,
     'set data_backend_config to "{folder}/multidatabackend.json" in SimpleTuner\'s configuration, and train',
     batch_size=_BATCH_SIZE,
+    full_buckets=True,
 )

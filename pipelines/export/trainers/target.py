@@ -162,6 +162,8 @@ class Trainer:
     """Its default, if it stops on a bucket smaller than a batch; `configure` then takes this keyword."""
     mixes_audio: bool = True
     """Whether a batch may hold clips with and without audio."""
+    full_buckets: bool = False
+    """Drops or repeats the clips of a bucket that does not fill a batch, so its clips share sizes where they can."""
 
     def audio(self, model: Model | None) -> Audio:
         """What becomes of the clips' audio."""

@@ -54,6 +54,8 @@ class Record:
     """Of this record's own format."""
     sizing: str = ""
     """The `Sizing` of its clips; empty if they are copies, or if an earlier release chose their sizes."""
+    lengths: list[int] = field(default_factory=list)
+    """Those that its pieces were chosen from; empty if an earlier release placed them."""
 
     @property
     def buckets(self) -> list[Bucket]:
@@ -129,6 +131,7 @@ def write(
     pieces = PieceCaptions(plan, record.files)
     out.prepare()
     record.sizing = str(plan.sizing or "")
+    record.lengths = list(plan.lengths) if plan.at_pauses else []
     source, done = dataset.storage.url(), Written(left_out=list(plan.left_out))
     before = dict(record.files)
     changed = _changed(out, before, plan)

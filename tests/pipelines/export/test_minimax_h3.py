@@ -5,6 +5,7 @@ import json
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -81,7 +82,7 @@ def test_each_piece_has_its_own_words_and_an_edit_does_not_spread_to_other_words
     dataset, out = dataset_of(tmp_path / "data"), tmp_path / "out"
     export_for(dataset, order(trigger="ohwx"), out)
     start = "integrated_multimodal_description: [Shot 1] ohwx, A player in red. A speaker (S1) says: <d>[English]"
-    assert captions(out) == [f"{start} w0 w1 w2 w3 w4</d>", f"{start} w5 w6 w7 w8 w9</d>"]
+    assert captions(out) == [f"{start} w0 w1 w2 w3 w4</d>", f"{start} w5 w6 w7 w8 w9 w10</d>"]
     edited = min(out.glob("*/*.txt"))
     edited.write_text("mine")
     export_for(dataset, order(lengths=(243,)), out)
@@ -92,6 +93,45 @@ def test_each_piece_has_its_own_words_and_an_edit_does_not_spread_to_other_words
 def test_pieces_are_moved_out_of_words() -> None:
     assert lengths.placed([124], 144)[0].start == 10
     assert lengths.placed([124], 144, [(6, 12), (133, 137)])[0].start == 13
+
+
+def speaking(*sentences: tuple[float, float]) -> dict[str, Any]:
+    """Sentences from and to these times, of five words each."""
+    words = [
+        {"word": f"s{number}w{place}" + "." * (place == 4), "start_s": start_s, "end_s": end_s}
+        for number, times in enumerate(sentences)
+        for place, (start_s, end_s) in enumerate(pairwise(np.linspace(*times, 6).tolist()))
+    ]
+    return {"transcript": " ".join(word["word"] for word in words), "transcript_words": words}
+
+
+@pytest.mark.parametrize(("trainer", "model"), [("musubi-tuner", "minimax-h3"), ("ltx", "ltx-2")])
+def test_dialogue_ends_with_a_sentence_and_stays_there(tmp_path: Path, trainer: str, model: str) -> None:
+    sentences = (0.2, 3.9), (4.4, 7.3), (7.6, 9.2), (9.6, 11.0)
+    spoken = speaking(*sentences)
+    spoken["transcript_words"][-1]["word"] = "and"  # the clip itself ends in a sentence
+    dataset, asked = dataset_of(tmp_path / "data", **spoken), Order(trainer, model=model)
+    plan, _ = export_for(dataset, asked, tmp_path / "out")
+    (clip,) = plan.clips
+    for piece in clip.pieces(plan.model):
+        assert not any(start_s + 0.07 < piece.end_s < end_s - 0.07 for start_s, end_s in sentences)
+        assert piece.end_s < 10
+    assert plan.used_s > 7
+    assert preview(dataset, asked, tmp_path / "out").clips[0].files == clip.files
+
+
+def test_a_piece_without_a_pause_nearby_keeps_its_length_and_is_pointed_out(tmp_path: Path) -> None:
+    plan = preview(dataset_of(tmp_path, **speaking((0, 1), (1.2, 14))), order(lengths=(124, 243)))
+    assert [each.frames for each in plan.clips[0].stretches] == [243]
+    assert any("1 of 1 clips end in the middle of a sentence" in note for note in plan.notes)
+
+
+def test_the_pieces_in_the_folder_of_an_earlier_release_stay_in_place(tmp_path: Path) -> None:
+    dataset, asked = dataset_of(tmp_path / "data", **speaking((0, 9.4), (9.6, 14))), order(lengths=(226, 260))
+    record = {"trainer": "musubi-tuner", "model": "minimax-h3", "files": {"64x64x260/other-0001": {"dataset": "other"}}}
+    (tmp_path / ".clipmill.json").write_text(json.dumps(record | {"sizing": "1344x768"}))
+    assert preview(dataset, asked).clips[0].stretches[0].frames == 226
+    assert preview(dataset, asked, tmp_path).clips[0].stretches[0].frames == 260
 
 
 @pytest.mark.parametrize("clip", [{"audio_s": 0}, {"loudness": -70.0}])

@@ -172,7 +172,7 @@ def named(trainer: str, folder: Path) -> set[tuple[int, int, int]]:
             found.add(bucket(f"{each['path']}/x"))
     elif trainer == "musubi-tuner":
         data = tomllib.loads((folder / "dataset.toml").read_text())
-        assert data["general"].keys() == {"caption_extension", "batch_size", "enable_bucket"}
+        assert data["general"].keys() == {"caption_extension", "batch_size", "enable_bucket", "bucket_no_upscale"}
         for each in data["datasets"]:
             assert each.keys() == {
                 *("video_directory", "cache_directory", "resolution", "target_frames", "frame_extraction"),
