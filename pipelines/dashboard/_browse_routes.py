@@ -22,6 +22,7 @@ from pipelines.catalog.parted_scores import whole_scores
 from pipelines.dashboard import _scoring
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard._corrections import CORRECTIONS, correct, footage_of
+from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.page import _links, head
 from pipelines.dashboard.save_dialog import replaced
@@ -100,7 +101,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     @router.get("/browse")
     def page(request: Request, name: str) -> HTMLResponse:
         settings = {"link": f"{base}/d/{name}", "page": PAGE, "mayChange": request.scope.get("may_change", True)}
-        settings["runsJobs"] = runs_jobs
+        settings |= {"runsJobs": runs_jobs, "mostStripImages": MOST_IMAGES}
         template = figures.environment().get_template("dashboard/browse.html.j2")
         links = _links(registry, name, "/browse", base, home)
         content = template.render(name=name, head=head(), links=links, settings=settings)
@@ -139,6 +140,11 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     def footage(request: Request, name: str, clip: str) -> JSONResponse:
         with opened(name) as data, data.lock:
             return JSONResponse(footage_of(Browser(data, read_view(data, request.query_params)), clip))
+
+    @router.get("/browse/strip")
+    def strip(name: str, clip: str, images: int = Query(ge=1, le=MOST_IMAGES)) -> dict[str, Any]:
+        with opened(name) as data:
+            return filmstrip(data, clip, images)
 
     @router.get("/browse/scoring")
     def scoring(request: Request, name: str) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from typing import Any
 import duckdb
 import uvicorn
 from fastapi import FastAPI
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, Route, expect
 
 RULES: dict[str, Any] = {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.07}}
 ATTACK = "<img src=x onerror=\"document.title='owned'\">"
@@ -85,6 +85,37 @@ def watched(page: Page, server: str) -> Iterator[Page]:
     for event, listener in listeners.items():
         page.remove_listener(event, listener)
     assert faults == []
+
+
+class Network:
+    """Stands between Browse and the server. Requests of some kinds (`edit`, `clips`, `footage`) wait until `restore`,
+    which is a latency longer than any typing, or fail."""
+
+    def __init__(self, page: Page) -> None:
+        self._page = page
+        self._delayed: tuple[str, ...] = ()
+        self._failing: tuple[str, ...] = ()
+        self._waiting: list[Route] = []
+        page.route(re.compile(r"/browse/\w+\?"), self._handle)
+
+    def _handle(self, route: Route) -> None:
+        kind = route.request.url.partition("?")[0].rpartition("/")[2]
+        if kind in self._delayed:
+            self._waiting.append(route)
+        elif kind in self._failing:
+            route.fulfill(status=503, json={"detail": "the store is away"})
+        else:
+            route.continue_()
+
+    def delay(self, *kinds: str) -> None:
+        self._delayed = kinds or ("edit", "clips", "footage")
+
+    def restore(self, *, failing: tuple[str, ...] = ()) -> None:
+        """Answer what has waited, and wait until the page has no key and no change left."""
+        waiting, self._waiting, self._delayed, self._failing = self._waiting, [], (), failing
+        for route in waiting:
+            self._handle(route)
+        self._page.wait_for_function("() => !pending && !steps.length")
 
 
 def exported(page: Page, clips: int) -> None:

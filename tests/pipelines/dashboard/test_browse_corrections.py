@@ -21,7 +21,7 @@ from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes
 from tests import chat_server
 from tests.pipelines.catalog.test_corrections import HEIGHT, SPEC, WIDTH, exported, numbers_of, shown, write_video
-from tests.pipelines.dashboard.pages import WAIT_MS, fetch, serving_app, watched
+from tests.pipelines.dashboard.pages import WAIT_MS, Network, fetch, serving_app, watched
 from tests.pipelines.job.in_process import in_process
 
 SCREENSHOT = """video => {
@@ -89,10 +89,9 @@ def said(page: Page, text: str) -> None:
 def drag(page: Page, start: tuple[float, float], end: tuple[float, float]) -> None:
     """Between two points of the video, as fractions of its frame."""
     stage = page.locator("#crop").bounding_box()
-    width = stage["height"] * WIDTH / HEIGHT
-    points = [
-        (stage["x"] + stage["width"] / 2 + (x - 0.5) * width, stage["y"] + y * stage["height"]) for x, y in (start, end)
-    ]
+    scale = min(stage["width"] / WIDTH, stage["height"] / HEIGHT)
+    middle_x, middle_y = stage["x"] + stage["width"] / 2, stage["y"] + stage["height"] / 2
+    points = [(middle_x + (x - 0.5) * WIDTH * scale, middle_y + (y - 0.5) * HEIGHT * scale) for x, y in (start, end)]
     page.mouse.move(*points[0])
     page.mouse.down()
     page.mouse.move(*points[1], steps=2)
@@ -165,6 +164,74 @@ def test_a_rectangle_is_drawn_moved_and_resized(page: Page, out: Path) -> None:
         page.get_by_role("button", name=name).click()
         expect(page.get_by_role("button", name=name)).to_have_attribute("aria-pressed", "true")
     assert shown(exported(out)[clip_id][0])[1] == (0, 128)
+
+
+def test_a_rectangle_starts_at_the_frames_edge_and_keeps_a_locked_shape(page: Page) -> None:
+    page.keyboard.press("c")
+    expect(page.locator("#crop")).to_be_visible()
+    for start, end, words in (
+        ((-0.01, -0.01), (0.5, 0.5), "crop 0,0,0.5,0.5"),
+        ((1.0, 0.25), (0.25, 0.75), "crop 0.25,0.25,1,0.75"),
+        ((0.0, 0.25), (0.25, 0.25), "crop 0.25,0,1,1"),
+    ):
+        drag(page, start, end)
+        said(page, words)
+        page.keyboard.press("Control+z")
+        expect(page.get_by_role("button", name="Auto")).to_have_attribute("aria-pressed", "true")
+        page.wait_for_function("() => !steps.length")
+    page.get_by_label("Aspect ratio").select_option("1:1")
+    said(page, "crop 0.125,0,0.875,1")
+    drag(page, (0.875, 1.0), (0.5, 0.25))
+    expect(page.locator(".tile.open")).to_contain_text("cropped to 48×48")
+
+
+def test_the_bar_shows_the_stored_frames_and_the_audio(page: Page) -> None:
+    page.locator("#filmstrip img").first.wait_for()
+    urls = page.locator("#filmstrip img").evaluate_all("images => images.map(image => image.src)")
+    images = [Image.open(io.BytesIO(base64.b64decode(url.partition(",")[2]))) for url in urls]
+    numbers = numbers_of([np.asarray(image.resize((WIDTH, HEIGHT))) for image in images])
+    assert len(numbers) > 8
+    assert np.allclose(numbers, np.linspace(20, 40, len(numbers), endpoint=False), atol=0.51)
+    bars = re.findall(r"M(\d+) \S+?h1V(\S+?)h", page.locator("#waveform path").get_attribute("d"))
+    assert {int(x) * 20 // len(bars) for x, height in bars if float(height) > 0.5} == {0, 5, 10, 15}  # the beeps
+
+
+def press(page: Page, keys: str) -> None:
+    for key in keys.split():
+        page.keyboard.press(key)
+
+
+def test_with_latency_each_correction_reaches_the_clip_that_it_would_reach_at_once(page: Page, out: Path) -> None:
+    network = Network(page)
+    network.delay()
+    press(page, "ArrowLeft [ . . i ] , o")
+    press(page, "ArrowRight [ > s ArrowRight [ . i")  # the last three are for the part that the split makes
+    press(page, "j Control+z ArrowRight v v p p m c ] < o")
+    network.restore()
+    assert exports(out) == [(2, 18), (20, 29), (31, 39), (40, 49)]
+    network.delay()
+    press(page, "Shift+J Enter")
+    page.keyboard.type("Joined.\n")
+    network.restore()
+    assert exports(out) == [(2, 18), (20, 29), (31, 49)]
+    assert [clip.caption for clip in clipmill.open(out)] == [None, None, "Joined."]
+
+
+def test_a_failed_correction_is_listed_and_the_keys_that_counted_on_it_do_nothing(page: Page, out: Path) -> None:
+    network = Network(page)
+    network.restore(failing=("edit",))
+    press(page, "[ . i ] , o")
+    expect(page.locator("#failures li")).to_contain_text(["trim of numbered.mp4 at 0:02: the store is away"] * 2)
+    expect(page.locator("#range-words")).to_contain_text("in 0, out 19")
+    for keys, kind in (("[ > s", "edit"), ("j", "edit"), ("Shift+J", "edit"), ("ArrowLeft i", "footage")):
+        network.delay(kind)
+        press(page, f"{keys} ArrowRight d")
+        network.restore(failing=(kind,))
+        page.keyboard.type("sd")
+        expect(page.get_by_label("Keys that were not applied")).to_have_value("dsd")
+        page.keyboard.press("Escape")
+    expect(page.locator("#failures li")).to_contain_text(["trim", "trim", "split", "join", "join"])
+    assert exports(out) == [(0, 19), (20, 39), (40, 59)]
 
 
 def test_a_correction_of_a_clip_that_was_changed_elsewhere_is_refused(page: Page, out: Path) -> None:

@@ -207,6 +207,7 @@ def test_captions_are_edited_with_the_keyboard_and_replaced_in_a_selection(
         expect(editor).to_be_focused()
         page.keyboard.type(more)
     page.keyboard.press("Escape")
+    page.wait_for_function("() => !pending")
     assert edited(copy) == {order[0]: "A horse number 0. Brown.", order[1]: "A cat number 1. Grey."}
     expect(page.locator(".tile").nth(2)).to_be_focused()
     for key in ("Space", "ArrowLeft", "Space", "r"):
@@ -252,10 +253,9 @@ def test_two_tabs_lose_no_edit(tab: Callable[..., Page], copy: Path) -> None:
     one.keyboard.press("Enter")
     said(one, "edit caption")
     two.keyboard.press("Enter")
-    expect(two.locator("#conflict")).to_contain_text("changed elsewhere to “First.”")
+    expect(two.locator("#failures")).to_contain_text(re.compile("“Second.” of .* changed elsewhere to “First.”"))
     assert edited(copy) == {order[0]: "First."}
-    expect(two.get_by_label("Caption", exact=True)).to_have_value("Second.")
-    two.keyboard.press("Enter")
+    two.get_by_role("button", name="Replace it").click()
     said(two, "edit caption")
     assert edited(copy) == {order[0]: "Second."}
     for page, tile in zip(tabs, (5, 6), strict=True):
