@@ -5,7 +5,7 @@
 
 import json
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,11 @@ from tests.released.stored import unpacked
 ARCHIVES = sorted(Path(__file__).parent.glob("choices/*.tar.xz"))
 
 
+def cases(names: Iterable[str], always: list[str]) -> list[Any]:
+    """The other datasets are tested with the long tests."""
+    return [pytest.param(name, marks=() if name in always else pytest.mark.long) for name in names]
+
+
 @pytest.fixture(params=ARCHIVES, ids=lambda path: path.name.partition(".")[0])
 def place(request: pytest.FixtureRequest) -> Iterator[Path]:
     with unpacked(request.param) as folder, in_process():
@@ -32,12 +37,12 @@ def said(place: Path) -> dict[str, Any]:
     return approximately(json.loads((place / "answers.json").read_text()))
 
 
-@pytest.mark.parametrize("name", DATASETS)
+@pytest.mark.parametrize("name", cases(DATASETS, always=[*EXPORTED, "large"]))
 def test_a_dataset_has_the_same_clips_decisions_and_sets(place: Path, said: dict[str, Any], name: str) -> None:
     assert answers.of_dataset(place / name) == said["datasets"][name]
 
 
-@pytest.mark.parametrize("name", ["spans", "large"])
+@pytest.mark.parametrize("name", cases(["spans", "large"], always=["spans"]))
 def test_its_job_run_again_changes_nothing_and_adds_no_removed_video(
     place: Path, said: dict[str, Any], name: str
 ) -> None:
@@ -46,7 +51,7 @@ def test_its_job_run_again_changes_nothing_and_adds_no_removed_video(
     assert answers.of_shards(place / name / "shards/default") == said["shards"][name]
 
 
-@pytest.mark.parametrize("name", [*EXPORTED, "large"])
+@pytest.mark.parametrize("name", cases([*EXPORTED, "large"], always=["corrected"]))
 def test_its_shards_are_valid_and_a_new_export_has_the_same_samples(
     place: Path, said: dict[str, Any], name: str
 ) -> None:
@@ -57,7 +62,7 @@ def test_its_shards_are_valid_and_a_new_export_has_the_same_samples(
     assert answers.of_shards(shards) == said["shards"][name]
 
 
-@pytest.mark.parametrize("name", EXPORTED)
+@pytest.mark.parametrize("name", cases(EXPORTED, always=["merged"]))
 def test_its_trainer_folder_stays_the_same_and_loses_a_video_that_is_removed(
     place: Path, said: dict[str, Any], name: str
 ) -> None:
@@ -65,15 +70,16 @@ def test_its_trainer_folder_stays_the_same_and_loses_a_video_that_is_removed(
     run(*trainer_export(name))
     assert answers.of_trainer_folder(folder) == before
     clips = said["datasets"][name]["clips"]
-    removed = [clip_id for clip_id, clip in clips.items() if clip["source_uri"].endswith("/0.mp4")]
-    staying = {path: video for path, video in before.items() if not any(each[:8] in path for each in removed)}
-    assert len(staying) < len(before)
-    run("remove", place / name, "0.mp4", "--yes")
+    video = "3.mp4" if name == "corrected" else "4.mp4"  # all files of `corrected` are of video 4
+    removed = [clip_id for clip_id, clip in clips.items() if clip["source_uri"].endswith(f"/{video}")]
+    staying = {path: file for path, file in before.items() if not any(each[:8] in path for each in removed)}
+    assert len(staying) < len(before) or name == "corrected"
+    run("remove", place / name, video, "--yes")
     run(*trainer_export(name))
     assert answers.of_trainer_folder(folder) == staying
 
 
-@pytest.mark.parametrize("name", LATER)
+@pytest.mark.parametrize("name", cases(LATER, always=["merged"]))
 def test_an_undo_a_rerun_and_another_merge_do_what_they_did_in_the_release(
     place: Path, said: dict[str, Any], name: str
 ) -> None:
