@@ -15,8 +15,8 @@ import pytest
 ROOT = Path(__file__).parents[1]
 FOLDERS = {
     "curation": (
-        "moved machine own_packages ray_usage gpu errors data_files weights fetch video cuts clips scoring scorers "
-        "dataset decisions _source_settings _source_rows _source_shots _source_clips source stored_clip"
+        "moved mounts _cgroups machine own_packages ray_usage gpu errors data_files weights fetch video cuts clips "
+        "scoring scorers dataset decisions _source_settings _source_rows _source_shots _source_clips source stored_clip"
     ),
     "workers": "threads wire _blocks child _isolated _source_files scoring",  # the other actors come after these
     "pipelines": "catalog export report ablation job api dashboard service commands",

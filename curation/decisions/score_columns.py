@@ -4,7 +4,6 @@ A value is NaN (0 for a label's code) unless it is a finite number: an error, a 
 list with a hole is "could not be scored", never a value. So a comparison with a bound is false for it by itself.
 """
 
-import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -19,9 +18,10 @@ import pyarrow.parquet as pq
 from curation.dataset import schema
 from curation.dataset.extra_columns import merged_schema
 from curation.errors import NO_AUDIO
+from curation.machine import cpu_count
 
 ROWS = 1 << 16  # of a block: its columns stay in a core's cache while several questions are asked about them
-THREADS = min(4, os.cpu_count() or 1)
+THREADS = min(4, cpu_count())
 
 
 @dataclass

@@ -7,7 +7,6 @@ state, work space, and the allocator's fragmentation.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
@@ -15,6 +14,7 @@ import torch
 from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
+from curation.machine import free_memory
 from curation.weights.unfilled import Unfilled
 
 from .unet import VideoUNet
@@ -119,14 +119,7 @@ def available_memory(device: torch.device, ranks_here: int) -> int:
     """Bytes that one rank may use: of its GPU, or its share of what this machine has free."""
     if device.type == "cuda":
         return int(torch.cuda.mem_get_info(device)[0])
-    free = 0
-    try:
-        with open("/proc/meminfo") as file:
-            free = next(int(line.split()[1]) * 1024 for line in file if line.startswith("MemAvailable"))
-    except (OSError, StopIteration):
-        pages = "SC_AVPHYS_PAGES" if "SC_AVPHYS_PAGES" in os.sysconf_names else "SC_PHYS_PAGES"  # macOS has no count
-        free = os.sysconf("SC_PAGE_SIZE") * os.sysconf(pages)
-    return free // max(1, ranks_here)
+    return free_memory() // max(1, ranks_here)
 
 
 class _SavedTensors:

@@ -25,6 +25,7 @@ import numpy as np
 import pynvml
 
 from curation import gpu as _gpu
+from curation.machine import cpu_count, total_memory
 from curation.weights import registry
 from curation.weights.implementations import PROFILES
 
@@ -89,8 +90,8 @@ def command(profile: str | None, only: tuple[str, ...]) -> None:
 
 def _system(gpus: list[int]) -> Iterator[tuple[str, str]]:
     yield "system", f"Python {platform.python_version()}, {platform.platform()}"
-    ram, disk = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"), shutil.disk_usage(tempfile.gettempdir()).free
-    yield "machine", f"{os.cpu_count()} CPUs, {ram / 2**30:.0f} GiB of memory, {disk / 2**30:.0f} GiB of temporary disk"
+    ram, disk = total_memory(), shutil.disk_usage(tempfile.gettempdir()).free
+    yield "machine", f"{cpu_count()} CPUs, {ram / 2**30:.0f} GiB of memory, {disk / 2**30:.0f} GiB of temporary disk"
     yield "packages", " ".join(map(_version, _PACKAGES.split()))
     about = [f"{size / 2**30:.1f} GiB" for size in gpus] or ["none"]
     with suppress(pynvml.NVMLError):
