@@ -13,17 +13,23 @@ from curation.fetch.download import TRIES, byte_range
 from curation.fetch.pace import Pace, asks_to_slow_down, retry_after
 
 # Sites say these in words, with the status 200. What matches none of them is tried again by the next run.
-_LIMITED = re.compile(r"rate.?limit|too many requests|not a bot|captcha|try again later", re.I)
+_LIMITED = re.compile(
+    r"rate.?limit|too many requests|not a bot|captcha|try again later|this content isn.t available", re.I
+)
 _PRIVATE = re.compile(
     r"private video|video is private|members.only|confirm your age|registered users|login required|HTTP Error 401"
     r"|protected by a password",
     re.I,
 )
+# YouTube says "Video unavailable" and "not available" also to a blocked session, and to the wrong client or country.
 _GONE = re.compile(
-    r"video unavailable|video is (unavailable|not available\W*$)|no longer available|been (removed|deleted|terminated)"
+    r"(video|account|channel)\b.* (been|was) (removed|deleted|terminated|closed)|video is no longer available"
     r"|download webpage: HTTP Error 404|HTTP Error (410|451)",
     re.I,
 )
+_ORIGINAL = "[format_id!$=-sr][format_id!*=-sr-]"  # YouTube's AI-upscaled streams; a repeated id gets a number
+FORMAT = f"bestvideo*{_ORIGINAL}+bestaudio/best{_ORIGINAL}/bestvideo{_ORIGINAL}"
+"""The streams to fetch. yt-dlp's default depends on whether there is an ffmpeg."""
 
 
 class Fetcher(yt_dlp.YoutubeDL):  # type: ignore[misc]
@@ -98,7 +104,7 @@ def is_rate_limit(message: str) -> bool:
 
 def reason_of(message: str) -> str:
     """The failure reason for an error of yt-dlp."""
-    if is_rate_limit(message):  # YouTube begins this with "Video unavailable" too
+    if is_rate_limit(message):
         return "fetch_failed"
     if _PRIVATE.search(message):
         return "private"

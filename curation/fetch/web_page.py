@@ -46,13 +46,13 @@ def fetch_page(url: str, folder: str, pace: Pace) -> tuple[str, dict[str, Any]]:
     try:
         import yt_dlp
 
-        from curation.fetch._yt_dlp import Fetcher, is_rate_limit, reason_of
+        from curation.fetch._yt_dlp import FORMAT, Fetcher, is_rate_limit, reason_of
     except ImportError:
         raise CannotDecode("web_page", f"{said}; to fetch its video: pip install 'clipmill[web]'") from None
     options = {
         "paths": {"home": folder},
         "outtmpl": "video.%(format_id).40s.%(ext)s",
-        "format": "bestvideo*+bestaudio/best/bestvideo",  # its default depends on whether there is an ffmpeg
+        "format": FORMAT,
         "format_sort": ["res", "vcodec:h264"],  # H.264 is copied into clips, where AV1 would be re-encoded
         "noplaylist": True,
         "playlist_items": "1:2",

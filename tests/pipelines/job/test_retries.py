@@ -15,7 +15,7 @@ import clipmill
 from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
 from curation.fetch import pace as pacing
-from curation.fetch._yt_dlp import reason_of
+from curation.fetch._yt_dlp import FORMAT, Fetcher, reason_of
 from curation.fetch.archives import Archives
 from curation.fetch.local_file import fetched
 from curation.fetch.pace import Pace, Paused
@@ -168,7 +168,13 @@ def test_yt_dlp_waits_as_it_is_told_and_takes_no_short_range_for_the_end(tmp_pat
     ("message", "reason"),
     [
         ("[youtube] x: Video unavailable. This video has been removed by the uploader", "gone"),
-        ("[youtube] x: This video is not available", "gone"),
+        ("[youtube] x: Video unavailable. This video is no longer available due to a copyright claim by A", "gone"),
+        ("[youtube] x: The YouTube account associated with this video has been terminated.", "gone"),
+        ("[youtube] x: This video is not available", "fetch_failed"),
+        ("[youtube] x: Video unavailable", "fetch_failed"),
+        ("[youtube] x: Video unavailable. This content isn\u2019t available.", "fetch_failed"),
+        ("[youtube] x: Video unavailable. Playback on other websites has been disabled by its owner", "fetch_failed"),
+        ("[youtube] x: Video unavailable. The uploader has not made it available in your country", "fetch_failed"),
         ("[generic] x: Unable to download webpage: HTTP Error 404: Not Found", "gone"),
         ("[youtube] x: Private video. Sign in if you've been granted access to this video", "private"),
         ("[youtube] x: Video unavailable. This video is private", "private"),
@@ -182,6 +188,19 @@ def test_yt_dlp_waits_as_it_is_told_and_takes_no_short_range_for_the_end(tmp_pat
 )
 def test_only_what_a_site_says_about_the_video_itself_is_final(message: str, reason: str) -> None:
     assert reason_of(message) == reason
+
+
+@pytest.mark.parametrize("upscaled", ["248-sr", "248-sr-1"])
+def test_the_original_stream_is_chosen_over_a_larger_upscaled_one(upscaled: str) -> None:
+    formats = [
+        {"format_id": "140", "vcodec": "none", "acodec": "mp4a.40.2", "ext": "m4a"},
+        {"format_id": "134", "vcodec": "avc1.4d401e", "acodec": "none", "ext": "mp4", "width": 640, "height": 360},
+        {"format_id": upscaled, "vcodec": "vp9", "acodec": "none", "ext": "webm", "width": 1920, "height": 1080},
+    ]
+    info = {"id": "x", "title": "x", "extractor": "youtube", "extractor_key": "Youtube"}
+    info["formats"] = [each | {"url": f"https://videos.example/{each['format_id']}"} for each in formats]
+    with Fetcher({"format": FORMAT, "format_sort": ["res"], "quiet": True, "check_formats": False}, Pace()) as fetcher:
+        assert fetcher.process_ie_result(info, download=False)["format_id"] == "134+140"
 
 
 def write_stream(path: Path, codec: str, height: int = 0) -> None:
