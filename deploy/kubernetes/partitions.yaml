@@ -1,7 +1,10 @@
 # One job as 100 independent partitions, without KubeRay. A pod that is evicted or fails is replaced, and resumes.
 # To change their number, change `completions` and the total after --partition together.
 # Before: kubectl -n clipmill create secret generic clipmill-storage --from-literal=AWS_ACCESS_KEY_ID=... (if you use S3)
-# After:  kubectl -n clipmill wait --for=condition=complete --timeout=-1s job/clipmill-partitions
+# After, wait until it has succeeded or failed (`kubectl wait` sees only one of the two), and start the merge, which names
+# any partition that is missing:
+#         until kubectl -n clipmill get job clipmill-partitions -o jsonpath='{.status.conditions[?(@.status=="True")].type}' |
+#           grep -qwE 'Complete|Failed'; do sleep 60; done
 #         kubectl -n clipmill patch job clipmill-merge -p '{"spec": {"suspend": false}}'
 apiVersion: v1
 kind: ConfigMap

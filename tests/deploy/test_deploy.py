@@ -262,6 +262,20 @@ def test_each_index_of_the_kubernetes_job_curates_its_partition_and_the_merge_fi
     assert not fnmatch(joined["output"], *joined["parts"])
 
 
+@pytest.mark.parametrize("end", ["SuccessCriteriaMet Complete", "FailureTarget Failed"])
+def test_the_wait_for_the_partitions_ends_when_they_succeed_or_fail(tmp_path: Path, end: str) -> None:
+    text = (DEPLOY / "kubernetes" / "partitions.yaml").read_text()
+    commands = "\n".join(line.removeprefix("#") for line in text.splitlines() if line.startswith("#   "))
+    (tmp_path / "states").write_text(f"\nSuspended\n{end}\n")
+    stand_ins = """
+        exec 3<states
+        sleep() { echo waits; }
+        kubectl() { if [ "$3" = get ]; then read -r state <&3; echo "$state"; else echo "$3"; fi; }
+    """
+    done = subprocess.run(["sh", "-c", stand_ins + commands], cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert done.stdout.split() == ["waits", "waits", "patch"]
+
+
 def test_each_task_of_the_slurm_array_curates_its_partition(tmp_path: Path) -> None:
     (tmp_path / "clipmill").write_text('#!/bin/sh\nprintf "%s\\n" "$@"\n')
     (tmp_path / "clipmill").chmod(0o755)
