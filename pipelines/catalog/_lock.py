@@ -1,14 +1,13 @@
 """The lock on a dataset's decisions, across threads, processes and machines."""
 
-import fcntl
 import os
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 
 from curation.dataset import lease
+from curation.dataset.file_lock import file_locked, shares_locks
 from curation.dataset.storage import Storage
 
 _FILE = ".decisions.lock"
@@ -26,7 +25,7 @@ def exclusive(storage: Storage) -> Iterator[None]:
         if storage.uri in _held:
             yield
             return
-        with _file_lock(storage.local(_FILE)) if storage.is_local else _lease(Storage(storage.url("decisions"))):
+        with _across_processes(storage):
             _held.add(storage.uri)
             try:
                 yield
@@ -34,26 +33,12 @@ def exclusive(storage: Storage) -> Iterator[None]:
                 _held.remove(storage.uri)
 
 
-@contextmanager
-def _file_lock(path: Path) -> Iterator[None]:
-    """The file exists only while it is locked, so a waiter may get the lock of one that has been deleted."""
-    while True:
-        with path.open("a") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
-            if _is_at(file.fileno(), path):
-                try:
-                    yield
-                finally:
-                    path.unlink(missing_ok=True)
-                    fcntl.flock(file, fcntl.LOCK_UN)  # closing is not enough if a fork has the file open too
-                return
-
-
-def _is_at(descriptor: int, path: Path) -> bool:
-    try:
-        return os.path.samestat(os.fstat(descriptor), path.stat())
-    except FileNotFoundError:
-        return False
+def _across_processes(storage: Storage) -> AbstractContextManager[None]:
+    if shares_locks(storage):
+        return file_locked(storage.local(_FILE), wait=True)
+    if storage.is_local:
+        storage.local("decisions").mkdir(exist_ok=True)
+    return _lease(Storage(storage.url("decisions")))
 
 
 @contextmanager

@@ -2,17 +2,19 @@
 
 import fcntl
 import json
+import logging
 import os
 import shlex
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import reduce
 from operator import getitem
 from pathlib import Path
 from typing import Any
 
 from curation.data_files import read_yaml
+from curation.dataset.file_lock import file_locked, shares_locks
 from curation.dataset.lease import Held, leased
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.steps import discard_steps
@@ -23,6 +25,8 @@ from pipelines.job.spec.former_models import with_text_detector
 from pipelines.job.status.live import NAME as LIVE
 
 _SPARE_BYTES = 64 * 2**20
+_LOCK = ".lease.lock"
+log = logging.getLogger("clipmill.lease")
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
 _FREE_KEYS = (
@@ -67,7 +71,7 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
                     f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
                     "choose another output folder, or run that job's spec"
                 )
-        elif storage.is_local and os.listdir(storage.path()):
+        elif storage.is_local and set(os.listdir(storage.path())) - {_LOCK}:
             raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
         storage.write("job.yaml", spec.as_yaml().encode())
     except ValueError as error:
@@ -157,22 +161,40 @@ def locked(storage: Storage) -> Iterator[None]:
     Raises:
         Refused: another run holds it.
     """
-    if not storage.is_local:
+    with ExitStack() as held:
         try:
-            with leased(storage):
-                yield
-        except Held as error:
-            raise Refused(f"{storage.root}: {error}") from None
-        return
-    handle = os.open(storage.path(), os.O_RDONLY)
-    try:
-        try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if storage.is_local:
+                held.enter_context(_directory_locked(storage))
+            if shares_locks(storage):
+                _lock_file(held, storage)
+            else:
+                held.enter_context(leased(storage))
         except BlockingIOError:
             raise Refused(f"{storage.root}: another clipmill is writing to it now") from None
+        except Held as error:
+            raise Refused(f"{storage.root}: {error}") from None
+        yield
+
+
+@contextmanager
+def _directory_locked(storage: Storage) -> Iterator[None]:
+    """This keeps out the runs of this machine only, but also those of earlier releases."""
+    handle = os.open(storage.path(), os.O_RDONLY)
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield
     finally:
         os.close(handle)
+
+
+def _lock_file(held: ExitStack, storage: Storage) -> None:
+    """Keep out the runs of other machines, as far as that is possible: `prune` must work on a full disk."""
+    try:
+        held.enter_context(file_locked(storage.local(_LOCK), wait=False))
+    except BlockingIOError:
+        raise
+    except OSError as error:
+        log.warning("%s: cannot be locked (%s); runs on other machines are not kept out", storage.root, error.strerror)
 
 
 def check_space(storage: Storage, sources: int, size: int) -> None:
