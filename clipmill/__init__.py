@@ -12,7 +12,7 @@ import typing as _typing
 if _typing.TYPE_CHECKING:
     from curation.decisions.rules import RulesError
     from curation.errors import CannotScore
-    from curation.scoring.column import Column
+    from curation.scoring.column import Column, Words
     from curation.scoring.function import scorer
     from curation.scoring.scorer import Audio, ClipInput, Context, Frames, Scorer
     from pipelines.api.clips import Clip, Clips
@@ -41,6 +41,7 @@ __all__ = [
     "RulesError",
     "Scorer",
     "SpecError",
+    "Words",
     "curate",
     "merge",
     "open",
@@ -51,7 +52,7 @@ __all__ = [
 ]
 
 _MODULES = {
-    "curation.scoring.column": "Column",
+    "curation.scoring.column": "Column Words",
     "curation.scoring.function": "scorer",
     "curation.scoring.scorer": "Audio ClipInput Context Frames Scorer",
     "curation.decisions.rules": "RulesError",

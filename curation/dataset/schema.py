@@ -14,7 +14,7 @@ from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.scorers.built_in import SCORERS
 from curation.scorers.captions.kinds import CAPTIONS as CAPTIONS
 from curation.scorers.captions.kinds import clip_caption as clip_caption
-from curation.scoring.column import Column, all_fields, is_score
+from curation.scoring.column import Column, Words, all_fields, is_score, stored_words
 from curation.scoring.column import field as _field
 from curation.scoring.dependencies import columns_of
 from curation.video.scan import Scan as Scan
@@ -39,6 +39,7 @@ _COLUMNS = (
             _field("nearest_clip", pa.string(), "clip_id of the clip that near_duplicate is the similarity to"),
             _field("nearest_by", pa.string(), "the models that were compared, and the embedding's crop"),
         ),
+        words=Words("similarity to another clip", high="near-duplicate"),
     ),
     Score(
         "scan",
@@ -46,12 +47,15 @@ _COLUMNS = (
         "",
         "progressive, deinterlaced, detelecined, or interlaced (with visible combing)",
         labels=get_args(Scan),
+        words=Words("interlacing", excluded="interlaced"),
     ),
     Score("caption_source", "text", "", "the caption that came with the video, in a list or a sidecar"),
 )
 SCORES: tuple[Score, ...] = tuple(filter(is_score, _COLUMNS))
 
-FOUND = Score("found", "label", "", "a set of clips in sets/, as `clipmill find --save` writes them")
+FOUND = Score(
+    "found", "label", "", "a set of clips in sets/, as `clipmill find --save` writes them", words=Words("set or tag")
+)
 """A rule may ask for it as for a score, though it has no column: `found: {in: [dogs]}`."""
 
 BY_HAND = Score("by_hand", "label", "", "clips that a person keeps or drops, whatever the other rules say")
@@ -74,7 +78,8 @@ def scores_of(clips: pa.Schema) -> tuple[Score, ...]:
         if "score" in about and field.name not in CLIPS.names:
             kind: Any = "per_frame" if pa.types.is_list(field.type) else "label" if field.type == "string" else "number"
             said = about.get("unit", ""), about.get("doc", ""), about.get("better") or None, about.get("frames", "mean")
-            found.append(Score(about["score"], kind, *said, tuple(json.loads(about.get("labels", "[]")))))
+            labels, words = tuple(json.loads(about.get("labels", "[]"))), stored_words(about.get("words", "{}"))
+            found.append(Score(about["score"], kind, *said, labels, words=words).storing_words())
     return tuple(found)
 
 

@@ -11,7 +11,7 @@ from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import crop_loss, delivered_rate, even_span
 from curation.dataset import schema
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
-from curation.scoring.column import SCORED_ON
+from curation.scoring.column import SCORED_ON, Words
 
 BOOLEAN = ("false", "true")
 OTHER = "(other)"
@@ -79,11 +79,12 @@ def _automatic_loss(crop_area: np.ndarray, picture_area: np.ndarray, manual_left
 DERIVED = (
     Column("aspect_ratio", "number", "", "width / height", inputs=("width", "height"), formula=np.divide),
     Column("short_side", "number", "px", "the smaller of width and height", inputs=("width", "height"),
-           formula=np.minimum),
+           formula=np.minimum, words=Words("resolution", low="low resolution")),
     Column("bits_per_pixel", "number", "bit", "file size, audio included, per pixel and frame",
            inputs=("media_size", "width", "height", "frames"), formula=_bits_per_pixel),
     Column("crop_loss", "number", "fraction", "part of the image inside the bars that the crop removes", "low",
-           inputs=("crop_area", "picture_area", "manual_left"), formula=_automatic_loss),
+           inputs=("crop_area", "picture_area", "manual_left"), formula=_automatic_loss,
+           words=Words("loss by cropping", high="overlay cannot be cropped")),
 )  # fmt: skip
 
 
@@ -109,13 +110,24 @@ CROPPED = (
 """With `crop: auto`, a rule on NAME reads NAME.cropped where there is such a score or column."""
 
 
+_WORDS = {
+    "duration_s": Words("duration", "too short", "too long"),
+    "width": Words(low="low resolution"),
+    "height": Words(low="low resolution"),
+    "rate_fps": Words("frame rate", low="low frame rate"),
+    "source_uri": Words("source"),
+}
+"""Of the stored columns that no scorer declares."""
+
+
 def _column(field: pa.Field) -> Column | None:
     unit, doc = ((field.metadata or {}).get(key, b"").decode() for key in (b"unit", b"doc"))
+    words = _WORDS.get(field.name, Words())
     if field.type in (pa.string(), pa.bool_()):
-        return Column(field.name, "label", unit, doc, labels=BOOLEAN if field.type == pa.bool_() else ())
+        return Column(field.name, "label", unit, doc, labels=BOOLEAN if field.type == pa.bool_() else (), words=words)
     if pa.types.is_integer(field.type) or pa.types.is_floating(field.type):
         # Seconds are pts * time_base: rounded to float32, 1.9999999999999998 satisfies `min: 2`.
-        return Column(field.name, "number", unit, doc, wide=field.type != pa.float32() and unit != "s")
+        return Column(field.name, "number", unit, doc, wide=field.type != pa.float32() and unit != "s", words=words)
     return None
 
 

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context
 from curation.weights.packaged import WeightsUnavailable
 
@@ -22,8 +22,22 @@ class Faces(BuiltIn):
     stage = "images"
     frames = KEY_FRAMES
     columns = (
-        Column("faces", "per_frame", "count", "number of faces", role="faces"),
-        Column("face_area", "per_frame", "fraction of the frame", "area of the largest face's box", role="faces"),
+        Column(
+            "faces",
+            "per_frame",
+            "count",
+            "number of faces",
+            role="faces",
+            words=Words("faces", "too few faces", "too many faces"),
+        ),
+        Column(
+            "face_area",
+            "per_frame",
+            "fraction of the frame",
+            "area of the largest face's box",
+            role="faces",
+            words=Words("face size", "face too small", "face too large"),
+        ),
     )
 
     def setup(self, context: Context) -> None:

@@ -21,7 +21,7 @@ from PIL import Image
 from curation.errors import CannotScore
 from curation.scorers.base import FrameModel
 from curation.scoring.batching import Batches
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import OPEN_NSFW, WeightsUnavailable
 
@@ -32,7 +32,18 @@ _MIN_SIDE_PX = 32
 
 class Nsfw(FrameModel):
     gpu_memory_gb = 0.5
-    columns = (Column("nsfw", "per_frame", "probability", "the frame is not safe for work", "low", "any", role="nsfw"),)
+    columns = (
+        Column(
+            "nsfw",
+            "per_frame",
+            "probability",
+            "the frame is not safe for work",
+            "low",
+            "any",
+            role="nsfw",
+            words=Words("NSFW", high="not safe for work"),
+        ),
+    )
 
 
 class OpenNsfw:

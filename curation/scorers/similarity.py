@@ -10,7 +10,7 @@ from curation.scorers.base import BuiltIn
 from curation.scorers.captions.kinds import clip_caption
 from curation.scorers.captions.scorer import ANY_CAPTION
 from curation.scorers.embedding.scorer import embeddings
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 from curation.scoring.scorer import ClipInput, Context
 
 
@@ -19,11 +19,20 @@ class Similarity(BuiltIn):
     needs = ("embedding",)
     gpu_memory_gb = 0.5
     columns = tuple(
-        Column(name, "per_frame", "cosine", f"the frame and the caption {which}", "high", role="similarity", made_of=of)
-        for name, which, of in (
-            ("similarity", "that goes with the clip", (*ANY_CAPTION, "caption_source")),
-            ("similarity.spatial", "of the middle frame", ("caption_spatial",)),
-            ("similarity.temporal", "of the whole clip", ("caption_temporal",)),
+        Column(
+            name,
+            "per_frame",
+            "cosine",
+            f"the frame and the caption {which}",
+            "high",
+            role="similarity",
+            made_of=of,
+            words=Words(title, low="caption does not match", about=f"how well the frames match the caption {which}"),
+        )
+        for name, title, which, of in (
+            ("similarity", "caption similarity", "that goes with the clip", (*ANY_CAPTION, "caption_source")),
+            ("similarity.spatial", "frame caption similarity", "of the middle frame", ("caption_spatial",)),
+            ("similarity.temporal", "clip caption similarity", "of the whole clip", ("caption_temporal",)),
         )
     )
 

@@ -29,6 +29,25 @@ def field(name: str, kind: pa.DataType, doc: str, unit: str = "") -> pa.Field:
 
 
 @dataclass(frozen=True)
+class Words:
+    """What pages and summaries say of a score. Whatever is left empty is made from the score's name.
+
+    Attributes:
+        title: what it measures, such as "sharpness".
+        low: why a clip below a threshold is dropped, such as "blurry".
+        high: the same for a clip above one.
+        excluded: the same for a clip whose label a rule excludes.
+        about: explains the values to a newcomer, in place of the column's `doc` and `unit`.
+    """
+
+    title: str = ""
+    low: str = ""
+    high: str = ""
+    excluded: str = ""
+    about: str = ""
+
+
+@dataclass(frozen=True)
 class Column:
     """One measured property of a clip. It is stored with `<name>_error` and `<name>_model` beside it.
 
@@ -42,6 +61,7 @@ class Column:
         role: the role in the spec's `models` whose model measures it. The column is off where that role is.
         made_of: columns that it is computed from. It is off where all are, and scored again when one is.
         beside: plain fields that are written with it.
+        words: its plain words.
     """
 
     name: str
@@ -56,6 +76,8 @@ class Column:
     beside: tuple[pa.Field, ...] = ()
     _needs: tuple[str, ...] = ()  # of a user's scorer: stored, since an input can change while its code is absent
     _records_crop: bool = dataclasses.field(default=False, kw_only=True)
+    words: Words = dataclasses.field(default=Words(), kw_only=True)
+    _stores_words: bool = dataclasses.field(default=False, kw_only=True, compare=False)
 
     @property
     def column(self) -> str:
@@ -75,6 +97,10 @@ class Column:
         """The same column, whose stored field names the columns that it is computed from."""
         return replace(self, _needs=inputs)
 
+    def storing_words(self) -> "Column":
+        """The same column, whose stored field has its words: a user's scorer is not imported to show its scores."""
+        return replace(self, _stores_words=True)
+
     def fields(self) -> list[pa.Field]:
         """Value, error and model. The metadata let a dataset be read without the scorer's code."""
         about = {"unit": self.unit, "doc": self.doc}
@@ -82,6 +108,8 @@ class Column:
             about["needs"] = json.dumps(self._needs)
         if self.scored_on:
             about["scored_on"] = self.scored_on
+        if self._stores_words and self.words != Words():
+            about["words"] = json.dumps(dataclasses.asdict(self.words))
         if is_score(self):
             about |= {"score": self.name, "better": self.better or ""}
             about |= {"frames": self.frames, "labels": json.dumps(self.labels)}
@@ -90,6 +118,12 @@ class Column:
             pa.field(f"{self.column}_error", pa.string(), metadata={"doc": f"why {self.name} could not be scored"}),
             pa.field(f"{self.column}_model", pa.string(), metadata={"doc": f"what measured {self.name}"}),
         ]
+
+
+def stored_words(text: str) -> Words:
+    """The words in a field's metadata, without any that only a later version knows."""
+    given = json.loads(text)
+    return Words(**{each.name: str(given.get(each.name, "")) for each in dataclasses.fields(Words)})
 
 
 def is_score(column: Column) -> bool:

@@ -18,7 +18,7 @@ from typing import Any
 
 import cloudpickle
 
-from curation.scoring.column import TYPES, Column
+from curation.scoring.column import TYPES, Column, Words
 from curation.scoring.dependencies import inputs_of, recording_crops
 from curation.scoring.scorer import SOURCE, Audio, ClipInput, Context, Frames, Scorer
 
@@ -82,7 +82,7 @@ class Packed(Scorer):
         scorer = _instance(given)
         for key in inspect.get_annotations(Scorer):
             setattr(self, key, getattr(scorer, key))
-        self.columns = [each.needing(inputs_of(scorer, each)) for each in scorer.columns]
+        self.columns = [each.needing(inputs_of(scorer, each)).storing_words() for each in scorer.columns]
         recording_crops(self)
         self.weights = [Path(path).expanduser().absolute() for path in scorer.weights]
         self.stage = None if scorer.stage == SOURCE else scorer.stage
@@ -137,6 +137,8 @@ def _problems(scorer: Scorer) -> Iterator[str]:
         for key, known in (("kind", [*TYPES]), ("better", ["high", "low", None]), ("frames", ["any", "mean"])):
             if getattr(column, key) not in known:
                 yield f"{key} is {getattr(column, key)!r}; write one of {', '.join(map(repr, known))}"
+        if not isinstance(column.words, Words):
+            yield 'words must be a clipmill.Words, such as clipmill.Words("sharpness", low="blurry")'
     if not isinstance(scorer.frames, Frames | None):
         yield "frames must be a clipmill.Frames"
     if not isinstance(scorer.audio, Audio | None):

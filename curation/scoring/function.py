@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Literal, overload
 
 from curation.errors import CannotScore
-from curation.scoring.column import Column, Kind
+from curation.scoring.column import Column, Kind, Words
 from curation.scoring.scorer import KEY_FRAMES, Audio, ClipInput, Frames, Scorer
 
 _ALWAYS_GIVEN = ("frames", "times", "data")  # also to a parameter that has a default
@@ -58,6 +58,7 @@ def scorer(
     version: str | int | None = ...,
     timeout_s: float | None = ...,
     expensive: bool = ...,
+    words: Words | None = ...,
 ) -> Callable[[Callable[..., Any]], FunctionScorer]: ...
 def scorer(
     function: Callable[..., Any] | None = None,
@@ -72,6 +73,7 @@ def scorer(
     version: str | int | None = None,
     timeout_s: float | None = Scorer.timeout_s,
     expensive: bool = False,
+    words: Words | None = None,
 ) -> Any:
     """Make a scorer of a function that returns one value for one clip.
 
@@ -87,7 +89,7 @@ def scorer(
     def declare(function: Callable[..., Any]) -> FunctionScorer:
         made = FunctionScorer(function)
         doc = (inspect.getdoc(function) or "").partition("\n")[0]
-        made.columns = (Column(name or function.__name__, kind, unit, doc, better),)
+        made.columns = (Column(name or function.__name__, kind, unit, doc, better, words=words or Words()),)
         made.frames, made.timeout_s, made.expensive = frames or made.frames, timeout_s, expensive
         made.audio = audio or made.audio
         made.version = _source_hash(function) if version is None else version

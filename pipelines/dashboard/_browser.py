@@ -133,7 +133,11 @@ class Browser:
         whys = [[] if row["clip_id"] in chosen else why for row, why in zip(rows, whys, strict=True)]
         return [
             {"id": row["clip_id"], "place": row["place"], "start": row["start_s"], "duration": row["duration_s"]}
-            | {"why": reasons_words(why), "look": look(why), "choice": chosen.get(row["clip_id"], "")}
+            | {
+                "why": reasons_words(why, self.scores.known),
+                "look": look(why),
+                "choice": chosen.get(row["clip_id"], ""),
+            }
             for row, why in zip(rows, whys, strict=True)
         ]
 
@@ -168,7 +172,9 @@ class Browser:
             "cutoff": result.cutoff,
             "decision": self.view.saved,
             "decisions": self.data.decisions(),
-            "verdicts": [(name, words, verdicts[name]) for name, words in menu_words(list(verdicts)).items()],
+            "verdicts": [
+                (name, words, verdicts[name]) for name, words in menu_words(list(verdicts), self.scores.known).items()
+            ],
             "without_clips": videos_without_clips(self.scores),
             "tags": self.edits.tags(),
             "history": [asdict(each) | {"undone": each.number in undone} for each in changes[:-31:-1]],

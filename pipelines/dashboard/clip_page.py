@@ -82,7 +82,7 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
                 html(part("about", "This dataset has the clip's scores, but not its video."))
             kept = KEPT_BY_HAND if row["clip_id"] in view.by_hand.keep else "kept"
             kept = ", ".join(filter(None, (kept, row.get("_repair"))))
-            verdict = ui.label(reasons_words(found.reasons) or kept).classes("verdict")
+            verdict = ui.label(reasons_words(found.reasons, dataset.scores.known) or kept).classes("verdict")
             verdict.classes(look(found.reasons)).style("margin-top: 12px; width: fit-content")
             by = f"by decision {view.saved}" if view.saved else "by the rules in this link"
             ui.label(by).classes("hint").style("display: inline-block; margin: 0 10px")

@@ -9,6 +9,7 @@ from nicegui import Client, app, run, ui
 from curation.dataset.schema import BY_HAND
 from curation.decisions.reasons import Bound, choices, crop_limit, judged_score
 from pipelines.catalog import display, formatting
+from pipelines.catalog.reason_words import reasons_words
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.report import figures
 
@@ -147,6 +148,7 @@ def dressed(
         value = row.get(judged_score(dataset.scores, badge, limit is not None).column) if badge else None
         shown = formatting.score(value) if value not in (None, []) else ""
         told = {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
+        told["why"] = reasons_words(why, dataset.scores.known)
         told |= display.shown_with_outline(row, limit, exported=not why or told["choice"] == "keep")
         found.append(row | told | {"query": query, "badge": shown})
     return found

@@ -30,7 +30,7 @@ def read_statistics(dataset: OpenDataset, view: View) -> Told:
 def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
     """Build the page."""
     found = told.found
-    rows = figures.funnel(found["funnel"]["steps"])
+    rows = figures.funnel(found["funnel"]["steps"], dataset.scores.known)
     cards = [{"name": name, **card} for name, card in found["scores"].items()]
     about = f"Decision {view.saved}." if view.saved else "The rules in this link, which are not saved."
     facts = [

@@ -6,11 +6,13 @@ in light and dark, on paper, and without a script.
 
 import math
 import shlex
+from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
 import jinja2
 
+from curation.dataset.schema import Score
 from curation.fetch.member import file_name
 from curation.moved import former
 from pipelines.catalog.display import has_thumbnail
@@ -43,33 +45,35 @@ WORDS = {
 
 __getattr__ = former(__name__, "pipelines.catalog.formatting")
 
+_AXIS_MARGIN = 0.05  # of the axis; a handle at its very end would mean no threshold
+_NARROWEST_BAR = 0.8  # percent of the axis: bars stay visible beside a distant threshold
 HUES = 6  # colours that tell filters apart, --filter-0 to --filter-5
 
 
-def step_name(step: dict[str, Any]) -> str:
+def step_name(step: dict[str, Any], known: Sequence[Score] = ()) -> str:
     """How a step of the funnel is called on a page."""
     name = str(step["step"])
     if step["kind"] == "unscored":
-        return _capitalized(f"{filter_words(name)} could not be scored")
-    return _filter_title(name)
+        return _capitalized(f"{filter_words(name, known)} could not be scored")
+    return _filter_title(name, known)
 
 
-def _filter_title(name: str) -> str:
+def _filter_title(name: str, known: Sequence[Score] = ()) -> str:
     """Of a filter, a gate, or `NAME unscored`."""
     is_reason = name.startswith("gate:") or name.endswith(" unscored")
-    return WORDS.get(name) or _capitalized(reason_words(name) if is_reason else filter_words(name))
+    return WORDS.get(name) or _capitalized(reason_words(name, known) if is_reason else filter_words(name, known))
 
 
 def _capitalized(text: str) -> str:
     return text[:1].upper() + text[1:]
 
 
-def funnel(steps: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def funnel(steps: list[dict[str, Any]], known: Sequence[Score] = ()) -> list[dict[str, Any]]:
     """A waterfall in seconds: per step `start` and `width` in percent of what came in, and what is left after it."""
     whole = max((step["seconds"] for step in steps if step["kind"] == "level"), default=0.0) or 1.0
     left, rows, filters = whole, [], list(dict.fromkeys(s["step"] for s in steps if s["kind"] == "filter"))
     for step in steps:
-        row = {**step, "name": step_name(step), "share": step["seconds"] / whole}
+        row = {**step, "name": step_name(step, known), "share": step["seconds"] / whole}
         row["hue"] = filters.index(step["step"]) % HUES if step["kind"] == "filter" else None
         if step["kind"] == "level":
             left = step["seconds"]
@@ -82,26 +86,37 @@ def funnel(steps: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return rows
 
 
-def histogram(data: dict[str, Any], resolved: dict[str, Any] | None = None) -> dict[str, Any]:
+def axis_span(data: dict[str, Any], resolved: dict[str, Any] | None) -> tuple[float, float]:
+    """The ends of a histogram's axis: those of its bins, or a little beyond a threshold that lies outside them."""
+    thresholds = [at for key in ("min", "max") if math.isfinite(at := (resolved or {}).get(key, math.nan))]
+    low, high = min([data["low"], *thresholds]), max([data["high"], *thresholds])
+    margin = _AXIS_MARGIN * (high - low)
+    return low - margin if low < data["low"] else low, high + margin if high > data["high"] else high
+
+
+def histogram(
+    data: dict[str, Any], resolved: dict[str, Any] | None = None, span: tuple[float, float] | None = None
+) -> dict[str, Any]:
     """Bars of a score's histogram: `x`, `width`, `all`, `kept` in percent of the frame; thresholds; ticks.
 
-    Where one bin towers over the rest the bars show the square root of the count, and `root` says so.
+    Where one bin towers over the rest the bars show the square root of the count, and `root` says so. `span` is
+    the axis, by default `axis_span`.
     """
     bins, kept = data["clips"], data["kept"]
     filled = sorted(n for n in bins if n)
     root = bool(filled) and filled[-1] > 12 * filled[len(filled) // 2]
     scale = math.sqrt if root else float
     top = scale(max(bins, default=0)) or 1.0
-    low, high, n = data["low"], data["high"], len(bins)
-    width = (high - low) / n
+    low, high = span or axis_span(data, resolved)
+    width = (data["high"] - data["low"]) / len(bins)
     bars = []
     for i, (whole, stays) in enumerate(zip(bins, kept, strict=True)):
         if whole:
-            edge = low + i * width
+            edge = data["low"] + i * width
             bars.append(
                 {
-                    "x": 100 * i / n,
-                    "width": 100 / n,
+                    "x": 100 * (edge - low) / (high - low),
+                    "width": max(100 * width / (high - low), _NARROWEST_BAR),
                     "all": max(100 * scale(whole) / top, 1.5),
                     "kept": max(100 * scale(stays) / top, 1.5) if stays else 0.0,
                     "title": f"{value(edge)} to {value(edge + width)}: {count(whole)} clips, {count(stays)} kept",
@@ -109,9 +124,9 @@ def histogram(data: dict[str, Any], resolved: dict[str, Any] | None = None) -> d
             )
     lines = []
     for key, side in (("min", "low"), ("max", "high")):
-        if resolved and key in resolved:
+        if resolved and key in resolved and low <= resolved[key] <= high:
             place = 100 * (resolved[key] - low) / (high - low)
-            lines.append({"x": min(max(place, 0.0), 100.0), "side": side, "value": value(resolved[key])})
+            lines.append({"x": place, "side": side, "value": value(resolved[key])})
     ticks = [{"x": 100 * (t - low) / (high - low), "text": text} for t, text in marks(low, high)]
     return {"bars": bars, "lines": lines, "ticks": ticks, "root": root, "beyond": data.get("beyond", 0)}
 

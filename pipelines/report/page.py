@@ -83,7 +83,7 @@ def render(
     decision: dict[str, Any],
 ) -> str:
     """The page's HTML."""
-    rows = figures.funnel(found["funnel"]["steps"])
+    rows = figures.funnel(found["funnel"]["steps"], scores.known)
     cards = []
     filters = {row["filter"]: row for row in found["filters"] if not row["unscored"]}
     unscored = {row["filter"]: row for row in found["filters"] if row["unscored"]}
@@ -145,7 +145,7 @@ def _repaired(scores: Scores, kept: ClipSet) -> list[dict[str, Any]]:
 
 def _dropped(scores: Scores, judged: Judged) -> list[dict[str, Any]]:
     """Per reason, how many clips it drops, and the places of some."""
-    if not (found := drops(judged.outcome)):
+    if not (found := drops(judged.outcome, scores.known)):
         return []
     reasons, most = list(judged.outcome.reasons), max(_FEWEST_PER_REASON, _SHOWN_DROPPED // len(found))
     bits = [sum(1 << reason.bit for reason in drop.reasons) for drop in found]

@@ -6,7 +6,7 @@ from typing import Any
 from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scorers.embedding.scorer import embeddings
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 from curation.scoring.scorer import ClipInput, Context
 
 
@@ -14,7 +14,15 @@ class Aesthetic(BuiltIn):
     stage = "images"
     needs = ("embedding",)
     columns = (
-        Column("aesthetic", "per_frame", "points, about 1 to 10", "how good the frame looks", "high", role="aesthetic"),
+        Column(
+            "aesthetic",
+            "per_frame",
+            "points, about 1 to 10",
+            "how good the frame looks",
+            "high",
+            role="aesthetic",
+            words=Words("aesthetics", low="low aesthetic score"),
+        ),
     )
 
     def setup(self, context: Context) -> None:

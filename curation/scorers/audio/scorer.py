@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from curation.scorers.base import BuiltIn
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SOURCE, Audio, ClipInput
 
 MODEL = "audio_levels"
@@ -14,10 +14,28 @@ class Levels(BuiltIn):
     stage = SOURCE
     audio = Audio()
     columns = (
-        Column("loudness", "number", "LUFS", "integrated loudness by EBU R128; -70 for a silent track"),
-        Column("silence", "number", "fraction of the time", "audio below -60 dBFS; 1 for a silent track", "low"),
         Column(
-            "clipping", "number", "fraction of the samples", "audio within 1 dB of full scale, worst channel", "low"
+            "loudness",
+            "number",
+            "LUFS",
+            "integrated loudness by EBU R128; -70 for a silent track",
+            words=Words("loudness", "too quiet", "too loud"),
+        ),
+        Column(
+            "silence",
+            "number",
+            "fraction of the time",
+            "audio below -60 dBFS; 1 for a silent track",
+            "low",
+            words=Words("silence", high="too much silence"),
+        ),
+        Column(
+            "clipping",
+            "number",
+            "fraction of the samples",
+            "audio within 1 dB of full scale, worst channel",
+            "low",
+            words=Words("audio clipping", high="distorted audio"),
         ),
     )
 

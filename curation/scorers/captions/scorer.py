@@ -7,7 +7,7 @@ import pyarrow as pa
 
 from curation.scorers.base import BuiltIn
 from curation.scorers.captions import caption_flaws
-from curation.scoring.column import Column, field
+from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context
 
 
@@ -47,6 +47,7 @@ class Captions(BuiltIn):
             doc="the captions' worst flaw: refusal, cut_off, repeats, too_short, preamble",
             labels=caption_flaws.LABELS,
             made_of=ANY_CAPTION,
+            words=Words("caption flaw", excluded="flawed caption"),
         ),
     )
 

@@ -8,7 +8,7 @@ import numpy as np
 
 from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
 
 
@@ -16,8 +16,22 @@ class Flaws(BuiltIn):
     stage = SOURCE
     frames = replace(SMALL_FRAMES, whole=True)
     columns = (
-        Column("black", "number", "fraction of the time", "black frames at 2 fps", "low"),
-        Column("frozen", "number", "fraction of the time", "pairs of frames 0.5 s apart without any change", "low"),
+        Column(
+            "black",
+            "number",
+            "fraction of the time",
+            "black frames at 2 fps",
+            "low",
+            words=Words("black frames", high="black frames"),
+        ),
+        Column(
+            "frozen",
+            "number",
+            "fraction of the time",
+            "pairs of frames 0.5 s apart without any change",
+            "low",
+            words=Words("frozen frames", high="frozen frames"),
+        ),
     )
 
     def model(self, column: Column) -> str:

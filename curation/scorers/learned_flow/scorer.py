@@ -6,7 +6,7 @@ from typing import Any
 
 from curation.scorers.base import BuiltIn
 from curation.scorers.motion.scorer import FLOW_UNIT
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, Frames
 
 
@@ -16,7 +16,20 @@ class LearnedFlow(BuiltIn):
     gpu_memory_gb = 3.0
     expensive = True
     columns = (
-        Column("motion.flow", "number", FLOW_UNIT, "mean magnitude of learned optical flow", "high", role="flow"),
+        Column(
+            "motion.flow",
+            "number",
+            FLOW_UNIT,
+            "mean magnitude of learned optical flow",
+            "high",
+            role="flow",
+            words=Words(
+                "motion (learned flow)",
+                "too little motion",
+                "too much motion",
+                about="how much the image moves, by a network; 0 is a still image",
+            ),
+        ),
     )
 
     def frames_with_models(self, choices: Mapping[str, Any]) -> Frames | None:

@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from curation.scorers.base import BuiltIn
 from curation.scorers.motion.camera import LABELS
-from curation.scoring.column import Column, field
+from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput, Context
 
 FLOW_UNIT = "px of the 16-px field per 0.5 s"
@@ -35,13 +35,23 @@ class Motion(BuiltIn):
     frames = SMALL_FRAMES
     batch = 1
     columns = (
-        Column("motion.coarse", "number", FLOW_UNIT, "mean magnitude of coarse optical flow", "high"),
+        Column(
+            "motion.coarse",
+            "number",
+            FLOW_UNIT,
+            "mean magnitude of coarse optical flow",
+            "high",
+            words=Words(
+                "motion", "too little motion", "too much motion", about="how much the image moves; 0 is a still image"
+            ),
+        ),
         Column(
             "camera",
             "label",
             doc="static, horizontal, vertical, zooming, rotating or complex",
             labels=LABELS,
             beside=(*_FIT, _CONFIDENCE),
+            words=Words("camera motion"),
         ),
     )
 

@@ -1,7 +1,7 @@
 """No-reference image quality."""
 
 from curation.scorers.base import FrameModel
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 
 
 class Niqe(FrameModel):
@@ -13,5 +13,6 @@ class Niqe(FrameModel):
             "NIQE: how far the frame is from pristine photographs; lower is better",
             "low",
             role="quality",
+            words=Words("image quality (NIQE)", high="low image quality"),
         ),
     )

@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
-from curation.scoring.column import Column, field
+from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SOURCE, ClipInput, Context
 
 
@@ -29,6 +29,7 @@ class Bars(BuiltIn):
             doc="image inside the letterbox bars; 1 without bars",
             better="high",
             beside=_edges("crop", "the image inside its bars"),
+            words=Words("area inside the bars", low="wide black bars"),
         ),
     )
 
@@ -51,13 +52,60 @@ class Overlays(BuiltIn):
             doc="rectangle without bars and overlays that keeps the faces; `crop: auto` delivers it",
             better="high",
             beside=(*_edges("clean", "the clean rectangle"), *_edges("face", "the box around the main faces")),
+            words=Words("area after cropping", low="little left after cropping"),
         ),
-        Column("overlay_area", "number", "fraction of the image", "area under a logo, watermark or subtitle", "low"),
-        Column("overlay_left", "number", "probability", "an overlay is left inside the clean rectangle", "low"),
-        Column("title_card", "number", "probability", "a title card or slide", "low"),
-        Column("screen_recording", "number", "probability", "a recording of a computer's or phone's screen", "low"),
-        Column("inset", "number", "probability", "picture in picture, or a split screen", "low"),
-        Column("animated_still", "number", "probability", "a still image, also if moved, zoomed or flashed", "low"),
+        Column(
+            "overlay_area",
+            "number",
+            "fraction of the image",
+            "area under a logo, watermark or subtitle",
+            "low",
+            words=Words("area of logos and subtitles", high="logo or subtitles"),
+        ),
+        Column(
+            "overlay_left",
+            "number",
+            "probability",
+            "an overlay is left inside the clean rectangle",
+            "low",
+            words=Words(
+                "logo or subtitles",
+                high="logo or subtitles",
+                about="how likely a logo or subtitles remain after the crop, 0 to 1",
+            ),
+        ),
+        Column(
+            "title_card",
+            "number",
+            "probability",
+            "a title card or slide",
+            "low",
+            words=Words("title card", high="title card"),
+        ),
+        Column(
+            "screen_recording",
+            "number",
+            "probability",
+            "a recording of a computer's or phone's screen",
+            "low",
+            words=Words("screen recording", high="screen recording"),
+        ),
+        Column(
+            "inset",
+            "number",
+            "probability",
+            "picture in picture, or a split screen",
+            "low",
+            words=Words("picture in picture", high="picture in picture"),
+        ),
+        Column(
+            "animated_still",
+            "number",
+            "probability",
+            "a still image, also if moved, zoomed or flashed",
+            "low",
+            words=Words("still image", high="still image"),
+        ),
     )
 
     def setup(self, context: Context) -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
-from curation.scoring.column import Column
+from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SOURCE, ClipInput
 
 _MODELS = {"split_screen": "exact_seam", "shake": "shared_jitter"}
@@ -17,15 +17,74 @@ class Quality(BuiltIn):
     needs_luma = True
     needs = ("picture_area", "crop_area")
     columns = (
-        Column("sharpness", doc="steepness of the strongest edges at 288p; blurred below 0.3", better="high"),
-        Column("exposure", doc="distance from all black or all white, 0 to 1", better="high"),
-        Column("graphics", "number", "fraction of the image", "perfectly flat, as in title cards and slides", "low"),
-        Column("split_screen", "number", "fraction of the side", "longest fixed straight line across the image", "low"),
-        Column("slideshow", "number", "fraction of the time", "a still image, also if panned or zoomed", "low"),
-        Column("shake", "number", "% of the frame", "median distance of the camera from its smoothed path", "low"),
-        Column("repeated_frames", "number", "fraction of the frames", "regular repeats, as of 25 fps in 30", "low"),
-        Column("stutter", "number", "fraction of the frames", "single repeats in motion that cannot be removed", "low"),
-        Column("true_fps", "number", "1/s", "frame rate without regular repeats; animation keeps its rate", "high"),
+        Column(
+            "sharpness",
+            doc="steepness of the strongest edges at 288p; blurred below 0.3",
+            better="high",
+            words=Words("sharpness", low="blurry", about="how crisp the edges are; below 0.3 looks blurred"),
+        ),
+        Column(
+            "exposure",
+            doc="distance from all black or all white, 0 to 1",
+            better="high",
+            words=Words("exposure", low="too dark or too bright"),
+        ),
+        Column(
+            "graphics",
+            "number",
+            "fraction of the image",
+            "perfectly flat, as in title cards and slides",
+            "low",
+            words=Words("flat graphics", high="title card"),
+        ),
+        Column(
+            "split_screen",
+            "number",
+            "fraction of the side",
+            "longest fixed straight line across the image",
+            "low",
+            words=Words("split screen", high="split screen"),
+        ),
+        Column(
+            "slideshow",
+            "number",
+            "fraction of the time",
+            "a still image, also if panned or zoomed",
+            "low",
+            words=Words("slideshow", high="still image"),
+        ),
+        Column(
+            "shake",
+            "number",
+            "% of the frame",
+            "median distance of the camera from its smoothed path",
+            "low",
+            words=Words("camera shake", high="shaky camera", about="how far the camera jitters, in % of the frame"),
+        ),
+        Column(
+            "repeated_frames",
+            "number",
+            "fraction of the frames",
+            "regular repeats, as of 25 fps in 30",
+            "low",
+            words=Words("repeated frames", high="repeated frames"),
+        ),
+        Column(
+            "stutter",
+            "number",
+            "fraction of the frames",
+            "single repeats in motion that cannot be removed",
+            "low",
+            words=Words("stutter", high="stutters"),
+        ),
+        Column(
+            "true_fps",
+            "number",
+            "1/s",
+            "frame rate without regular repeats; animation keeps its rate",
+            "high",
+            words=Words("true frame rate", low="low frame rate", about="frames per second, not counting repeated ones"),
+        ),
     )
 
     @property

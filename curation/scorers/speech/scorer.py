@@ -7,7 +7,7 @@ import pyarrow as pa
 
 from curation.scorers.base import BuiltIn
 from curation.scorers.speech.silero import RATE
-from curation.scoring.column import Column, field
+from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import Audio, ClipInput, Context
 
 SPAN = (("start_s", pa.float64()), ("end_s", pa.float64()))
@@ -19,7 +19,17 @@ class Speech(BuiltIn):
     audio = Audio(RATE, mono=True)
     batch = 8
     loads_model = False  # 1 MB, so every process may have its own
-    columns = (Column("speech", "number", "fraction of the time", "somebody speaks", role="speech", beside=(_TIMES,)),)
+    columns = (
+        Column(
+            "speech",
+            "number",
+            "fraction of the time",
+            "somebody speaks",
+            role="speech",
+            beside=(_TIMES,),
+            words=Words("speech", "too little speech", "too much speech"),
+        ),
+    )
 
     def setup(self, context: Context) -> None:
         self._model = context.models["speech"]

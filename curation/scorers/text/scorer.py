@@ -7,7 +7,7 @@ from typing import Any
 import pyarrow as pa
 
 from curation.scorers.base import BuiltIn
-from curation.scoring.column import Column, field
+from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import ClipInput, Context, Frames
 
 _BY = field(
@@ -31,6 +31,7 @@ class Text(BuiltIn):
             "any",
             role="text",
             beside=(_BY,),
+            words=Words("text", high="too much text", about="the fraction of the frame that text covers"),
         ),
         Column(
             "text_area.cropped",
@@ -41,6 +42,7 @@ class Text(BuiltIn):
             "any",
             role="text",
             made_of=("crop_area",),
+            words=Words("text after cropping", high="too much text"),
         ),
         Column(
             "watermark",
@@ -49,6 +51,7 @@ class Text(BuiltIn):
             "text that stays in place while the image changes",
             "low",
             role="text",
+            words=Words("watermark", high="watermark"),
         ),
     )
 

@@ -24,7 +24,7 @@ def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
     if not record["clips"]["dropped"]:
         return []
     scores = whole_scores(open_catalog(dataset))
-    found = drops(judge(scores, bounds_of(scores, record)).outcome)
+    found = drops(judge(scores, bounds_of(scores, record)).outcome, scores.known)
     dropped = record["clips"]["dropped"]
     overlap = " (a clip can have several reasons)" if sum(each.clips for each in found) > dropped else ""
     return [

@@ -171,7 +171,10 @@ def test_a_frame_without_a_value_leaves_its_clip_without_a_score(tmp_path: Path)
 def test_a_histogram_marks_bounds_outside_its_values() -> None:
     data = {"low": 0.0, "high": 1.0, "clips": [1, 0, 3], "kept": [0, 0, 3], "beyond": 0}
     drawn = histogram(data, {"min": 0.5, "max": 9.0})
-    assert [(line["x"], line["side"]) for line in drawn["lines"]] == [(50.0, "low"), (100.0, "high")]
+    per_unit = {tick["text"]: tick["x"] for tick in drawn["ticks"]}["2"] / 2
+    assert [line["x"] for line in drawn["lines"]] == pytest.approx([0.5 * per_unit, 9 * per_unit])
+    assert drawn["lines"][1]["x"] < 100
+    assert drawn["bars"][-1]["x"] + drawn["bars"][-1]["width"] == pytest.approx(per_unit)
     assert [(bar["all"], bar["kept"]) for bar in drawn["bars"]] == [(pytest.approx(100 / 3), 0.0), (100.0, 100.0)]
 
 
