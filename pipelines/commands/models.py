@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import click
 
 from curation.weights.fetch import download
-from curation.weights.implementations import IMPLEMENTATIONS, NO_MODEL, PROFILES, ROLES
+from curation.weights.implementations import IMPLEMENTATIONS, NO_MODEL, PROFILES, ROLES, Weights
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable
 from curation.weights.registry import Choice, Report, check, choose, is_present
 from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
@@ -73,9 +73,11 @@ def _say_what_is_off(profile: str, role: str | None) -> None:
 
 
 def _say_what_is_missing(reports: Sequence[Report]) -> None:
-    absent = [
-        each for report in reports for each, found in zip(report.weights, report.found, strict=True) if found is None
-    ]
+    absent: list[Weights] = []
+    for report in reports:
+        for each, found in zip(report.weights, report.found, strict=True):
+            if found is None and each not in absent:  # one model may play several roles
+                absent.append(each)
     for each in absent:
         click.echo(f"to get   {_size(each.about_bytes):>9}  {each.licence:14}{_source(each)}")
     if len(absent) > 1:

@@ -294,6 +294,15 @@ def test_command_check_succeeds_offline_and_exits_2_for_a_missing_model() -> Non
     assert "in all" not in paper.output
 
 
+def test_command_check_counts_a_model_once_that_plays_two_roles(monkeypatch: pytest.MonkeyPatch) -> None:
+    def unavailable(_: object) -> None:
+        raise WeightsUnavailable("not here")
+
+    monkeypatch.setattr("curation.weights.remote.HubWeights.path", unavailable)
+    lines = CliRunner().invoke(models, ["check", "--profile", "small"]).output.splitlines()
+    assert len([line for line in lines if line.startswith("to get") and "SmolVLM2" in line]) == 1
+
+
 def test_command_check_adds_up_what_a_profile_lacks() -> None:
     assert "in all     22.9 GB" in CliRunner().invoke(models, ["check", "--profile", "paper"]).output
 
