@@ -1,9 +1,19 @@
 """Cells of CSV files that people open in a spreadsheet. Files that trainers read keep their text exact instead."""
 
 import json
+import re
 
 import pyarrow as pa
 import pyarrow.compute as pc
+
+_FORMULA = r"^(\s*[=+\-@]|[\t\r])"
+_NUMBER = re.compile(r"-(\d+\.?\d*(e[+-]?\d+)?|inf)")
+
+
+def cell(value: object) -> object:
+    """One value as `cells` gives it, also if it was read from a CSV file: a negative number stays one."""
+    is_formula = isinstance(value, str) and re.match(_FORMULA, value) and not _NUMBER.fullmatch(value)
+    return f"'{value}" if is_formula else value
 
 
 def cells(column: pa.Array) -> pa.Array:
@@ -19,5 +29,5 @@ def cells(column: pa.Array) -> pa.Array:
     if pa.types.is_list(column.type):
         column = pc.binary_join(column.cast(pa.list_(pa.string())), ";")
     if pa.types.is_string(column.type) or pa.types.is_large_string(column.type):
-        column = pc.replace_substring_regex(column, r"^(\s*[=+\-@]|[\t\r])", r"'\1")
+        column = pc.replace_substring_regex(column, _FORMULA, r"'\1")
     return column.cast(pa.string())

@@ -136,6 +136,15 @@ def test_an_export_has_the_columns_and_takes_captions_by_span(tmp_path: Path, vi
     assert [(row["license"], (tmp_path / "export" / row["file_name"]).exists()) for row in rows] == [("CC0", True)] * 2
 
 
+def test_the_columns_of_an_export_are_no_formulas_and_numbers_stay_numbers(tmp_path: Path, video: Path) -> None:
+    spec = listed(tmp_path, video, "uri,caption,title,gain\na.mp4,x,=1+1,-1.5\n", clips={"min": "1 s", "max": "5 s"})
+    run(spec)
+    for _ in range(2):
+        export_for(Dataset(spec.output), Order("folder"), tmp_path / "export")
+        with (tmp_path / "export/columns.csv").open() as file:
+            assert {(row["title"], row["gain"]) for row in csv.DictReader(file)} == {("'=1+1", "-1.5")}
+
+
 def test_a_rule_on_a_column_that_no_input_has_is_refused_before_work(tmp_path: Path, video: Path) -> None:
     spec = listed(tmp_path, video, "uri,score\na.mp4,1\n", decision={"rules": {"scroe": {"min": 1}}})
     with pytest.raises(Refused, match="scroe"):
