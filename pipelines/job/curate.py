@@ -39,6 +39,7 @@ from pipelines.job.sources.inputs import InputError, absolute
 from pipelines.job.sources.partition import write_seen
 from pipelines.job.sources.survey import Named, NoRoom, Survey
 from pipelines.job.spec import Spec
+from pipelines.job.spec.changes import roles_turned_off
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import Progress, describe, told
@@ -93,6 +94,10 @@ def curate(spec: Spec, address: str | None = None, show: Show = lambda progress:
 
 def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
     spec, remarks = with_earlier_inputs(spec) if add else (spec, [])
+    if roles := roles_turned_off(spec):
+        remarks.append(
+            f"models: turned off for the rest of this dataset: {', '.join(roles)}; earlier clips keep their values"
+        )
     dataset, named = prepare(spec, show, add)
     named.remarks += remarks
     spec = with_former_models(spec)
@@ -114,7 +119,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
             told(dataset.storage, lambda ended: describe(progress, ended)),
             written(dataset),
             _applicable_rules(spec),
-            Workplace(spec, address, dataset, progress) as place,
+            Workplace(spec, address, dataset, progress, show) as place,
         ):
             if spec.input.partition is not None:
                 write_seen(dataset.storage, named.seen)

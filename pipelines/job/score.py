@@ -69,7 +69,7 @@ def score(
             unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit)
             progress.warnings += _said(unscored, decision or spec.decision.name)
             progress.warnings += not_run(spec)
-            with Workplace(spec, address, dataset, progress) as place:
+            with Workplace(spec, address, dataset, progress, show) as place:
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)
                 update_decisions(catalog)

@@ -27,6 +27,12 @@ class ClusterError(Exception):
 
 NO_RAY = 69
 """Exit code of a command that has no Ray (any more): EX_UNAVAILABLE."""
+START_ATTEMPTS = 3
+_TIMED_OUT = "timed out during startup"
+_BUSY = (
+    "it timed out, as it does on a busy machine; run the command again when there is less load, or start Ray with "
+    "`ray start --head` and add `--address auto`"
+)
 _TEMPORARY_BYTES = 1 << 20  # Ray's logs and sockets take 200 kB of it at once
 
 
@@ -42,13 +48,14 @@ def is_chosen(address: str | None) -> bool:
 
 
 @contextmanager
-def cluster(address: str | None = None, cpus: int | None = None) -> Iterator[float]:
+def cluster(address: str | None = None, cpus: int | None = None, attempts: int = START_ATTEMPTS) -> Iterator[float]:
     """Connect to Ray, and give the number of its CPUs.
 
     Args:
         address: of a running cluster; with "local", or without it and RAY_ADDRESS, Ray is started on this machine, and
             ended with the block. Where Ray is already connected in this process, that connection is used and kept.
         cpus: of the Ray that is started.
+        attempts: how often its start may time out.
 
     Raises:
         ClusterError: see above.
@@ -73,10 +80,11 @@ def cluster(address: str | None = None, cpus: int | None = None) -> Iterator[flo
                 _knock(address)
                 ray.init(address=address, job_config=_job_config(), logging_level=logging.ERROR, log_to_driver=False)
             else:
-                start(cpus or local_cpus(), include_dashboard=False)
+                start(cpus or local_cpus(), attempts, include_dashboard=False)
     except Exception as error:  # Ray raises plain Exception, too, where a process of its own did not come up
         where = f"Ray at {address} cannot be reached" if address else "Ray cannot be started"
-        raise ClusterError(f"{where}: {str(error).splitlines()[0]}") from error
+        why = _BUSY if _TIMED_OUT in str(error) and not address else str(error).partition("\n")[0]
+        raise ClusterError(f"{where}: {why}") from error
     if callable(on_sigterm) and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, on_sigterm)  # Ray has its own by now, which prints a stack
     try:
@@ -162,7 +170,7 @@ def _uninterrupted() -> Iterator[None]:
         signal.signal(signal.SIGINT, before)
 
 
-def start(cpus: int, attempts: int = 3, **options: Any) -> None:
+def start(cpus: int, attempts: int = START_ATTEMPTS, **options: Any) -> None:
     """Start Ray here. It gives its own processes 30 s, which a busy machine can exceed: so it is tried again.
 
     Raises OSError when Ray's folder for temporary files takes nothing, for which Ray itself has no word but a timeout.
@@ -180,7 +188,7 @@ def start(cpus: int, attempts: int = 3, **options: Any) -> None:
                 return
             except Exception as error:
                 ray.shutdown()
-                if attempt == attempts or "timed out during startup" not in str(error):
+                if attempt == attempts or _TIMED_OUT not in str(error):
                     raise
     finally:
         if strict is not None:

@@ -23,7 +23,7 @@ from pipelines.job.execution.local import LocalExecutor
 from pipelines.job.execution.pools import Pools, balanced_stages, pools_for, scoring_pools, workers_of
 from pipelines.job.execution.shares import coordinators_for, divided, narrowest
 from pipelines.job.spec import Spec
-from pipelines.job.status.live import Progress
+from pipelines.job.status.live import Progress, waiting
 from pipelines.job.status.metrics import Metrics
 from workers.scoring import ScorerActor
 from workers.tasks import using
@@ -34,6 +34,7 @@ StartExecutor = Callable[[Callable[[str, int, float], None]], Executor]
 FEW_SOURCES = 1000  # more are never a small job
 _SMALL_BYTES = 64 << 20  # minutes of video: the job is over before Ray and its actors would have started
 _SMALL_FOR_MODELS = 16 << 20
+_WITHOUT_RAY_BYTES = 1 << 30  # so little is done locally, on any machine, rather than not at all
 _RANGE_BYTES = 16 << 20  # about one range of a long HD video
 _FEW_CPUS = 8  # up to so many processes may each hold a text detector
 
@@ -70,8 +71,16 @@ class Workplace(ExitStack):
         metrics: the job's, once it runs on Ray.
     """
 
-    def __init__(self, spec: Spec, address: str | None, dataset: Dataset, progress: Progress) -> None:
+    def __init__(
+        self,
+        spec: Spec,
+        address: str | None,
+        dataset: Dataset,
+        progress: Progress,
+        show: Callable[[Progress], None] = lambda progress: None,
+    ) -> None:
         super().__init__()
+        self._show, self._has_failed_to_start = show, False
         self._spec, self._address, self._dataset, self._progress = spec, address, dataset, progress
         self._own_machine = address == "local" or not cluster.is_chosen(address)
         self._gpu_problem: list[str | None] = []  # asked once: it takes seconds
@@ -131,7 +140,9 @@ class Workplace(ExitStack):
             large = any(_loads_large_model(task) for task in tasks) or pools != asked
             if pools == asked and any(task.stage == "captions" and memory_gb([task]) for task in tasks):
                 size = 0  # a captioner on the CPU outweighs all else, and a local process gives it every core
-            if local_suffices(asked, size, large, self._cpus) and (gpus < 2 or pools == asked):
+            is_local = local_suffices(asked, size, large, self._cpus) and (gpus < 2 or pools == asked)
+            can_be_local = size < _WITHOUT_RAY_BYTES or self._cpus <= _FEW_CPUS
+            if is_local or (can_be_local and not self._try_ray()):
                 # A large video is probably long. Its helpers load their models while the first worker opens it.
                 expected = max(number, int(size) // _RANGE_BYTES if math.isfinite(size) else 0)
                 processes = 1 if large else max(1, min(self._cpus, expected))
@@ -150,9 +161,21 @@ class Workplace(ExitStack):
         pools = self._with_gpus(tasks, _pools_on_cluster(spec, tasks, there), fraction * there.get("GPU", 0))
         return work.stages(spec, pools)
 
-    def _connect(self) -> Metrics:
+    def _try_ray(self) -> bool:
+        """Start Ray, once, for work that local processes can do too. Returns whether it runs."""
+        if not self._has_failed_to_start:
+            try:
+                self._connect(attempts=1)
+            except cluster.ClusterError as error:
+                self._has_failed_to_start = True
+                self._progress.warn([f"{str(error).partition('; ')[0]}; the job runs on local processes instead"])
+                self._show(self._progress)
+        return not self._has_failed_to_start
+
+    def _connect(self, attempts: int = cluster.START_ATTEMPTS) -> Metrics:
         if self.metrics is None:
-            self.enter_context(cluster.cluster(self._address, self._spec.resources.cpus))
+            with waiting(self._progress, "starting Ray" if self._own_machine else "connecting to Ray", self._show):
+                self.enter_context(cluster.cluster(self._address, self._spec.resources.cpus, attempts))
             self.metrics = self.enter_context(Metrics(self._dataset, self._progress))
         return self.metrics
 

@@ -69,6 +69,24 @@ def job_models(dataset: Dataset) -> dict[str, Choice]:
         ) from None
 
 
+def roles_turned_off(spec: Spec) -> list[str]:
+    """The roles that the job in `spec.output` has and this spec turns off, if its models differ in nothing else.
+
+    A spec that says nothing of models turns none off: its `--profile` is more likely forgotten.
+    """
+    if "models" not in spec.model_fields_set:
+        return []
+    try:
+        before = Models.model_validate(stored_job(spec.output).get("models") or {})
+    except (SpecError, ValueError):  # no job, or `open_output` names what is wrong with it
+        return []
+    theirs, ours = before.choices(), spec.models.choices()
+    is_rest_same = all(theirs.get(role) == choice for role, choice in ours.items())
+    if not is_rest_same or before.near_duplicates != spec.models.near_duplicates:
+        return []
+    return [role for role in theirs if role not in ours]
+
+
 def named_scorers(changes: Iterable[str]) -> list[str]:
     """The scorers that the changes themselves name. Raises SpecError."""
     named = []

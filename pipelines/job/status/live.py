@@ -146,6 +146,27 @@ def _write_in_place(storage: Storage, text: bytes) -> None:
 
 
 @contextmanager
+def waiting(progress: Progress, stage: str, show: Callable[[Progress], None]) -> Iterator[None]:
+    """Show this stage while a block runs that reports no progress. After the first time, another thread shows it."""
+    before, progress.stage = progress.stage, stage
+    done = threading.Event()
+
+    def repeat() -> None:
+        while not done.wait(EVERY_S):
+            show(progress)
+
+    show(progress)
+    thread = threading.Thread(target=repeat, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+        progress.stage = before
+
+
+@contextmanager
 def told(storage: Storage, describe_now: Callable[[str | None], LiveJob]) -> Iterator[None]:
     """Keep progress.json up to date while the block runs, from a thread of its own.
 

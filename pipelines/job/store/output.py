@@ -21,6 +21,7 @@ from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
 from pipelines.job.errors import Refused
 from pipelines.job.spec import Spec, SpecError, parse_spec
+from pipelines.job.spec.changes import roles_turned_off
 from pipelines.job.spec.former_models import with_text_detector
 from pipelines.job.status.live import NAME as LIVE
 
@@ -59,6 +60,8 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
             differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
             if add and "input.uris" in differing:
                 differing.remove("input.uris")
+            if roles_turned_off(spec):
+                differing = [key for key in differing if not key.startswith("models.")]
             if "input.uris" in differing:
                 raise Refused(
                     f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "

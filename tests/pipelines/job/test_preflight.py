@@ -17,6 +17,7 @@ from pipelines.commands.main import main
 from pipelines.job import preflight
 from pipelines.job.preflight import Pool, Pools, Refused, locked, open_output, plan_pools, traceless
 from pipelines.job.spec import Spec, parse_spec
+from pipelines.job.spec.changes import roles_turned_off
 from pipelines.job.spec.former_models import with_former_models
 from tests.media import film
 
@@ -108,6 +109,23 @@ def test_how_a_job_runs_and_what_is_decided_may_change_between_runs(tmp_path: Pa
     changed = {"resources": {"attempts": 1}, "decision": {"rules": {"motion.coarse": {"min": 1.0}}}, "on_error": "keep"}
     open_output(spec(output=str(tmp_path / "out"), **changed))
     assert yaml.safe_load((tmp_path / "out" / "job.yaml").read_text())["on_error"] == "keep"
+
+
+def test_a_job_may_go_on_with_models_turned_off_but_not_with_others(tmp_path: Path) -> None:
+    out = str(tmp_path / "out")
+    open_output(spec(output=out, models={"profile": "small"}))
+    with pytest.raises(Refused, match="another job"):
+        open_output(spec(output=out))  # the profile was forgotten
+    roles = {"caption_spatial": "off", "caption_temporal": "off"}
+    with pytest.raises(Refused, match="another job"):
+        open_output(spec(output=out, models={"profile": "small", "roles": roles | {"similarity": "conse"}}))
+    without_captions = spec(output=out, models={"profile": "small", "roles": roles})
+    with pytest.raises(Refused, match=r"differs in clips\.max"):
+        open_output(spec(output=out, models=without_captions.models, clips={"max": "5 s"}))
+    assert roles_turned_off(without_captions) == ["caption_spatial", "caption_temporal", "caption_merge"]
+    open_output(without_captions)
+    with pytest.raises(Refused, match="add them with: clipmill score"):
+        open_output(spec(output=out, models={"profile": "small"}))
 
 
 def test_a_job_of_a_release_that_knew_fewer_keys_is_the_same_job(tmp_path: Path) -> None:
