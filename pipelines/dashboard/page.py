@@ -18,6 +18,7 @@ _T = TypeVar("_T")
 PAGES = {
     "": "Decide",
     "/browse": "Browse",
+    "/export": "Export",
     "/balance": "Balance",
     "/statistics": "Statistics",
     "/compare": "Compare",

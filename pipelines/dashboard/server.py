@@ -20,6 +20,7 @@ from pipelines.dashboard.compare_page import ComparePage
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.decide_page import DecidePage
 from pipelines.dashboard.errors_page import read_errors, show_errors
+from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.live_page import LivePage
 from pipelines.dashboard.page import background, fault, frame, head, notice
@@ -40,10 +41,12 @@ def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", 
     Every page and file then lies at /dashboard/d/JOB/...; middleware of `app` (authentication) comes before all of it,
     NiceGUI's web socket included. Call it once per process: NiceGUI keeps one set of pages.
     `home` is what the pages call the link to `base`/, where the application has a page of its own there.
-    `runs_jobs` lets Browse run `clipmill score` on this machine; without it, the page shows the command.
+    `runs_jobs` lets Browse run `clipmill score` on this machine; without it, the page shows the command. It also lets
+    a person at this machine export to any folder.
     """
     app.include_router(routes(registry), prefix=base)
     app.include_router(browse_routes(registry, base, home, runs_jobs), prefix=base)
+    app.include_router(export_routes(registry, base, home, runs_jobs), prefix=base)
     _pages(registry, base, home)
     pages.on_page_exception(_broken)
     ui.run_with(

@@ -33,10 +33,9 @@ def roles_for(kind: str, choices: Mapping[str, Choice]) -> list[str]:
 
 
 class PieceCaptions:
-    """Loads the captioners at once if a piece needs them, so that an export fails before it encodes anything."""
+    """`missing` names the pieces that the captioner has yet to describe."""
 
     def __init__(self, plan: Plan, files: Files) -> None:
-        """Raises DatasetError if a model or a server is not there."""
         self._plan = plan
         self._anew = {
             name: (clip, piece)
@@ -45,12 +44,17 @@ class PieceCaptions:
             for name, piece in zip(_names(clip), clip.pieces(plan.model), strict=True)
             if not piece.is_whole
         }
-        self._missing = [name for name in self._anew if self._stored(name, files) is None]
-        self._models = _load(plan.captioners) if self._missing else {}
+        self.missing = {name for name in self._anew if self._stored(name, files) is None}
+        self._models: dict[str, Any] = {}
+
+    def load(self) -> None:
+        """Load the captioners if a piece needs them. Raises DatasetError if a model or a server is not there."""
+        if self.missing:
+            self._models = _load(self._plan.captioners)
 
     def write(self, out: Destination, files: Files) -> Iterator[tuple[int, int]]:
         """Caption the pieces in `files` that lack it. Yields how many of how many are done."""
-        names = sorted((name for name in self._missing if name in files), key=self._kind)
+        names = sorted((name for name in self._anew if name in self.missing and name in files), key=self._kind)
         if names:
             log.warning("captioning %d pieces; --no-piece-captions would give them their clips' captions", len(names))
         for start in range(0, len(names), _BATCH):

@@ -16,7 +16,9 @@ from pipelines.export.trainers.sizes import Size, best
 
 MAX_CROP = 0.1
 """The fraction of its image that a clip loses to its size at most, unless fewer sizes are asked for."""
+# How the reasons for leaving a clip out begin.
 TINY = "tiny"
+TOO_SMALL = "smaller than"
 NO_SHARED_SIZE = "its shape fits none"
 _CROP_MARGIN = 0.005  # the rectangle that is cut out is rounded to even pixels
 _FREE_CUT = 0.08  # of the image: 1.85:1 becomes 16:9 at no cost
@@ -83,9 +85,9 @@ class Sizing:
     def assign(self, clips: Clips, step: int, staying: Mapping[str, Size] | None = None) -> dict[str, Size | str]:
         """For each clip, the size that it gets or the reason why it gets none. Those `staying` keep theirs."""
         if self.exact:
+            too_small = f"{TOO_SMALL} {self.size[0]}x{self.size[1]}"
             return {
-                name: self.size if _fits(self.size, shape.size) else f"smaller than {self.size[0]}x{self.size[1]}"
-                for name, (shape, _) in clips.items()
+                name: self.size if _fits(self.size, shape.size) else too_small for name, (shape, _) in clips.items()
             }
         found: dict[str, Size | str] = {}
         usual_px = np.median([min(shape.size) for shape, _ in clips.values()])

@@ -19,6 +19,9 @@ from pipelines.catalog.missing_captions import caption_command, missing_captions
 from pipelines.export.kept import Kept, open_kept
 from pipelines.export.trainers import _framing, sizes
 from pipelines.export.trainers._pauses import Speech, with_lengths_for_speech
+from pipelines.export.trainers._shared_sizes import NO_SHARED_SIZE as NO_SHARED_SIZE
+from pipelines.export.trainers._shared_sizes import TINY as TINY
+from pipelines.export.trainers._shared_sizes import TOO_SMALL as TOO_SMALL
 from pipelines.export.trainers._shared_sizes import Clips, Shape, Sizing
 from pipelines.export.trainers._size_costs import size_notes
 from pipelines.export.trainers._template import Piece, Template
@@ -38,6 +41,10 @@ TOO_SHORT = "shorter than"
 TRIMMED = "trimmed at both ends to fit the lengths"
 _ENOUGH = 0.01  # of a frame: durations are sums of rounded numbers
 _SILENT_LUFS = -70  # the `loudness` of a track on which nothing is heard
+
+
+class NoCaptions(DatasetError):
+    """No clip has the caption that is asked for."""
 
 
 @dataclass(frozen=True)
@@ -212,7 +219,7 @@ def plan(
         else:
             found.left_out.append(_left_out(row, row["duration_s"], NO_CAPTION))
     if not captioned:
-        raise DatasetError(
+        raise NoCaptions(
             f"no clip that {decision!r} keeps has such a caption. Generate captions "
             f"({shlex.join(caption_command(dataset, decision))}), give a list of your own "
             "(--caption FILE.csv), or train on a trigger word alone (--caption none --trigger WORD)"
@@ -338,7 +345,7 @@ def _own_sizes(clips: Clips, size: Size, model: Model, known: Collection[Bucket]
     for shape, frames in clips.values():
         amounts[shape.size] += frames
     chosen = sizes.choose(amounts, math.prod(size), model.size_step_px, dict.fromkeys(each[:2] for each in known))
-    too_small = f"smaller than {model.size_step_px} pixels"
+    too_small = f"{TOO_SMALL} {model.size_step_px} pixels"
     return {name: chosen.get(shape.size, too_small) for name, (shape, _) in clips.items()}
 
 

@@ -101,8 +101,15 @@ def export_for(
 ) -> tuple[Plan, Written]:
     """Write the export into a folder or URL. Raises what `preview` and `write` raise."""
     planned = preview(dataset, order, folder)
+    return planned, export_plan(dataset, order, planned, folder, show)
+
+
+def export_plan(
+    dataset: Dataset, order: Order, planned: Plan, folder: Path | str, show: Callable[[int, int], None]
+) -> Written:
+    """Write what `preview` has planned for this order and folder. Raises what `write` raises."""
     remember(dataset, folder)
-    return planned, write(planned, dataset, _trainer(order), folder, show)
+    return write(planned, dataset, _trainer(order), folder, show)
 
 
 def model_of(order: Order) -> Model | None:

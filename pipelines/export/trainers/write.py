@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import NamedTuple
 
 import pyarrow as pa
 
@@ -85,6 +86,16 @@ class Written:
     """Pieces that have the caption of their clip, because the captioner failed on them."""
 
 
+class FinalCaption(NamedTuple):
+    """What a file's `.txt` holds after the export."""
+
+    text: str
+    is_edited: bool = False
+    """A person has changed it in the folder."""
+    is_pending: bool = False
+    """The captioner will describe the piece anew; until then this is the caption of its clip."""
+
+
 def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Record:
     """What is in an export's folder; an empty record for a new one.
 
@@ -129,6 +140,7 @@ def write(
     record = open_folder(folder, trainer, plan.model.name if plan.model else None)
     out = Destination(folder)
     pieces = PieceCaptions(plan, record.files)
+    pieces.load()  # so that an export without its captioner fails before it encodes anything
     out.prepare()
     record.sizing = str(plan.sizing or "")
     record.lengths = list(plan.lengths) if plan.at_pauses else []
@@ -172,6 +184,23 @@ def write(
     write_input_columns(out, dataset, {name: wanted[name].row["clip_id"] for name in present}, record.files)
     _save(out, record)
     return done
+
+
+def final_captions(plan: Plan, trainer: Trainer, folder: Path | str) -> dict[str, FinalCaption]:
+    """By the name of each planned file, the caption that `write` would leave it with. Raises as `open_folder`."""
+    files, out = open_folder(folder, trainer, plan.model.name if plan.model else None).files, Destination(folder)
+    pieces, changed = PieceCaptions(plan, files), _changed(out, files, plan)
+    found = {}
+    for name, text in pieces.composed(files)[0].items():
+        file = files.get(name, {})
+        there = out.text(f"{name}.txt") if files else None
+        if there is None and "caption" not in file:
+            there = changed.get(_footage(name, plan))
+        if there is not None and _is_edited(there, text, file):
+            found[name] = FinalCaption(there.strip(), is_edited=True)
+        else:
+            found[name] = FinalCaption(text, is_pending=name in pieces.missing)
+    return found
 
 
 def _write_task(clip: Planned, plan: Plan, root: str, trainer: Trainer, folder: str, here: set[str]) -> LeftOut | None:
@@ -222,12 +251,17 @@ def _clip_id(name: str) -> str:
 def _write_caption(out: Destination, name: str, caption: str, file: dict[str, str]) -> bool:
     """Write a caption unless a person has changed it. Returns whether it is ours."""
     there = out.text(f"{name}.txt")
-    if there is not None and there.strip() != caption and _mark(there.strip()) != file.get("caption"):
+    if there is not None and _is_edited(there, caption, file):
         return False
     if there is None or file.get("caption") != _mark(caption):
         out.put(f"{name}.txt", caption)
         file["caption"] = _mark(caption)
     return True
+
+
+def _is_edited(there: str, caption: str, file: Mapping[str, str]) -> bool:
+    """Whether the text that is there is neither the caption to write nor the one that was written last."""
+    return there.strip() != caption and _mark(there.strip()) != file.get("caption")
 
 
 def _remove(out: Destination, name: str, file: Mapping[str, str]) -> None:

@@ -1,0 +1,1 @@
+"""The page "Export for a trainer": the plan of an export, piece by piece, before anything is written."""

@@ -1,0 +1,96 @@
+"""A plan as the page shows it: its files in the order of their videos, each with its caption and its video."""
+
+import hashlib
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import NamedTuple
+
+from curation.clips.correction import MANUAL_CROP
+from curation.clips.render import render
+from pipelines.catalog import formatting
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError, read_decision
+from pipelines.catalog.display import for_player
+from pipelines.catalog.media import clip_media
+from pipelines.catalog.splits import splits_of
+from pipelines.export.trainers.all import TRAINERS
+from pipelines.export.trainers.plan import Plan, Planned
+from pipelines.export.trainers.run import Order, preview
+from pipelines.export.trainers.target import Bucket
+from pipelines.export.trainers.write import FinalCaption, final_captions
+
+_MOST_CLIPS = 20_000  # the plan is made again, in the dashboard's memory, for every change of the form
+
+
+class File(NamedTuple):
+    """One video of the export. `number` counts the files of its clip."""
+
+    name: str
+    clip: Planned
+    number: int
+    bucket: Bucket
+    start_s: float
+    """In the source video."""
+    seconds: float
+    caption: FinalCaption
+
+    @property
+    def has_manual_crop(self) -> bool:
+        return self.clip.row.get(MANUAL_CROP[0]) is not None
+
+    @property
+    def ends_mid_sentence(self) -> bool:
+        return bool(self.clip.mid_sentence) and self.clip.stretches[self.number] in self.clip.mid_sentence
+
+
+class TooLarge(DatasetError):
+    """The decision keeps more clips than the page plans."""
+
+
+@dataclass(frozen=True)
+class Preview:
+    """What an order would write into a folder."""
+
+    dataset: Dataset
+    order: Order
+    folder: Path
+    plan: Plan
+    files: dict[str, File]
+    dropped: int
+    """Clips that the decision does not keep."""
+    has_splits: bool
+
+    @classmethod
+    def of(cls, dataset: Dataset, order: Order, folder: Path) -> "Preview":
+        """Raises DatasetError if the order cannot be met."""
+        record = read_decision(dataset, order.decision)
+        clips = record["clips"]
+        if clips["kept"] > _MOST_CLIPS:
+            raise TooLarge(
+                f"{order.decision} keeps {formatting.clip_count(clips['kept'])}, and this page previews up to "
+                f"{formatting.count(_MOST_CLIPS)}. Set a budget on the page Balance, or run the command."
+            )
+        plan = preview(dataset, order, folder)
+        captions = final_captions(plan, TRAINERS[order.trainer], folder)
+        files = {}
+        for clip in sorted(plan.clips, key=lambda each: (each.row["source_uri"], each.row["start_s"])):
+            for number, ((stem, bucket), piece) in enumerate(zip(clip.files, clip.pieces(plan.model), strict=True)):
+                name, start_s = f"{bucket.name}/{stem}", clip.row["start_s"] + piece.start_s
+                files[name] = File(name, clip, number, bucket, start_s, piece.end_s - piece.start_s, captions[name])
+        return cls(dataset, order, folder, plan, files, clips["candidates"] - clips["kept"], bool(splits_of(record)))
+
+    @property
+    def key(self) -> str:
+        """Changes with the folder, and with any file or caption. A file's name says all that it holds."""
+        captions = [(name, file.caption) for name, file in self.files.items()]
+        content = self.dataset.storage.uri, self.order.trainer, self.order.model, self.folder, captions
+        return hashlib.sha256(repr(content).encode()).hexdigest()[:16]
+
+    def video(self, file: File) -> bytes:
+        """The mp4 as the export writes it, unless it is a copy in a codec that browsers lack. Raises CannotDecode."""
+        model = self.plan.model
+        delivery = file.clip.delivery(model, TRAINERS[self.order.trainer].audio(model))
+        delivery = replace(delivery, pieces=delivery.pieces[file.number : file.number + 1])
+        if model is None and delivery.stored.codec != "h264":
+            delivery = for_player(delivery)
+        return render(clip_media(self.dataset, file.clip.row), delivery)

@@ -1,0 +1,205 @@
+"""The page's requests. The form's fields are the query of each, so a link holds the whole export."""
+
+import threading
+from collections import OrderedDict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import islice
+from typing import Annotated, Any, Literal
+from urllib.parse import urlencode
+
+from fastapi import APIRouter, HTTPException, Query, Request
+from fastapi.responses import HTMLResponse, Response
+from pydantic import BaseModel
+
+from curation.dataset.schema import CAPTIONS
+from curation.decisions.rules import RulesError
+from curation.decisions.score_table import SchemaError
+from curation.errors import CannotDecode
+from pipelines.catalog.decide import DatasetError
+from pipelines.dashboard._browse_routes import _check_may_change
+from pipelines.dashboard.datasets import OpenDataset, Registry
+from pipelines.dashboard.export_page import _left_out
+from pipelines.dashboard.export_page._choices import Choices, command
+from pipelines.dashboard.export_page._preview import Preview, TooLarge
+from pipelines.dashboard.export_page._writing import Writing
+from pipelines.dashboard.files import check_parts
+from pipelines.dashboard.page import _links, head
+from pipelines.export.trainers.all import TRAINERS
+from pipelines.export.trainers.drop import Dropped, drop_piece, restore_piece
+from pipelines.export.trainers.plan import NO_CAPTION, NoCaptions
+from pipelines.report import figures
+
+_TILES = 48  # at a time
+_KEPT_PREVIEWS = 4
+_LOOPBACK = ("127.0.0.1", "::1")
+_FAULTS = (DatasetError, RulesError, SchemaError, OSError)
+Form = Annotated[Choices, Query()]
+
+
+class _Drop(BaseModel):
+    file: str
+
+
+class _Restore(BaseModel):
+    clip_id: str
+    earlier_choice: Literal["keep", "drop", ""]
+    splits: list[int]
+
+
+class _Write(BaseModel):
+    key: str
+    """Of the preview that the page shows."""
+
+
+def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = False) -> APIRouter:
+    """With `runs_jobs`, a person at this machine may name any folder; all others write into the dataset."""
+    router = APIRouter(prefix="/d/{name}/export", include_in_schema=False)
+    previews: OrderedDict[tuple[str, str], Preview] = OrderedDict()  # by dataset and key
+    writings: dict[str, Writing] = {}  # the last one of each dataset
+    state_lock, render_lock = threading.Lock(), threading.Lock()
+
+    @contextmanager
+    def opened(name: str) -> Iterator[OpenDataset]:
+        data = registry.get(name)
+        if data is None:
+            raise HTTPException(404, f"there is no dataset called {name} here")
+        try:
+            yield data
+        except _FAULTS as error:
+            raise HTTPException(400, str(error)) from None
+
+    def any_folder(request: Request) -> bool:
+        return runs_jobs and request.client is not None and request.client.host in _LOOPBACK
+
+    def planned(request: Request, data: OpenDataset, choices: Choices) -> Preview:
+        order = choices.order()
+        return Preview.of(data.dataset, order, choices.destination(data.dataset, order, any_folder(request)))
+
+    def remembered(name: str, key: str) -> Preview:
+        if (found := previews.get((name, key))) is None:
+            raise HTTPException(410, "this preview is out of date")
+        return found
+
+    def part(macro: str, name: str, decision: str, **values: Any) -> str:
+        template = figures.environment().get_template("dashboard/export_page/parts.html.j2")
+        links = {"link": f"{base}/d/{name}", "query": urlencode({"decision": decision}), "no_caption": NO_CAPTION}
+        return str(getattr(template.make_module(links), macro)(**values))
+
+    @router.get("")
+    def page(request: Request, name: str) -> HTMLResponse:
+        with opened(name) as data:
+            decisions = data.decisions()
+        settings = {
+            "link": f"{base}/d/{name}",
+            "mayChange": request.scope.get("may_change", True),
+            "runsJobs": runs_jobs,
+            "anyFolder": any_folder(request),
+            "decisions": decisions,
+            "trainers": _trainers(),
+            "hasUnsavedRules": "rules" in request.query_params,
+        }
+        template = figures.environment().get_template("dashboard/export_page/page.html.j2")
+        links = _links(registry, name, "/export", base, home)
+        return HTMLResponse(template.render(name=name, head=head(), links=links, settings=settings, captions=CAPTIONS))
+
+    @router.get("/plan")
+    def plan(request: Request, name: str, choices: Form) -> dict[str, Any]:
+        """The `summary` and the first `tiles`; without a `key`, the summary says why there is no plan."""
+        with opened(name) as data:
+            try:
+                found = planned(request, data, choices)
+            except NoCaptions:
+                return {"summary": part("no_captions", name, choices.decision)}
+            except TooLarge as error:
+                order = choices.order()
+                typed = command(data.dataset, order, choices.folder.strip() or "FOLDER", has_template=True)
+                return {"summary": part("problem", name, choices.decision, text=str(error)), "command": typed}
+            except _FAULTS as error:
+                return {"summary": part("problem", name, choices.decision, text=str(error))}
+        key = found.key
+        with state_lock:
+            previews.pop((name, key), None)
+            previews[name, key] = found
+            while len(previews) > _KEPT_PREVIEWS:
+                previews.popitem(last=False)
+        left_out = {"groups": _left_out.groups(found.plan), "trimmed_s": _left_out.trimmed_s(found.plan)}
+        return {
+            "key": key,
+            "summary": part("summary", name, choices.decision, preview=found, **left_out),
+            "files": len(found.files),
+            "lengths": ",".join(map(str, found.plan.lengths)),
+            "size": "x".join(map(str, found.plan.sizing.size)) if found.plan.sizing else "",
+            "hasSplits": found.has_splits,
+            "folder": str(found.folder),
+            "command": command(found.dataset, found.order, found.folder, found.plan.template is not None),
+        }
+
+    @router.get("/tiles")
+    def tiles(name: str, key: str, offset: int = Query(0, ge=0), least: int = Query(0, ge=0)) -> dict[str, str]:
+        found = remembered(name, key)
+        files = islice(found.files.values(), offset, offset + max(least, _TILES))
+        return {"html": part("tiles", name, found.order.decision, files=files, model=found.plan.model)}
+
+    @router.get("/video")
+    def video(name: str, key: str, file: str) -> Response:
+        found = remembered(name, key)
+        if file not in found.files:
+            raise HTTPException(404, "this export has no such file")
+        with opened(name) as data, render_lock:
+            check_parts(data, dict(found.files[file].clip.row))
+            try:
+                return Response(found.video(found.files[file]), media_type="video/mp4")
+            except CannotDecode as error:
+                raise HTTPException(404, f"cannot be read, and will be left out: {error}") from None
+
+    @router.post("/drop")
+    def drop(request: Request, name: str, choices: Form, asked: _Drop) -> dict[str, Any]:
+        _check_may_change(request)
+        with opened(name) as data, data.lock:
+            found = planned(request, data, choices)
+            if (file := found.files.get(asked.file)) is None:
+                raise HTTPException(409, "this clip has changed since it was shown, so nothing was dropped")
+            check_parts(data, dict(file.clip.row))
+            return drop_piece(data.dataset, choices.decision, file.clip, found.plan.model, file.number)._asdict()
+
+    @router.post("/restore")
+    def restore(request: Request, name: str, choices: Form, asked: _Restore) -> None:
+        _check_may_change(request)
+        with opened(name) as data, data.lock:
+            restore_piece(data.dataset, choices.decision, Dropped(**asked.model_dump()))
+
+    @router.post("/write")
+    def write(request: Request, name: str, choices: Form, asked: _Write) -> dict[str, Any]:
+        _check_may_change(request)
+        with opened(name) as data:
+            found = planned(request, data, choices)
+        if found.key != asked.key:
+            raise HTTPException(
+                409, "the dataset or the folder has changed, so nothing was written; check this preview"
+            )
+        with state_lock:
+            if name in writings and writings[name].is_running:
+                raise HTTPException(409, "an export of this dataset is being written; wait for it, or stop it")
+            writings[name] = Writing(found)
+        return writing(name)
+
+    @router.get("/write")
+    def writing(name: str) -> dict[str, Any]:
+        return writings[name].status if name in writings else {}
+
+    @router.post("/stop")
+    def stop(request: Request, name: str) -> None:
+        _check_may_change(request)
+        if name in writings:
+            writings[name].stop()
+
+    return router
+
+
+def _trainers() -> dict[str, dict[str, Any]]:
+    """What the form offers for each. The model "" stands for copies of the clips."""
+    return {
+        name: {"models": [""] * each.as_cut + [model.name for model in each.models], "batchSize": each.batch_size}
+        for name, each in sorted(TRAINERS.items())
+    }

@@ -1,0 +1,70 @@
+"""Drop one piece of a planned export: its clip is split around it, and that part is dropped from the decision.
+
+Both are ordinary edits of the dataset, so every later export, from a page or a command, leaves the same footage out.
+"""
+
+from bisect import bisect_left, bisect_right
+from typing import NamedTuple
+
+from curation.clips.correction import correction_of
+from curation.errors import CannotDecode
+from pipelines.catalog import correcting, editing
+from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.media import frame_times
+from pipelines.catalog.parted_scores import whole_scores
+from pipelines.export.trainers.plan import Planned
+from pipelines.export.trainers.target import Model
+
+_SAME_TIME_S = 1e-4
+
+
+class Dropped(NamedTuple):
+    """The clip that was dropped, its manual choice before that, and the journal's numbers of the splits."""
+
+    clip_id: str
+    earlier_choice: str
+    splits: list[int]
+
+
+def drop_piece(dataset: Dataset, decision: str, clip: Planned, model: Model | None, number: int) -> Dropped:
+    """Drop the clip's file of this number. The first and the last one take the unused frames beside them along.
+
+    Raises:
+        DatasetError: the clip cannot be read, or has changed since it was planned.
+    """
+    catalog, clip_id = open_catalog(dataset), clip.row["clip_id"]
+    splits = []
+    if len(clip.files) > 1:
+        start_s, end_s = _stored_times(dataset, clip, model, number)
+        if number < len(clip.files) - 1:
+            splits.append(correcting.split(catalog, clip_id, end_s))
+        if number > 0:
+            splits.append(correcting.split(catalog, clip_id, start_s))
+            clip_id = splits[-1].clip_ids[1]
+    chosen = editing.choose(dataset, whole_scores(catalog), decision, {clip_id: "drop"})
+    return Dropped(clip_id, chosen.before[clip_id], [each.change.number for each in splits if each.change])
+
+
+def restore_piece(dataset: Dataset, decision: str, dropped: Dropped) -> None:
+    """Undo `drop_piece`. Raises DatasetError if its clip was corrected since."""
+    catalog = open_catalog(dataset)
+    editing.choose(dataset, whole_scores(catalog), decision, {dropped.clip_id: dropped.earlier_choice})
+    for number in reversed(dropped.splits):
+        editing.undo(catalog.edits, number)
+
+
+def _stored_times(dataset: Dataset, clip: Planned, model: Model | None, number: int) -> tuple[float, float]:
+    """The piece's start and end in the stored clip. They are rounded inward, or its neighbours might lose a frame
+    and no longer fit their lengths."""
+    try:
+        edges = frame_times(dataset, clip.row)
+    except CannotDecode as error:
+        raise DatasetError(f"clip {clip.row['clip_id']} cannot be read: {error}") from None
+    correction = correction_of(clip.row)
+    origin_s = edges[correction.footage.start if correction and correction.footage else 0]
+    piece = clip.pieces(model)[number]
+    first = bisect_left(edges, origin_s + piece.start_s - _SAME_TIME_S)
+    last = bisect_right(edges, origin_s + piece.end_s + _SAME_TIME_S) - 1
+    return edges[first], edges[last]
