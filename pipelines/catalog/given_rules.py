@@ -38,6 +38,8 @@ def preset_rules(name: str, scores: Scores, say: Say) -> Rules:
     rules, left_out = presets.fitted(name, scores)
     if left_out:
         say(f"preset {name}: left out, because no clip of this dataset has the score: {', '.join(left_out)}")
+    if partly := presets.partly_measured(rules.as_data()["rules"], scores, crop=rules.crop):
+        say(f"preset {name}: {presets.PARTLY_APPLIED}: {', '.join(partly)}")
     return rules
 
 

@@ -19,7 +19,7 @@ from curation.scoring.plan import expensive_columns, given_by, only
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import with_choices
-from pipelines.job._preset_rules import Gaps, find_gaps, without_gaps
+from pipelines.job._preset_rules import find_gaps, without_gaps
 from pipelines.job._stored_clips import unscored_clips
 from pipelines.job.spec import Spec
 from pipelines.job.store.unscored import Unscored
@@ -44,7 +44,7 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
         yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)
     if later:
         scores = open_clips(dataset).catalog.now().scores
-        fitted = without_gaps(spec, preset_gaps(spec, scores))
+        fitted = without_gaps(spec, find_gaps(spec, scores))
         cheap = {name: rule for name, rule in fitted.decision.rules.items() if not _is_in(name, later)}
         cheap.pop(BALANCE, None)  # it draws from what all other rules keep, the expensive ones too
         rules = with_choices(dataset, job_rules(fitted, scores, cheap), spec.decision.name)
@@ -52,12 +52,6 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
         yield unscored_clips(spec, dataset, only(tasks, later), [kept])
     elif resumed and spec.scores.expensive == "all":
         yield unscored_clips(spec, dataset, only(tasks, expensive_columns(tasks)), None)
-
-
-def preset_gaps(spec: Spec, scores: Scores) -> Gaps:
-    """The rules of the job's preset for which clips of the dataset lack scores."""
-    later = deferred(spec)
-    return find_gaps(spec, scores, [name for name in spec.decision.rules if _is_in(name, later)])
 
 
 def job_rules(spec: Spec, scores: Scores, rules: Mapping[str, Any] | None = None) -> Rules:

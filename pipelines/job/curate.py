@@ -18,8 +18,8 @@ from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
-from pipelines.job._preset_rules import Gaps, record_left_out, without_gaps
-from pipelines.job._second_pass import deferred, job_rules, preset_gaps, second_pass
+from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
+from pipelines.job._second_pass import deferred, job_rules, second_pass
 from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
 from pipelines.job.custom_scorers import with_scorers
@@ -220,7 +220,7 @@ def finish(
     catalog = open_catalog(dataset)  # while it is open, shards and report use the scores that it has read
     with catalog.lock, showing(partial(tell, "deciding")):
         scores = whole_scores(catalog, every_score=True)
-        gaps = preset_gaps(spec, scores) if rules is None else Gaps()
+        gaps = find_gaps(spec, scores) if rules is None else Gaps()
         write_decision(dataset, scores, job_rules(without_gaps(spec, gaps), scores, rules), name)
     record_left_out(dataset, gaps)
     progress.warn(gaps.warnings(spec))

@@ -80,6 +80,8 @@ def test_a_stopped_job_is_resumed_and_its_clips_are_not_dropped_for_newer_scores
     run("curate", out / "job.yaml", "--preset", preset)
     assert clip_ids(out) == clip_ids(place / "dataset")
     check_no_clip_is_dropped_for_its_age(out, before)
+    run("decide", out, "--preset", preset, "--name", "afterwards")
+    assert reasons(out, "default") == reasons(out, "afterwards")
 
 
 @matrix("add")

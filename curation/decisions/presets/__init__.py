@@ -1,15 +1,22 @@
-"""Ready-made rules. A preset may ask for scores that a dataset lacks: those rules are left out, and named."""
+"""Ready-made rules. A preset may ask for scores that a dataset lacks: those rules are left out, and named.
 
-from collections.abc import Mapping
+Where only the clips of an earlier release lack a score, its rule keeps them.
+"""
+
+from collections.abc import Iterable, Mapping
 from importlib.resources import files
 from typing import TYPE_CHECKING, Any
 
+from curation.clips.delivery import MAX_LOSS
 from curation.data_files import read_yaml
 from curation.decisions.rules import Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
 
 if TYPE_CHECKING:  # a spec names presets, and does not need DuckDB
     from curation.decisions.by_part import Scores
+
+PARTLY_APPLIED = "applied only to the clips that have the score, which others lack"
+_PERCENTAGES = {"drop_lowest", "drop_highest"}
 
 
 def names() -> list[str]:
@@ -42,5 +49,25 @@ def fitted(name: str, scores: "Scores") -> tuple[Rules, list[str]]:
 
     kept = {each: rule for each, rule in wanted.items() if is_measured(each)}
     crop = data.get("crop") if "crop_loss" in kept else None
+    kept = keeping_unmeasured(kept, partly_measured(kept, scores, crop=bool(crop)))
     rules = parse_rules({"rules": kept, "on_error": data["on_error"], "crop": crop}, scores=scores.filterable)
     return rules, [each for each in wanted if each not in kept]
+
+
+def partly_measured(rules: Mapping[str, Any], scores: "Scores", *, crop: bool) -> list[str]:
+    """The rules whose score some clips have, while others have neither a value nor an error.
+
+    Rules with a percentage are not among them: a job measures expensive scores only for the clips that it still keeps.
+    """
+    from curation.decisions.reasons import judged_score, read_for
+
+    absolute = [name for name, rule in rules.items() if name != COPIES and not _PERCENTAGES.intersection(rule or ())]
+    score_of = {name: "crop_area" if name == "crop_loss" else name for name in absolute}
+    read_for(scores, list(score_of.values()), crop)
+    counts = {name: scores.measured[judged_score(scores, score, crop).name] for name, score in score_of.items()}
+    return [name for name, count in counts.items() if count.scored + count.failed and count.unscored > count.failed]
+
+
+def keeping_unmeasured(rules: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
+    """The rules, of which the named ones keep a clip without a value. `crop_loss` may be None, for its default."""
+    return {**rules, **{name: (rules[name] or {"max": MAX_LOSS}) | {"on_error": "keep"} for name in names}}
