@@ -1,6 +1,7 @@
 """A scorer in a process of its own. Native code cannot be interrupted, so a time limit needs a process to kill."""
 
 import faulthandler
+import math
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -13,6 +14,7 @@ from curation.scoring.custom import described
 from curation.scoring.loaded import load
 from curation.scoring.plan import Task
 from curation.scoring.scorer import ClipInput, Context
+from workers import watchdog
 from workers.child import CannotStart, Child
 
 _SETUP_S = 3600.0  # it may download a model
@@ -31,10 +33,15 @@ class Isolated:
 
     def __call__(self, clips: Sequence[ClipInput]) -> list[dict[str, Any]]:
         """Raises CannotScore, with the reason."""
-        child = self._child or self._start()
-        child.send([replace(clip, data=bytes(clip.data)) for clip in clips])
-        rows, cpu_s = self._answer(child, self._task.scorer.timeout_s)
-        self._answer(child, _SETUP_S)
+        watchdog.allow(math.inf)  # the scorer has its own limit
+        try:
+            child = self._child or self._start()
+            watchdog.include(child.pid)
+            child.send([replace(clip, data=bytes(clip.data)) for clip in clips])
+            rows, cpu_s = self._answer(child, self._task.scorer.timeout_s)
+            self._answer(child, _SETUP_S)
+        finally:
+            watchdog.allow()
         self._cpu_s += cpu_s
         if isinstance(rows, str):
             raise CannotScore(rows, rows)

@@ -52,6 +52,7 @@ class Child:
                 stdout=subprocess.DEVNULL,
                 stderr=None if LOG in os.environ else self._stderr,
             )
+        self.pid = self._process.pid
         self.send((kind, arguments))
 
     def send(self, what: Any) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 import pyarrow as pa
 import ray
 
+from workers import watchdog
 from workers.child import why_not_started
 from workers.wire import _blocks, messages
 
@@ -29,12 +30,16 @@ class Worker:
                 total += held.rss - getattr(held, "shared", 0)
         return total
 
-    def load(self, kind: type, arguments: tuple[Any, ...]) -> str | None:
-        """Create the stage's object. Returns why that is not possible."""
+    def load(
+        self, kind: type, arguments: tuple[Any, ...], limits: watchdog.Limits | None = None, name: str = ""
+    ) -> str | None:
+        """Create the stage's object, and with `limits` a watchdog of this name. Returns why that is not possible."""
         try:
             self._work = kind(*arguments)
         except Exception as error:  # a model that cannot be loaded
             return why_not_started(error)
+        if limits is not None:
+            watchdog.start(limits, name)
         return None
 
     @ray.method(num_returns=2)
@@ -45,6 +50,10 @@ class Worker:
             Two objects, so that clips never pass through the driver: (the messages without clips, whether there is
             a segment, whether the block is finished), and the segment.
         """
+        with watchdog.step():
+            return self._step(block)
+
+    def _step(self, block: pa.Table | None) -> tuple[tuple[list[Any], bool, bool], pa.Table | None]:
         if block is not None:
             found = self._work(block)
             self._single = isinstance(found, pa.Table)

@@ -2,7 +2,8 @@
 
 import logging
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import pyarrow as pa
@@ -15,7 +16,8 @@ from curation.decisions.rules import Rule
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task
 from curation.scoring.runner import Runner, in_this_process
-from curation.scoring.scorer import Context
+from curation.scoring.scorer import ClipInput, Context
+from workers import watchdog
 from workers._blocks import score_block
 from workers._isolated import Isolated
 from workers.child import CannotStart
@@ -73,7 +75,7 @@ class ScorerActor:
 
     def _runner(self, task: Task, context: Context, loaded: dict[str, Any]) -> Runner:
         if task.scorer.timeout_s is None:
-            return in_this_process(task, context, loaded)
+            return _timed_by_batch(in_this_process(task, context, loaded))
         isolated = Isolated(task, context, self._clock)
         return Runner(task.scorer, isolated, task.models(), context.threads, isolated.spent)
 
@@ -82,3 +84,13 @@ class ScorerActor:
         for runner in self._runners:
             spent.update(runner.take_usage())
         return dict(spent)
+
+
+def _timed_by_batch(runner: Runner) -> Runner:
+    """Each batch gets the watchdog's whole time limit: a slow model may need more for a segment, without hanging."""
+
+    def score(clips: Sequence[ClipInput]) -> Sequence[Mapping[str, Any]]:
+        watchdog.allow()
+        return runner.score(clips)
+
+    return replace(runner, score=score)

@@ -1,6 +1,5 @@
 """The actor that takes a source apart: everything that shares the source's decode."""
 
-import faulthandler
 import json
 import os
 import threading
@@ -25,13 +24,15 @@ from curation.fetch.input_policy import Forbidden, enforce
 from curation.fetch.local_file import Fetched, fetched
 from curation.fetch.pace import Pace
 from curation.source import SourceReport, SourceSettings, SourceStage, StepsFinished, StoredSegment, failed_row
+from workers import watchdog
 from workers._source_files import SourceFiles
 from workers.wire import message, pack
 
 _TRACED = ("source_id", "status", "reason", "clips", "duration_s", "probe_s", "cuts_s", "clips_s", "scores_s")
 OVERDUE = 75
 """Exit code of a process whose source took too long."""
-_GRACE_S = 30.0  # for a thread that waits for the interpreter lock; then the process is ended from outside Python
+_LEDGER_S = 30.0
+_GRACE_S = 2.0  # for the timer, which waits while native code holds the interpreter lock; then the watchdog steps in
 
 
 def overdue_row(uri: str, limit_s: float) -> dict[str, Any]:
@@ -138,12 +139,11 @@ class SourceActor:
             timer = threading.Timer(max(0.0, left_s), self._give_up, [uri])
             timer.daemon = True
             timer.start()
-            faulthandler.dump_traceback_later(max(0.0, left_s) + _GRACE_S, exit=True)
+            watchdog.allow(max(0.0, left_s) + _GRACE_S)
             try:
                 step = next(steps, None)
             finally:
                 timer.cancel()
-                faulthandler.cancel_dump_traceback_later()
             if step is None:
                 return
             is_progress = step["kind"][0].as_py() == "progress"  # each range of a long video has the whole limit
@@ -154,7 +154,7 @@ class SourceActor:
         if self._ledger is not None:
             import ray
 
-            ray.get(self._ledger.note_overdue.remote(uri), timeout=_GRACE_S)
+            ray.get(self._ledger.note_overdue.remote(uri), timeout=_LEDGER_S)
         os._exit(OVERDUE)
 
 

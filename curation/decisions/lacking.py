@@ -27,7 +27,10 @@ from curation.weights.registry import Choice, class_of
 MOTION = "motion"
 """What plays the role of those columns that need no model."""
 
-FAILURES = ("internal_error", "no_frames", "crashed", "media_", "server_", "scorer_error", "timeout", "wrong_type")
+FAILURES = (
+    *("internal_error", "no_frames", "media_", "server_", "scorer_error", "wrong_type"),
+    *("crashed", "out_of_memory", "timeout"),
+)
 """How the errors begin that are not the model's answer."""
 
 

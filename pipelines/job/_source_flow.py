@@ -10,12 +10,12 @@ import pyarrow as pa
 
 from curation.source import failed_row
 from pipelines.job.execution.executor import Event
+from pipelines.job.execution.work import why_failed
 from pipelines.job.sources.survey import Pending
 from pipelines.job.spec import Resources
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
 from pipelines.job.store.commit import Collector
-from workers.source import overdue_row
 
 Row = dict[str, Any]
 Items = Iterator[tuple[str, pa.Table]]
@@ -61,8 +61,7 @@ class SourceFlow:
         collector.forget_unfinished(uri)
         if kind == "retry":
             return None
-        died = f"the worker process died {resources.attempts} times on this source"
-        row = overdue_row(uri, resources.timeout) if kind == "timeout" else failed_row(uri, "crashed", died)
+        row = failed_row(uri, kind, why_failed(kind, resources, "this source"))
         return collector.report(uri, row | {"size_bytes": source.size, "file_version": source.version}, 0)
 
 

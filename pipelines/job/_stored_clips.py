@@ -9,7 +9,7 @@ from curation.dataset.scored_files import write_scored
 from curation.decisions.lacking import measures_of_tasks
 from curation.scoring.plan import Task, expensive_columns, only
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.execution.work import on_clips
+from pipelines.job.execution.work import on_clips, why_failed
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
@@ -61,9 +61,11 @@ def score_clips(
         place.check(work.tasks)
         show(progress)
         for kind, name, note in place.run(work, items(part), part.clips, progress.bytes):
-            if kind in ("receipt", "report", "crashed") and (segment := running.pop(name, None)):
+            if kind in ("receipt", "report", "crashed", "out_of_memory", "timeout") and (
+                segment := running.pop(name, None)
+            ):
                 if kind != "receipt":
-                    reason = note.get("reason", f"crashed: the worker process died {spec.resources.attempts} times")
+                    reason = note.get("reason") or f"{kind}: {why_failed(kind, spec.resources, 'a batch of clips')}"
                     write_scored(dataset.storage, name, unscored.failed(segment, part, reason), segment.source_ids, {})
                     progress.failed += len(segment.clip_ids)
                 progress.sources_done += len(segment.clip_ids)

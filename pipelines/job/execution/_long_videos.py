@@ -23,7 +23,7 @@ class LongVideo:
     Attributes:
         handover: the note of its worker, until that worker's item has ended.
         open_steps: names of its steps' items that have not ended.
-        failure: the outcome of a step that crashed for good or timed out.
+        failure: the outcome of a step that failed for good.
     """
 
     uri: str

@@ -16,20 +16,28 @@ import pyarrow as pa
 from pipelines.job.errors import JobFailed
 from pipelines.job.execution._long_videos import LongVideo, tell_workers
 from pipelines.job.execution.pools import Pool
+from workers.watchdog import Limits
 
-Outcome = Literal["done", "crashed", "timeout", "moved"]
+Outcome = Literal["done", "crashed", "out_of_memory", "timeout", "moved"]
 """How an item ends. `moved`: its worker had to make room, which does not count as an attempt."""
+_DIED = ("crashed", "out_of_memory")  # an earlier item may be to blame, so the item is tried again in a new worker
 
 
 @dataclass(frozen=True)
 class Stage:
-    """Equal workers, each of which is `actor(*arguments)`. `balanced`: their number follows the measured cost."""
+    """Equal workers, each of which is `actor(*arguments)`.
+
+    Attributes:
+        balanced: their number follows the measured cost.
+        limits: a worker that breaks them is killed.
+    """
 
     name: str
     actor: type
     arguments: tuple[Any, ...]
     pool: Pool
     balanced: bool = False
+    limits: Limits | None = None
 
 
 class Event(NamedTuple):
@@ -78,7 +86,8 @@ class _Item:
 
 
 def stream(executor: Executor, items: Iterable[tuple[str, pa.Table]], attempts: int) -> Iterator[Event]:
-    """Take the items through the stages. Each ends with `done`, `timeout`, or `crashed` after so many attempts.
+    """Take the items through the stages. Each ends with `done` or `timeout`, or after so many attempts with `crashed`
+    or `out_of_memory`.
 
     An item whose worker died is tried again last, when what crowded it out of memory has probably finished. The event
     `retry` says that its messages so far are void. A long video has `progress` events, with the `fraction` that is
@@ -131,8 +140,8 @@ class _Stream:
 
     def _ended(self, event: Event) -> Iterator[Event]:
         item = self._running.pop(event.item)
-        crashes = item.crashes + (event.kind == "crashed")
-        if event.kind in ("crashed", "moved") and crashes < self._attempts:
+        crashes = item.crashes + (event.kind in _DIED)
+        if event.kind in (*_DIED, "moved") and crashes < self._attempts:
             if item.name in self._long:  # what it has stored stands
                 self._long[item.name].handover = None
             self._again.append(replace(item, crashes=crashes))

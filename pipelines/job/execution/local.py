@@ -5,11 +5,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from multiprocessing.connection import wait
 from typing import Any
+from uuid import uuid4
 
 import pyarrow as pa
 
 from pipelines.job.errors import Refused
 from pipelines.job.execution.executor import Event, Outcome, Stage
+from workers import watchdog
 from workers.child import Child
 from workers.process import StageChain
 from workers.source import OVERDUE
@@ -20,6 +22,7 @@ _STARTS = 3  # in a row that may fail, as on Ray
 @dataclass
 class _Process:
     child: Child
+    name: str  # of its watchdog
     item: str | None = None
     loaded: bool = False
 
@@ -36,7 +39,7 @@ class LocalExecutor:
         )
         self._number, self._at_first, self.capacity = number, number, number + spare[1]
         self._processes: dict[Any, _Process] = {}
-        self._failed_starts = 0
+        self._failed_starts, self._limits = 0, stages[0].limits
 
     def expect(self, items: int) -> None:
         self._stages, self._number = self._spare_stages, self.capacity
@@ -53,7 +56,8 @@ class LocalExecutor:
         process.child.send(block)
 
     def _start(self) -> _Process:
-        process = _Process(Child(StageChain, (self._stages,)))
+        name = uuid4().hex
+        process = _Process(Child(StageChain, (self._stages, self._limits, name)), name)
         self._processes[process.child.connection] = process
         return process
 
@@ -82,7 +86,7 @@ class LocalExecutor:
         """What becomes of the item of a process that has died. Raises Refused if processes cannot start."""
         code = process.child.end()
         if process.loaded:
-            return "timeout" if code == OVERDUE else "crashed"
+            return watchdog.verdict(process.name) or ("timeout" if code == OVERDUE else "crashed")
         self._failed_starts += 1
         if self._failed_starts < _STARTS:
             return "moved"  # it never saw the item

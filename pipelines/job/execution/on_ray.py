@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
+from uuid import uuid4
 
 import pyarrow as pa
 import ray
@@ -25,6 +26,7 @@ from pipelines.job.errors import Refused
 from pipelines.job.execution.balance import Load, next_sizes
 from pipelines.job.execution.executor import Event, Outcome, Stage
 from pipelines.job.execution.growth import largest
+from workers import watchdog
 from workers.ledger import Ledger
 from workers.on_ray import Worker
 from workers.source import SourceActor
@@ -38,6 +40,7 @@ _PAYS_OFF = 3.0  # a pool grows once its work, done and waiting, takes so many t
 _HEADROOM = 0.5  # square-root staffing: a few long items stall a small pool, and all other pools then wait for it
 _SLOT_CPUS = 0.9  # the least that an actor reserves if it has a CPU to itself
 _PEAK = 1.5  # memory at work against memory between two items
+_VERDICT_S = 60.0  # that a node has to say why a worker died
 
 
 @dataclass(eq=False)
@@ -49,6 +52,7 @@ class _Actor:
     item: str | None = None
     working_since: float | None = None  # in a step; up to then, its time is in its pool's `busy_s`
     since: float = field(default_factory=time.monotonic)
+    name: str = field(default_factory=lambda: uuid4().hex)  # of its watchdog
 
 
 @dataclass(eq=False)
@@ -106,6 +110,19 @@ def _stuck(pool: _Pool) -> int:
 def _note_memory(pool: _Pool, answer: "Future[int]") -> None:
     with suppress(RayError):
         pool.memory = max(pool.memory, _PEAK * answer.result())
+
+
+def _verdict(actor: _Actor) -> watchdog.Verdict | None:
+    """Why its watchdog has killed an actor. None if it died otherwise, or if its node is lost."""
+    if actor.node is None or actor.pool.stage.limits is None:
+        return None
+    there = NodeAffinitySchedulingStrategy(actor.node, soft=False)
+    ask = ray.remote(num_cpus=0, max_retries=0, scheduling_strategy=there)(watchdog.verdict)
+    try:
+        found: watchdog.Verdict | None = ray.get(ask.remote(actor.name), timeout=_VERDICT_S)
+    except RayError:
+        return None
+    return found
 
 
 class RayExecutor:
@@ -214,7 +231,9 @@ class RayExecutor:
 
     def _placed(self, actor: _Actor, node: str) -> None:
         actor.node, actor.since = node, time.monotonic()
-        self._expect(actor, actor.handle.load.remote(actor.pool.stage.actor, actor.pool.arguments), self._loaded)
+        stage = actor.pool.stage
+        loading = actor.handle.load.remote(stage.actor, actor.pool.arguments, stage.limits, actor.name)
+        self._expect(actor, loading, self._loaded)
 
     def _loaded(self, actor: _Actor, problem: str | None) -> None:
         if problem is not None:
@@ -249,6 +268,7 @@ class RayExecutor:
             if isinstance(error, RayTaskError):  # its input was lost with a node; the actor is well
                 self._rest(actor)
                 return
+            self._outcomes[actor.item] = _verdict(actor) or "crashed"
         self._remove(actor)
         self._add(pool, 1)
         for each in self._pools:  # if a node is lost, its idle actors must not cost further items an attempt

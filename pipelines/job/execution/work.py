@@ -7,7 +7,8 @@ from dataclasses import replace
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by
 from pipelines.job.execution.workplace import Work
-from pipelines.job.spec import Spec
+from pipelines.job.spec import Resources, Spec
+from pipelines.job.spec.units import write_bytes
 from workers.source import SourceActor
 from workers.stored import ScoreWriterActor, StoredClipActor
 from workers.writer import WriterActor
@@ -39,3 +40,13 @@ def on_clips(spec: Spec, tasks: Sequence[Task], dataset: str, crop_limit: float 
     columns = [field.name for task in tasks for column in task.columns for field in all_fields(column)]
     writer = (ScoreWriterActor, (dataset, columns + ["gate"] * gated))
     return Work((StoredClipActor, (dataset, settings)), tasks, settings.gates, writer)
+
+
+def why_failed(outcome: str, resources: Resources, item: str) -> str:
+    """The message for an item that has ended with `timeout`, `out_of_memory` or `crashed`. `item` names it."""
+    if outcome == "timeout":
+        return f"not done after {resources.timeout:g} s of work (resources.timeout)"
+    if outcome == "out_of_memory":
+        limit = write_bytes(resources.memory) if resources.memory else "half of the machine's memory"
+        return f"the worker process took more than {limit} for {item} (resources.memory)"
+    return f"the worker process died {resources.attempts} times on {item}"

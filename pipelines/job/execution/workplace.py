@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Self
 
@@ -27,6 +27,7 @@ from pipelines.job.status.live import Progress, waiting
 from pipelines.job.status.metrics import Metrics
 from workers.scoring import ScorerActor
 from workers.tasks import using
+from workers.watchdog import Limits
 
 StartExecutor = Callable[[Callable[[str, int, float], None]], Executor]
 """Starts an executor, given what observes its stages. It can be pickled."""
@@ -59,7 +60,8 @@ class Work:
             frames = uses(later, KEY_FRAMES), uses(later, SMALL_FRAMES)
             arguments = (tasks, self.gates, *frames, device, threads or max(1, int(pool.cpus)))
             stages.append(Stage(name, ScorerActor, arguments, pool, name in balanced))
-        return [*stages, Stage("writer", *self.writer, pools.writer)]
+        limits = Limits(spec.resources.timeout, spec.resources.memory)
+        return [replace(each, limits=limits) for each in (*stages, Stage("writer", *self.writer, pools.writer))]
 
 
 class Workplace(ExitStack):

@@ -254,9 +254,11 @@ class Resources(_Section):
     scorers: dict[str, Workers] = Field(default_factory=dict)
     """Overrides the resources that a custom scorer declares."""
     timeout: Seconds = 3600.0
-    """Time limit for one source, or for one step of a long video."""
+    """Time limit for one source, for one step of a long video, and for one batch of a model."""
+    memory: Annotated[Bytes, Field(gt=0)] | None = None
+    """Memory that a worker may take besides its models, e.g. `8 GB`. By default half of its machine's."""
     attempts: int = Field(default=3, ge=1)
-    """Attempts for a source whose worker process dies."""
+    """Attempts for a source whose worker process dies or exceeds `memory`."""
     segment: Bytes = 64 * 10**6
     """Size of the batches in which a source's clips are passed on and stored."""
     round: int = Field(default=4096, ge=1)

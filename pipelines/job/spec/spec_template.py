@@ -87,6 +87,7 @@ resources:
   speech: {cpus: 1, gpus: auto, actors: auto}    # workers of speech detection and transcripts
   scorers: {}             # workers of your own scorers by name, e.g. {"brightness": {"actors": 4}}
   timeout: 1 h            # time limit for one source
+  memory: null            # that a worker may take besides its models, e.g. 8 GB; null: half of its machine's
   attempts: 3             # attempts for a source whose worker process dies
   segment: 64 MB          # clips of one source that are stored together
   round: 4096             # has no effect: sources are streamed

@@ -141,6 +141,8 @@ def retry_advice(sources: pa.Table) -> str | None:
         advice.append(f"{downloads} failed; run the same command again to retry")
     if number := failed.get("crashed", 0) + failed.get("timeout", 0):
         advice.append(f"{number} videos crashed or timed out; --retry-failed tries them again")
+    if number := failed.get("out_of_memory"):
+        advice.append(f"{number} videos took too much memory; raise resources.memory and use --retry-failed")
     return "; ".join(advice) or None
 
 

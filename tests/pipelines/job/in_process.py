@@ -7,12 +7,10 @@ import pickle
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-import workers.source
 from pipelines.job.execution import cluster
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.pools import pools_for
@@ -76,9 +74,7 @@ class InProcess:
 def in_process() -> Iterator[InProcess]:
     """While the block runs, jobs are done by this process."""
     here = InProcess()
-    watchdog = SimpleNamespace(dump_traceback_later=lambda *_, **__: None, cancel_dump_traceback_later=lambda: None)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(workers.source, "faulthandler", watchdog)  # it would end this process
         patch.setattr(cluster, "is_chosen", lambda address: False)
         patch.setattr(cluster, "local_cpus", lambda: 8)
         patch.setattr(Workplace, "_executor", lambda place, work, *_: here.start(place._spec, work))

@@ -69,18 +69,21 @@ def test_sources_that_kill_or_hang_their_process_cost_only_themselves(
 ) -> None:
     ray.cloudpickle.register_pickle_by_value(fragile)
     monkeypatch.setattr("pipelines.job.execution.work.SourceActor", fragile.FragileActor)
-    films = write_short_films(tmp_path / "films", 5)
-    names = ["a-kills-always", "b-good", "c-hangs", "d-kills-once", "e-good"]
+    monkeypatch.setattr("pipelines.job.execution.work.WriterActor", fragile.FragileWriter)
+    films = write_short_films(tmp_path / "films", 7)
+    names = ["a-kills-always", "b-good", "b-sticks", "c-hangs", "d-kills-once", "d-swells", "e-good"]
     for path, name in zip(sorted(films.iterdir()), names, strict=True):
         path.rename(films / f"{name}.mp4")
-    resources = {"source_actors": 1, "attempts": 2, "timeout": "12 s"}
+    resources = {"source_actors": 1, "attempts": 2, "timeout": "12 s", "memory": "500 MB"}
     dataset = curate(job(films, tmp_path / "out", resources=resources))
     outcomes = {name: (row["status"], row["reason"]) for name, row in rows(dataset).items()}
     assert outcomes == {
         "a-kills-always.mp4": ("failed", "crashed"),
         "b-good.mp4": ("ok", None),
+        "b-sticks.mp4": ("failed", "timeout"),
         "c-hangs.mp4": ("failed", "timeout"),
         "d-kills-once.mp4": ("ok", None),
+        "d-swells.mp4": ("failed", "out_of_memory"),
         "e-good.mp4": ("ok", None),
     }
     assert rows(dataset)["a-kills-always.mp4"]["message"] == "the worker process died 2 times on this source"

@@ -16,7 +16,7 @@ from pipelines.job.execution import work as _work
 from pipelines.job.score import score
 from pipelines.job.spec import Spec, parse_spec
 from tests.media import Shot, make_film
-from tests.pipelines.job.fragile import FragileActor
+from tests.pipelines.job.fragile import FragileActor, FragileWriter
 
 
 @pytest.fixture
@@ -25,28 +25,33 @@ def films(tmp_path: Path) -> Path:
     folder = tmp_path / "films"
     folder.mkdir()
     made = make_film(tmp_path / "made.mp4", [Shot("bikes.1", 60)]).path.read_bytes()
-    for number, name in enumerate(["a-kills-always", "b-good", "c-hangs", "d-kills-once"]):
+    for number, name in enumerate(["a-kills-always", "b-good", "c-hangs", "d-kills-once", "e-swells", "c-sticks"]):
         (folder / f"{name}.mp4").write_bytes(made + b"\0" * (8 + number))
     return folder
 
 
 def job(folder: Path, out: Path, timeout: str = "8 s") -> Spec:
     data = {"input": {"uris": [str(folder)]}, "output": str(out), "scores": {"text": "off"}}
-    return parse_spec(data | {"resources": {"attempts": 2, "timeout": timeout}, "shards": {"write": False}}, "test")
+    resources = {"attempts": 2, "timeout": timeout, "memory": "500 MB"}
+    return parse_spec(data | {"resources": resources, "shards": {"write": False}}, "test")
 
 
 def test_sources_that_kill_or_hang_their_process_cost_only_themselves(
     films: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_work, "SourceActor", FragileActor)
+    monkeypatch.setattr(_work, "WriterActor", FragileWriter)
     monkeypatch.setattr("pipelines.job.execution.cluster.cluster", None)  # no Ray is needed
     dataset = curate(job(films, tmp_path / "out"))
     assert [(row["status"], row["reason"]) for row in dataset.sources().to_pylist()] == [
         ("failed", "crashed"),
         ("ok", None),
         ("failed", "timeout"),
+        ("failed", "timeout"),
         ("ok", None),
+        ("failed", "out_of_memory"),
     ]
+    assert "more than 500 MB for this source (resources.memory)" in dataset.sources()["message"][-1].as_py()
     media = {path.name for path in (tmp_path / "out" / "media").iterdir()}
     assert media == set(dataset.clips()["media_file"].to_pylist())  # the hung source's segment is gone
 

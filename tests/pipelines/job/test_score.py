@@ -216,7 +216,7 @@ def test_clips_that_cannot_be_scored_say_why_and_are_tried_again(
     media.write_bytes(b"")
     score(spec)
     errors = {row["media_file"]: row["motion_coarse_error"] for row in dataset.clips().to_pylist()}
-    assert errors[first] == "crashed: the worker process died 2 times"
+    assert errors[first] == "crashed: the worker process died 2 times on a batch of clips"
     assert errors[second].startswith(f"media_unreadable: {second} ends before byte ")
     media.with_suffix(".kept").rename(media)
     here.deadly = lambda name: False
