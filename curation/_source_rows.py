@@ -120,10 +120,11 @@ def _outcome(
         reason, message = "no_clips", why_none
     elif reason is None:
         reason, message = _about_fields({scan for each in made for scan in each.scans})
+    notes = [(reason, message), *info.notes] if reason else info.notes  # the first names the reason
     return {
         "status": status,
-        "reason": reason,
-        "message": message,
+        "reason": notes[0][0] if notes else None,
+        "message": "; ".join(str(message) for _, message in notes) or None,
         "duration_s": planned.seconds_in,
         "clips": clips,
         "kept_s": float(kept_pts * info.time_base),

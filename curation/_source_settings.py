@@ -34,6 +34,7 @@ class SourceSettings:
         segment_bytes, segment_clips: a segment is closed when it holds this much.
         range_frames: the usual length of the ranges into which a long video is split.
         job: changes with whatever decides the clips' rows, here or in a later stage. Saved steps of another are stale.
+        audio_track: `auto`, a track's number from 1, or a language code.
     """
 
     detector: str = "cascade"
@@ -56,6 +57,7 @@ class SourceSettings:
     speech: Choice | None = None
     range_frames: int = RANGE_FRAMES
     job: str = ""
+    audio_track: int | str = "auto"
 
     @property
     def decodes_key_frames(self) -> bool:

@@ -158,7 +158,7 @@ class SourceStage:
         with source.clock("probe_s"):
             known |= _identify(source.path)
             known[CONTENT_ID] = known.get("source_id")
-            info = probe(source.path)
+            info = probe(source.path, audio_track=self.settings.audio_track)
             known |= _properties(info)
             note, spans = remark(info), Spans(info, source.entries)
             known |= {"source_id": id_with_spans(known["source_id"], source.entries), "duration_s": spans.seconds}

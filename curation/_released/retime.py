@@ -25,7 +25,7 @@ def retimed(
     with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
         path = Path(folder) / "clip.mp4"
         path.write_bytes(data)
-        info = probe(path)
+        info = probe(path, stored=True)
     width, height = info.display_size
     row = {"width": width, "height": height, "frames": info.frames, "duration_s": info.duration_s}
     row["rate_fps"] = info.frames / info.duration_s

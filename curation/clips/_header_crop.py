@@ -35,6 +35,6 @@ def cropped_in_header(clip: bytes, info: VideoInfo, box: Box) -> bytes | None:
     except av.FFmpegError:  # the filter is stricter than a decoder
         return None
     # A clip may have several headers, and any of them may code more than the usual margin.
-    made = probe(scratch)
+    made = probe(scratch, stored=True)
     same = (made.frames, made.color) == (info.frames, info.color)
     return data if same and (made.width, made.height) == size and not made.format_runs else None

@@ -23,9 +23,10 @@ from curation.clips.keys import SPLICED_CODECS, entry_frames
 from curation.clips.layout import Layout, exact_layout, keyframe_layout, smart_layout
 from curation.clips.pictures import Pictures, telecined_pictures
 from curation.clips.sound import Sound, SoundReader
+from curation.video.crop import Cropper
 from curation.video.decode import can_seek, decode_ranges, open_decoder
 from curation.video.fields import combed_part, is_interlaced
-from curation.video.probe import VideoInfo, first_audio_stream, open_video, packets_of
+from curation.video.probe import VideoInfo, open_with_audio, packets_of
 from curation.video.telecine import Weaver
 
 _SKIPPING_CODECS = ("h264", "hevc")  # whose decoders may be told by the packet what to leave out
@@ -52,7 +53,8 @@ def cut_clips(
         end = info.frames if after is None else after.start_frame
         if not 0 <= span.start_frame < span.end_frame <= end:
             raise ValueError(f"clip spans must be ascending, disjoint and inside the video, got {span} before {after}")
-    if info.format_runs or info.side_alpha:  # the stream's header fits only some packets, or mp4 would drop the alpha
+    # The stream's header fits only some packets, mp4 would drop the alpha, or most readers would ignore the crop.
+    if info.format_runs or info.side_alpha or info.crop:
         mode = "exact"
     if spans:
         pictures = telecined_pictures(info, spans) if mode != "keyframe" else None
@@ -108,15 +110,15 @@ class _Pass:
         self.number_of = {int(at): number for number, at in enumerate(info.pts)}
         self.open: deque[Job] = deque()
         self.next_span = 0
+        self._cropped = Cropper(info.crop)
         self._decoding = False  # the decoder is inside a range
         self._begun = False  # a listed packet was read
         self._unlisted = False  # the packet before this one shows no frame of the film
 
     def run(self) -> Iterator[Clip | ClipFailure]:
-        container, stream = open_video(self.info.path, index=self.info.stream)
+        container, stream, audio = open_with_audio(self.info)
         with container:
             self.stream = stream
-            audio = first_audio_stream(container)
             self.sound = None if audio is None else SoundReader(audio)
             self.decoder = open_decoder(self.info, stream, self.threads)
             streams = [stream] if self.sound is None else [stream, self.sound.stream]
@@ -217,6 +219,7 @@ class _Pass:
             number = self.number_of.get(at) if at is not None else None
             if number is None:
                 continue
+            frame = self._cropped(frame)
             if self.pictures is not None and self.weaver is not None:
                 picture = self.weaver.push(number, frame, split=bool(self.pictures.split[number]))
                 frame = picture if self.pictures.given[number] else frame

@@ -87,7 +87,7 @@ def _opened(data: bytes) -> Iterator[VideoInfo]:
         path = Path(folder) / "clip.mp4"
         path.write_bytes(data)
         try:
-            yield probe(path)
+            yield probe(path, stored=True)
         except av.FFmpegError as error:
             raise CannotDecode("undecodable", f"the clip cannot be converted: {error}") from None
 

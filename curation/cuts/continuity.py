@@ -33,6 +33,6 @@ def continuity_of_file(data: bytes | memoryview) -> float:
     with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
         path = Path(folder) / "clip.mp4"
         path.write_bytes(data)
-        info = probe(path)
+        info = probe(path, stored=True)
         cuts, rejected = LearnedDetector().cuts_and_candidates(info)
     return continuity(cuts + rejected, 0, info.frames)

@@ -10,6 +10,7 @@ import av
 from av.video.codeccontext import VideoCodecContext
 
 from curation.video._headers import Counter, Headers
+from curation.video.not_flat import projection_of_messages
 from curation.video.packed import _INTRA, _kind
 from curation.video.stereo import layout_of_messages
 
@@ -19,10 +20,12 @@ class Keyframes:
 
     Attributes:
         stereo: the first stereo 3D layout that a keyframe states.
+        projection: likewise, of 360° video.
     """
 
     def __init__(self, context: VideoCodecContext) -> None:
         self.stereo: str | None = None
+        self.projection: str | None = None
         self._codec = context.codec.canonical_name
         self._headers = Headers(self._codec, context.extradata)
         self._refreshing: list[tuple[int, Counter, int]] = []  # time, frame_num, reference frames that it takes
@@ -49,6 +52,7 @@ class Keyframes:
         if header is None:
             return packet.is_keyframe
         self.stereo = self.stereo or layout_of_messages(header.messages)
+        self.projection = self.projection or projection_of_messages(header.messages)
         if packet.is_keyframe and header.refresh == 0:
             self._refreshing = []
             return True

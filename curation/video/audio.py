@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from curation.errors import NO_AUDIO, CannotDecode
 from curation.video.mixing import to_mono
-from curation.video.probe import VideoInfo, first_audio_stream, open_video, packets_of
+from curation.video.probe import VideoInfo, open_with_audio, packets_of
 
 _BLOCK_S = 30.0
 _DRIFT_S = 0.1  # further from its timestamps, audio has a gap; those of Vorbis are off by up to 50 ms anyway
@@ -64,9 +64,9 @@ def source_audio(info: VideoInfo, rate: int) -> Iterator[Samples]:
     Raises:
         CannotDecode: the file cannot be opened any more.
     """
-    container, video = open_video(info.path, index=info.stream)
+    container, video, audio = open_with_audio(info)
     with container:
-        if (audio := first_audio_stream(container)) is None:
+        if audio is None:
             return
         packets = packets_of(container, video, audio)  # the video's say where the clock restarts
         own = (each for each in packets if each.size and each.stream_index == audio.index)

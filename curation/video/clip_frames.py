@@ -25,7 +25,7 @@ def probed(data: bytes | memoryview) -> Iterator[VideoInfo]:
     with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
         path = Path(folder) / "clip.mp4"
         path.write_bytes(data)
-        yield probe(path)
+        yield probe(path, stored=True)
 
 
 def sample_luma(data: bytes | memoryview) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:

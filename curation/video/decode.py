@@ -20,6 +20,7 @@ from av.video.stream import VideoStream
 from curation.errors import CannotDecode
 from curation.video._format import DECODER_LIMIT
 from curation.video.color import interpreted
+from curation.video.crop import Cropper
 from curation.video.probe import VideoInfo, open_video, packets_of
 from curation.video.vp9 import without_loop_filter
 
@@ -77,7 +78,8 @@ def decode(
 ) -> Iterator[tuple[int, VideoFrame]]:
     """Decode in one forward pass; yields (frame number, frame) in presentation order.
 
-    Frames carry the color tags that players use for them, and transparent ones are shown over black.
+    Frames are cropped as the container says. They carry the color tags that players use for them, and transparent
+    ones are shown over black.
     Yields every frame that the needed packets give, wanted or not, so that a caller may keep the neighbours; a
     wanted frame is missing only if it is damaged, or if `skip` leaves it out.
 
@@ -151,6 +153,7 @@ def _feed(
     by_rank = np.argsort(info.decode_rank)
     unfiltered = not loop_filter and info.codec == "vp9" and not info.side_alpha
     given = -1  # the last frame that was given out
+    cropped = Cropper(info.crop)
 
     def numbered(frames: list[VideoFrame]) -> Iterator[tuple[int, VideoFrame]]:
         nonlocal given
@@ -159,7 +162,8 @@ def _feed(
             number = number_of.get(at) if at is not None else None
             if number is not None and number != given:  # else the second of two frames with one time
                 given = number
-                yield number, frame if frame.is_corrupt else interpreted(frame, info.at_frame(number).color)
+                shown = cropped(frame)
+                yield number, shown if shown.is_corrupt else interpreted(shown, info.at_frame(number).color)
 
     def sent(packet: av.Packet | None) -> list[VideoFrame]:
         try:

@@ -10,10 +10,12 @@ from av.video.frame import VideoFrame
 class Filter:
     """One of ffmpeg's filters, for frames that are like the first."""
 
-    def __init__(self, like: VideoFrame, name: str, options: str = "") -> None:
+    def __init__(self, like: VideoFrame, name: str, options: str = "", size: tuple[int, int] | None = None) -> None:
+        """`size`: the frames' width and height, if they are not those of `like`."""
         self._graph = Graph()
+        width, height = size or (like.width, like.height)
         source = self._graph.add_buffer(
-            width=like.width, height=like.height, format=like.format, time_base=like.time_base or Fraction(1)
+            width=width, height=height, format=like.format, time_base=like.time_base or Fraction(1)
         )
         chosen = self._graph.add(name, options)
         source.link_to(chosen)

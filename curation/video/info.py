@@ -4,6 +4,7 @@ import bisect
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from functools import cached_property
+from typing import NamedTuple
 
 import av
 import numpy as np
@@ -11,19 +12,29 @@ from av.video.format import VideoFormat
 
 from curation.video._format import Format
 from curation.video.color import Color
+from curation.video.crop import Margins
 from curation.video.telecine import Field
 from curation.video.timeline import is_gap, usual_step
 
 
+class Note(NamedTuple):
+    """Something that a person should know about a video that can be read. `reason` is a stable slug."""
+
+    reason: str
+    message: str
+
+
 @dataclass(frozen=True)
 class AudioInfo:
-    """The audio stream that players choose."""
+    """The audio stream that the video's clips get."""
 
     codec: str
     sample_rate: int  # Hz
     channels: int
     start_s: float
     duration_s: float
+    stream: int | None = None  # its index in the file
+    probe_bytes: int = 0  # of one that starts late: how far libav must read to find it
 
 
 @dataclass(frozen=True, eq=False)
@@ -36,7 +47,7 @@ class VideoInfo:
     profile: str
     pixel_format: str
     bit_depth: int
-    width: int  # stored pixels, before rotation and aspect correction
+    width: int  # stored pixels inside `crop`, before rotation and aspect correction
     height: int
     rotation: int  # degrees clockwise that show the film upright, after `flipped`: 0, 90, 180 or 270
     sample_aspect_ratio: Fraction
@@ -68,6 +79,9 @@ class VideoInfo:
     recovery_points: tuple[tuple[int, int], ...] = ()  # of intra refresh: (frame to start at, first that is then whole)
     stereo: str | None = None  # the layout of both eyes in a frame, where a tag states one
     combed: tuple[tuple[int, Field], ...] = ()  # (frame, its first field) that no flag announces: see combing.py
+    crop: Margins | None = None  # what the container hides of each decoded frame
+    projection: str | None = None  # of 360° video and the like, where a tag states one
+    notes: tuple[Note, ...] = ()  # on the choice of audio and on the crop
 
     @property
     def frames(self) -> int:

@@ -4,7 +4,6 @@ Everything downstream speaks in presentation timestamps (pts) of the video strea
 in presentation order, counted from 0. `probe` demuxes the whole file once (about 1000 times real time).
 """
 
-import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -22,83 +21,30 @@ from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 
 from curation.errors import CannotDecode
-from curation.video._format import DECODER_LIMIT, Format, FormatChanges, check_supported, first_frame, with_extradata
+from curation.video._audio_tracks import audio_info, choose_audio
+from curation.video._container import stated_about
+from curation.video._format import Format, FormatChanges, check_supported, first_frame, with_extradata
 from curation.video._keyframes import Keyframes
 from curation.video._lost_frames import after_losses
+from curation.video._opening import film_streams as film_streams
+from curation.video._opening import open_video as open_video
 from curation.video.color import Color
+from curation.video.crop import usable_crop
 from curation.video.info import AudioInfo as AudioInfo
+from curation.video.info import Note, _in_format
 from curation.video.info import VideoInfo as VideoInfo
-from curation.video.info import _in_format
+from curation.video.not_flat import projection_of_tags, refuse_dolby_vision
 from curation.video.order import OrderCheck, corrected_times, retimed
 from curation.video.packed import unpacked
 from curation.video.references import BFrameReferences
 from curation.video.stereo import layout_of_tags
 from curation.video.timeline import continued, is_gap, usual_step
 
-_FORMATS = (
-    "mov mp4 matroska webm avi flv live_flv asf mpeg mpegts mpegvideo ogg mxf gxf nut dv wtv rm swf nsv nuv pva lxf "
-    "mtv dhav ty r3d cine vivo kux moflex bink smk flic roq gif apng yuv4mpegpipe ivf obu av1 h261 h263 h264 hevc vvc "
-    "evc m4v vc1 vc1test dirac dnxhd cavsvideo avs2 avs3 mjpeg mpjpeg apv "
-    "mp3 wav w64 flac aac ac3 eac3 dts truehd aiff au amr caf ape"
-).replace(" ", ",")
-"""Kinds of files that are opened, by libav's names: those that hold all that they show. A playlist (hls, concat, dash)
-names other files, which no input policy has seen."""
-_HEADER_ONLY = {"skip_frame": "all", "analyzeduration": "1"}
-_PLAYLISTS = (b"#EXTM3U", b"ffconcat version", b"<MPD", b"<CompositionPlaylist")  # near a playlist's beginning
 _UNTIMED_SHARE = 0.1  # of frames without a time, which are left out: more are not passed over in silence
 _KEPT_BYTES = 64 << 20  # files up to this size are kept in memory while they are worked on
 _VP8_SHOWN = 0x10  # of a packet's first byte (RFC 6386, 9.1): else it is only there to predict others from
 _REORDERED = 8  # frames by which a damaged packet may be shown from the gap that it is stored beside
 _ENTRIES = 3  # key frames tried for the film's rotation: the first may be damaged
-
-
-def open_video(
-    path: str | Path, *, known: bool = False, index: int | None = None
-) -> tuple[av.container.InputContainer, VideoStream]:
-    """Open a local film and its video stream; of several the one that ffplay shows, and never a cover picture.
-
-    Args:
-        index: of the stream, where it was chosen before: `VideoInfo.stream`.
-        known: nothing but the header is read, which must list the streams (mp4). Else libav decodes a frame to learn
-            the pixel format, which takes as long as all the rest.
-
-    Raises:
-        CannotDecode: missing, unreadable, empty, a playlist, not a film, or without a video stream.
-    """
-    file = Path(path)
-    try:
-        if file.stat().st_size == 0:
-            raise CannotDecode("zero_bytes", f"{path}: the file is empty")
-        with file.open("rb") as opened:
-            head = opened.read(1024)
-        container = av.open(
-            os.path.abspath(path),  # else libav takes what is before a colon for a protocol
-            options={"format_whitelist": _FORMATS} | (_HEADER_ONLY if known else DECODER_LIMIT),
-            metadata_errors="ignore",
-        )
-    except FileNotFoundError as error:
-        raise CannotDecode("missing", f"{path}: no such file") from error
-    except PermissionError as error:
-        raise CannotDecode("unreadable", f"{path}: permission denied") from error
-    except IsADirectoryError as error:
-        raise CannotDecode("not_a_file", f"{path}: is a folder") from error
-    except (av.error.FFmpegError, OSError) as error:
-        if any(mark in head for mark in _PLAYLISTS):
-            raise CannotDecode("playlist", f"{path}: a list of other files; name these instead") from error
-        raise CannotDecode("not_a_video", f"{path}: not readable as a video ({error.strerror or error})") from error
-    films = film_streams(container)
-    if index is not None:
-        films = [stream for stream in films if stream.index == index]
-    if films:
-        best = container.streams.best("video") if len(films) > 1 else None
-        return container, next((stream for stream in films if stream is best), films[0])
-    container.close()
-    raise CannotDecode("no_video_stream", f"{path}: has no video stream")
-
-
-def film_streams(container: av.container.InputContainer) -> list[VideoStream]:
-    """The video streams that are not cover pictures."""
-    return [each for each in container.streams.video if not each.disposition & av.stream.Disposition.attached_pic]
 
 
 class Restarted(av.error.InvalidDataError):
@@ -132,24 +78,33 @@ def _continued_packets(
         yield from continued(with_extradata(packets, streams[0].index), streams[0], restarts)
 
 
-def probe(path: str | Path) -> VideoInfo:
-    """Read a film's header and packet index.
+def probe(path: str | Path, *, audio_track: int | str = "auto", stored: bool = False) -> VideoInfo:
+    """Read a film's header and packet index, and choose its audio track.
+
+    Args:
+        audio_track: `auto`, a track's number from 1, or a language code.
+        stored: the file is a dataset's clip, and is taken as it is. An older one may have its source's crop tag, which
+            the sizes and rectangles in its row do not allow for.
 
     Raises:
-        CannotDecode: see `open_video`; also when it is encrypted, no packet carries a usable timestamp, or the size is
-            zero.
+        CannotDecode: see `open_video`; also when it is encrypted, no packet carries a usable timestamp, the size is
+            zero, or its colors cannot be converted.
     """
-    info, order = _indexed(path, None)
+    source_track = None if stored else audio_track
+    info, order = _indexed(path, None, source_track)
     if not order.suspect:
         return info
     container, stream = open_video(path, index=info.stream)
     with container:
         times = corrected_times(stream.codec_context, packets_of(container, stream), only_dts=info.container == "avi")
-    return info if times is None else _indexed(path, times)[0]
+    return info if times is None else _indexed(path, times, source_track)[0]
 
 
-def _indexed(path: str | Path, times: np.ndarray | None) -> tuple[VideoInfo, OrderCheck]:
-    """`probe` with these corrected times, and what is known about the order of its packets."""
+def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str | None) -> tuple[VideoInfo, OrderCheck]:
+    """`probe` with these corrected times, and what is known about the order of its packets.
+
+    `audio_track` is None for a stored clip.
+    """
     container, stream = open_video(path)
     with container:
         if stream.codec_context is None:
@@ -197,6 +152,7 @@ def _indexed(path: str | Path, times: np.ndarray | None) -> tuple[VideoInfo, Ord
         pixels, size = pixel_format.name if pixel_format else "", (context.width, context.height)
         first = first_frame(context, entries)  # PyAV exposes the display matrix on frames only
         rotation, flipped = (0, False) if first is None else (round(-first.rotation / 90) * 90 % 360, _mirrored(first))
+        audio, tags = first_audio_stream(container), {**container.metadata, **stream.metadata}
         info = VideoInfo(
             path=str(path),
             container=container.format.name,
@@ -218,7 +174,7 @@ def _indexed(path: str | Path, times: np.ndarray | None) -> tuple[VideoInfo, Ord
             keyframe=keys,
             decode_rank=rank,
             end_pts=int(pts[-1]) + max(1, last),
-            audio=_audio(container),
+            audio=None if audio is None else audio_info(audio),
             stream=stream.index,
             field_order=int(context.field_order),
             restarts=bool(scan.restarts),
@@ -229,7 +185,8 @@ def _indexed(path: str | Path, times: np.ndarray | None) -> tuple[VideoInfo, Ord
             side_alpha=any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items()),
             corrected_times=times,
             recovery_points=tuple((a, b) for a, b in np.searchsorted(pts, scan.keyframes.recovery_points).tolist()),
-            stereo=scan.keyframes.stereo or layout_of_tags(first, {**container.metadata, **stream.metadata}),
+            stereo=scan.keyframes.stereo or layout_of_tags(first, tags),
+            projection=scan.keyframes.projection or projection_of_tags(tags),
         )
         if is_h264 and not keys[info.breaks].all():
             again, same = open_video(path, index=stream.index)
@@ -244,7 +201,29 @@ def _indexed(path: str | Path, times: np.ndarray | None) -> tuple[VideoInfo, Ord
         # A decoder that skips the frame which ends a refresh would wait for it.
         if references and references.optional and not is_b[info.anchors].any() and not info.recovery_points:
             info = replace(info, b_frames_optional=True, references_kept=references.kept)
+        if audio_track is not None:
+            info = _as_played(info, container, stream, first, audio_track)
         return info, scan.order
+
+
+def _as_played(
+    info: VideoInfo,
+    container: av.container.InputContainer,
+    stream: VideoStream,
+    first: VideoFrame | None,
+    audio_track: int | str,
+) -> VideoInfo:
+    """With the container's crop and projection, and with the audio that belongs to the video stream."""
+    stated = stated_about(info.path, container, stream.index)
+    refuse_dolby_vision(info.path, stated.dolby_vision, stream.codec_context.codec_tag, first)
+    audio, note = choose_audio(info.path, container, stream.index, info.footage_s, audio_track)
+    info = replace(info, audio=audio, projection=stated.projection or info.projection, notes=(note,) if note else ())
+    crop = None if info.format_runs else usable_crop(stated.crop, info.width, info.height)  # it fits only one size
+    if crop is None:
+        return info
+    width, height = crop.size_inside(info.width, info.height)
+    said = f"its container crops {info.width}x{info.height} to {width}x{height}, so its clips are re-encoded"
+    return replace(info, crop=crop, width=width, height=height, notes=(*info.notes, Note("container_crop", said)))
 
 
 def _with_formats(info: VideoInfo, runs: list[tuple[int, Format]], stated: Color) -> VideoInfo:
@@ -349,18 +328,15 @@ def first_audio_stream(container: av.container.InputContainer) -> AudioStream | 
     return min(usable, key=lambda each: not each.disposition & av.stream.Disposition.default, default=None)
 
 
-def _audio(container: av.container.InputContainer) -> AudioInfo | None:
-    stream = first_audio_stream(container)
-    if stream is None:
-        return None
-    base = stream.time_base or Fraction(1)
-    return AudioInfo(
-        codec=stream.codec_context.name,
-        sample_rate=stream.codec_context.sample_rate,
-        channels=stream.codec_context.channels or 0,
-        start_s=float((stream.start_time or 0) * base),
-        duration_s=float((stream.duration or 0) * base),
-    )
+def open_with_audio(info: VideoInfo) -> tuple[av.container.InputContainer, VideoStream, AudioStream | None]:
+    """`open_video`, and the audio stream that `probe` has chosen."""
+    audio = info.audio
+    container, video = open_video(info.path, index=info.stream, probe_bytes=audio.probe_bytes if audio else 0)
+    if audio is None:
+        return container, video, None
+    if audio.stream is None:
+        return container, video, first_audio_stream(container)
+    return container, video, next((each for each in container.streams.audio if each.index == audio.stream), None)
 
 
 def _mirrored(frame: VideoFrame) -> bool:

@@ -7,6 +7,7 @@ import av
 from av.video.stream import VideoStream
 
 from curation.errors import CannotDecode
+from curation.video.not_flat import refuse_projection
 from curation.video.probe import VideoInfo, film_streams, open_video, packets_of
 from curation.video.stereo import refuse_stereo
 
@@ -33,6 +34,7 @@ def remark(info: VideoInfo) -> tuple[str | None, str | None]:
         raise CannotDecode("one_frame", f"{info.path}: holds a single frame")
     if info.duration_s <= 0:
         raise CannotDecode("zero_duration", f"{info.path}: lasts 0 s")
+    refuse_projection(info.path, info.projection)
     refuse_stereo(info.path, info.stereo)
     if info.restarts:  # the header's duration means nothing
         return info.discontinuity

@@ -20,6 +20,7 @@ from curation.fetch.path_option import LocalPath
 from curation.source import MOTION_FPS, damage_in
 from curation.video.combing import CombWatch
 from curation.video.frames import FilmFrames
+from curation.video.not_flat import refuse_projection
 from curation.video.probe import VideoInfo, probe
 from curation.video.stereo import refuse_stereo
 from pipelines.commands.detector_options import detector_options
@@ -98,9 +99,10 @@ def _clip(
     """
     try:
         info = probe(file)
+        refuse_projection(info.path, info.projection)
         refuse_stereo(info.path, info.stereo)
-        if info.note:
-            bar.print(f"warning: {file}: {info.note}", error=True)
+        for note in filter(None, (info.note, *(each.message for each in info.notes))):
+            bar.print(f"warning: {file}: {note}", error=True)
         frames = FilmFrames(info, small_short_side_px=_LOOK_SHORT_SIDE_PX)
         watch = CombWatch(info)
         with frames.observed([watch.see]):

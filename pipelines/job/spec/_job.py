@@ -216,6 +216,7 @@ class Spec(_Section):
             mode=self.clips.mode,
             min_s=self.clips.min,
             max_s=self.clips.max,
+            audio_track=self.clips.audio_track,
             motion=any(task.stage == SOURCE for task in tasks),
             overlays=any(task.stage == SOURCE and task.scorer.only_with_role for task in tasks),
             gates=gates,

@@ -105,6 +105,17 @@ class Cuts(_Section):
         return self
 
 
+def _checked_track(value: Any) -> Any:
+    if value is False:
+        raise ValueError("takes auto, a number or a language; Norwegian is nor, because YAML reads no as false")
+    if isinstance(value, str) and value.isdecimal():
+        value = int(value)
+    is_number = type(value) is int and value >= 1
+    if not (is_number or (isinstance(value, str) and re.fullmatch(r"auto|(?!off)[A-Za-z]{2,3}(-\w+)*", value))):
+        raise ValueError(f"takes auto, a track's number from 1, or a language such as en or deu (got {shown(value)})")
+    return value
+
+
 class Clips(_Section):
     mode: Literal["smart", "keyframe", "exact"] = "smart"
     """`smart`: copy whole GOPs, re-encode the edges. `keyframe`: copy only. `exact`: re-encode everything."""
@@ -112,6 +123,8 @@ class Clips(_Section):
     """Shorter shots are dropped."""
     max: Seconds = 20.0
     """Longer shots are split evenly; with the role `speech`, in pauses."""
+    audio_track: Annotated[int | str, BeforeValidator(_checked_track)] = "auto"
+    """Of a video with several: a track's number from 1, or a language such as `en` or `deu`. `auto`: the main one."""
 
     @model_validator(mode="after")
     def _ordered(self) -> Self:

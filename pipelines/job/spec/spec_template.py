@@ -32,6 +32,7 @@ clips:
   mode: smart             # smart: copy whole GOPs, re-encode the edges. keyframe: copy only. exact: re-encode all
   min: 2 s                # shorter shots are dropped
   max: 20 s               # longer shots are split evenly; with the role speech, in pauses
+  audio_track: auto       # of a video with several: a number from 1, or a language such as en; auto: the main one
 
 scores:
   motion: coarse          # how much moves, by optical flow; or off

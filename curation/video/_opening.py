@@ -1,0 +1,83 @@
+"""Opens a local video file: which kinds are allowed, how far libav looks into them, and which stream is the video."""
+
+import os
+from pathlib import Path
+
+import av
+from av.video.stream import VideoStream
+
+from curation.errors import CannotDecode
+from curation.video._format import DECODER_LIMIT
+
+_FORMATS = (
+    "mov mp4 matroska webm avi flv live_flv asf mpeg mpegts mpegvideo ogg mxf gxf nut dv wtv rm swf nsv nuv pva lxf "
+    "mtv dhav ty r3d cine vivo kux moflex bink smk flic roq gif apng yuv4mpegpipe ivf obu av1 h261 h263 h264 hevc vvc "
+    "evc m4v vc1 vc1test dirac dnxhd cavsvideo avs2 avs3 mjpeg mpjpeg apv "
+    "mp3 wav w64 flac aac ac3 eac3 dts truehd aiff au amr caf ape"
+).replace(" ", ",")
+"""Kinds of files that are opened, by libav's names: those that hold all that they show. A playlist (hls, concat, dash)
+names other files, which no input policy has seen."""
+_HEADER_ONLY = {"skip_frame": "all", "analyzeduration": "1"}
+_PLAYLISTS = (b"#EXTM3U", b"ffconcat version", b"<MPD", b"<CompositionPlaylist")  # near a playlist's beginning
+_FLV_MAGIC = b"FLV"
+_MOST_BUFFERED_BYTES = 256 << 20
+_WHOLE_DURATION_US = 10**15
+
+
+def open_video(
+    path: str | Path, *, known: bool = False, index: int | None = None, probe_bytes: int = 0
+) -> tuple[av.container.InputContainer, VideoStream]:
+    """Open a local film and its video stream; of several the one that ffplay shows, and never a cover picture.
+
+    Args:
+        index: of the stream, where it was chosen before: `VideoInfo.stream`.
+        known: nothing but the header is read, which must list the streams (mp4). Else libav decodes a frame to learn
+            the pixel format, which takes as long as all the rest.
+        probe_bytes: look so far for streams that start late: `AudioInfo.probe_bytes`.
+
+    Raises:
+        CannotDecode: missing, unreadable, empty, a playlist, not a film, or without a video stream.
+    """
+    file = Path(path)
+    try:
+        if file.stat().st_size == 0:
+            raise CannotDecode("zero_bytes", f"{path}: the file is empty")
+        with file.open("rb") as opened:
+            head = opened.read(1024)
+        options = {"format_whitelist": _FORMATS} | (_HEADER_ONLY if known else DECODER_LIMIT)
+        container = av.open(
+            os.path.abspath(path),  # else libav takes what is before a colon for a protocol
+            options=options | (_deep_probing(head, probe_bytes) if probe_bytes else {}),
+            metadata_errors="ignore",
+        )
+    except FileNotFoundError as error:
+        raise CannotDecode("missing", f"{path}: no such file") from error
+    except PermissionError as error:
+        raise CannotDecode("unreadable", f"{path}: permission denied") from error
+    except IsADirectoryError as error:
+        raise CannotDecode("not_a_file", f"{path}: is a folder") from error
+    except (av.error.FFmpegError, OSError) as error:
+        if any(mark in head for mark in _PLAYLISTS):
+            raise CannotDecode("playlist", f"{path}: a list of other files; name these instead") from error
+        raise CannotDecode("not_a_video", f"{path}: not readable as a video ({error.strerror or error})") from error
+    films = film_streams(container)
+    if index is not None:
+        films = [stream for stream in films if stream.index == index]
+    if films:
+        best = container.streams.best("video") if len(films) > 1 else None
+        return container, next((stream for stream in films if stream is best), films[0])
+    container.close()
+    raise CannotDecode("no_video_stream", f"{path}: has no video stream")
+
+
+def film_streams(container: av.container.InputContainer) -> list[VideoStream]:
+    """The video streams that are not cover pictures."""
+    return [each for each in container.streams.video if not each.disposition & av.stream.Disposition.attached_pic]
+
+
+def _deep_probing(head: bytes, probe_bytes: int) -> dict[str, str]:
+    """The options with which libav looks for streams in so many bytes. `head` is the file's beginning."""
+    options = {"analyzeduration": str(_WHOLE_DURATION_US), "scan_all_pmts": "1"}
+    if head.startswith(_FLV_MAGIC):  # what libav has read stays in memory until it is asked for
+        return options | {"probesize": str(min(probe_bytes, _MOST_BUFFERED_BYTES))}
+    return options | {"probesize": str(probe_bytes), "fflags": "+genpts+nobuffer"}  # MPEG streams are rewound anyway
