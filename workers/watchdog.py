@@ -30,7 +30,7 @@ _IDLE = "idle"
 class Limits(NamedTuple):
     """The time of one step, and the memory that a worker may take beyond what it had with its models loaded.
 
-    Without `memory_bytes`, that is half of the memory of the worker's machine.
+    Without `memory_bytes`, that is half of the memory of the worker's machine or container.
     """
 
     step_s: float
@@ -43,8 +43,10 @@ _step_s = 0.0
 
 def start(limits: Limits, name: str) -> None:
     """Have this process watched from now on. `name` is unique, and what `verdict` is asked for."""
+    from curation.machine import total_memory  # the watchdog's own process may not find our packages
+
     global _pipe, _step_s
-    memory_bytes = limits.memory_bytes or psutil.virtual_memory().total // 2
+    memory_bytes = limits.memory_bytes or total_memory() // 2
     theirs, _pipe = os.pipe()
     _step_s = limits.step_s
     most_bytes = _bytes_of(psutil.Process()) + memory_bytes
