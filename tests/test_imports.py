@@ -18,7 +18,7 @@ FOLDERS = {
         "moved mounts _cgroups machine own_packages ray_usage gpu errors data_files weights fetch video cuts clips "
         "scoring scorers dataset decisions _source_settings _source_rows _source_shots _source_clips source stored_clip"
     ),
-    "workers": "threads wire _blocks child _isolated _source_files scoring",  # the other actors come after these
+    "workers": "threads watchdog wire _blocks child _isolated _source_files scoring",  # the other actors come after these
     "pipelines": "catalog export report ablation job api dashboard service commands",
     "model": "network conditioning diffusion data video_io tasks training evaluation commands",
     "clipmill": "",
@@ -45,7 +45,6 @@ UNDECLARED = {
     "tokenizers": "transformers is built on it",
     "ftfy": "open_clip's tokenizer, which ours must equal, uses it",
     "requests": "Ray's job client, which we extend, uses it",
-    "psutil": "Ray has it, and only its actors use it",
     "pandas": "only for `to_pandas`; Ray Data needs it",
     "lpips": "optional, and the error names it",
     "opentelemetry": "optional, and the error names it",

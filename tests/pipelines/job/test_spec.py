@@ -32,7 +32,7 @@ def refusal(data: Any) -> str:
         ({"input": {"uris": ""}}, "input.uris.0: is empty"),  # not the current folder
         ({"output": ""}, "output: is empty"),
         ({"clip": {}}, "job.yaml: clip: unknown key; known here: version, input, output"),
-        ({"clips": 3}, "job.yaml: clips: takes keys (mode, min, max), not 3"),
+        ({"clips": 3}, "job.yaml: clips: takes keys (mode, min, max, audio_track), not 3"),
         ({"clips": {"minimum": "2 s"}}, "clips.minimum: unknown key; known here: mode, min, max"),
         ({"clips": {"min": 2}}, "clips.min: 2 has no unit; write it like '2 s'"),
         ({"clips": {"min": "2 parsecs"}}, "clips.min: '2 parsecs' is not a quantity"),
@@ -143,7 +143,7 @@ def test_the_spec_has_few_keys() -> None:
     def count(data: Any) -> int:
         return sum(1 + count(value) for value in data.values()) if isinstance(data, dict) else 0
 
-    assert count(yaml.safe_load(TEMPLATE)) <= 76
+    assert count(yaml.safe_load(TEMPLATE)) <= 78
 
 
 def test_roles_have_short_forms(tmp_path: Path) -> None:
