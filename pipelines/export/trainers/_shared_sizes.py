@@ -21,6 +21,7 @@ TINY = "tiny"
 TOO_SMALL = "smaller than"
 NO_SHARED_SIZE = "its shape fits none"
 _CROP_MARGIN = 0.005  # the rectangle that is cut out is rounded to even pixels
+_CROP_WEIGHT = 1.5  # lost image counts more than lost pixels; from 2 on, 854x480 would no longer become 832x480
 _FREE_CUT = 0.08  # of the image: 1.85:1 becomes 16:9 at no cost
 _MOST_CUT = 0.45  # if the sizes are limited: 16:9 may become square
 _WORTH_A_SIZE = 0.05  # the mean gain in quality for which a bucket is added
@@ -129,7 +130,7 @@ def _own_size(shape: Shape, area: int, step: int) -> Size:
     sizes = sizes[sizes[:, 1] > 0]
     crops = _crops([clip], sizes)[0]
     allowed = crops <= max(MAX_CROP - _CROP_MARGIN, crops.min())
-    shown = np.where(allowed, sizes.prod(axis=1) * (1 - crops), 0)
+    shown = np.where(allowed, sizes.prod(axis=1) * (1 - crops) ** _CROP_WEIGHT, 0)
     chosen = shown.argmax()
     if shape.is_manual:  # of the ways to round it, the one that is truest to its shape
         is_near = (np.abs(sizes - sizes[chosen]) <= step).all(axis=1)

@@ -1,0 +1,209 @@
+"""The page "Export for a trainer" shows the pixels and captions that the files get, and its command writes the same."""
+
+import base64
+import io
+import re
+import shlex
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import av
+import numpy as np
+import pytest
+from click.testing import CliRunner
+from fastapi import FastAPI
+from PIL import Image
+from playwright.sync_api import Browser, Page, expect
+from starlette.testclient import TestClient
+
+import clipmill
+from pipelines.commands.main import main
+from pipelines.dashboard._browse_routes import browse_routes
+from pipelines.dashboard.datasets import Registry
+from pipelines.dashboard.export_page import _preview
+from pipelines.dashboard.export_page.routes import export_routes
+from pipelines.dashboard.files import routes
+from tests.pipelines.dashboard.pages import WAIT_MS, serving_app, watched
+from tests.pipelines.export.long_clips import long_dataset
+
+FRAME_AT = """async (video, seconds) => {
+    while (video.readyState < 2) await new Promise((resolve) => setTimeout(resolve, 20));
+    const wasPlaying = !video.paused;
+    video.pause();
+    await new Promise((resolve) => { video.onseeked = resolve; video.currentTime = seconds; });
+    const canvas = document.createElement("canvas");
+    [canvas.width, canvas.height] = [video.videoWidth, video.videoHeight];
+    canvas.getContext("2d").drawImage(video, 0, 0);
+    return [canvas.toDataURL().split(",")[1], video.duration, wasPlaying];
+}"""
+
+
+@pytest.fixture
+def dataset(tmp_path: Path) -> Path:
+    return long_dataset(tmp_path / "data")
+
+
+def app_of(dataset: Path, runs_jobs: bool = True) -> FastAPI:
+    app, registry = FastAPI(), Registry([str(dataset)])
+    app.include_router(routes(registry))
+    app.include_router(browse_routes(registry, "", "", runs_jobs))
+    app.include_router(export_routes(registry, "", "", runs_jobs))
+    return app
+
+
+@pytest.fixture
+def page(one_browser: Browser, dataset: Path) -> Iterator[Page]:
+    context = one_browser.new_context(viewport={"width": 1366, "height": 768})
+    context.set_default_timeout(WAIT_MS)
+    with serving_app(app_of(dataset)) as address, watched(context.new_page(), address) as found:
+        found.goto(f"{address}/d/data/export")
+        yield found
+        context.close()
+
+
+@pytest.fixture
+def http(dataset: Path) -> TestClient:
+    return TestClient(app_of(dataset), "http://testserver/d/data/export", client=("127.0.0.1", 1))
+
+
+def expect_clips(page: Page, clips: int) -> None:
+    expect(page.get_by_role("button", name=f"Write {clips} clips")).to_be_enabled()
+    expect(page.locator(".piece")).to_have_count(clips)
+
+
+def write(page: Page) -> None:
+    page.locator("#write").click()
+    expect(page.locator("#outcome")).to_contain_text("Next: give --dataset_config")
+
+
+def contents(folder: Path) -> dict[str, bytes]:
+    return {path.relative_to(folder).as_posix(): path.read_bytes() for path in folder.glob("*x*x*/*")}
+
+
+def frames_of(path: Path) -> list[np.ndarray]:
+    with av.open(path) as video:
+        return [frame.to_ndarray(format="rgb24").astype(int) for frame in video.decode(video=0)]
+
+
+def test_every_piece_plays_with_the_pixels_length_and_caption_of_its_file(page: Page, dataset: Path) -> None:
+    clips = clipmill.open(dataset)
+    clips.crop_clip(next(clip.clip_id for clip in clips if clip.duration_s == 3), (0.1, 0, 0.7, 1))
+    page.get_by_role("textbox", name="Trigger word").fill("ohwx")
+    page.get_by_role("textbox", name="Frames").fill("33,81")
+    expect_clips(page, 4)
+    folder, shown = dataset / "exports/default/musubi-tuner-wan", {}
+    for piece in page.locator(".piece").all():
+        last = int(re.findall(r"(\d+) frames", piece.inner_text())[0]) - 1
+        seen = {number: piece.locator("video").evaluate(FRAME_AT, (number + 0.5) / 16) for number in (0, last)}
+        assert seen[0][2], "it was not playing"
+        shown[piece.get_attribute("data-file")] = seen, piece.locator(".text").inner_text()
+    assert not folder.exists()
+
+    write(page)
+    assert set(contents(folder)) == {f"{name}.{suffix}" for name in shown for suffix in ("mp4", "txt")}
+    assert {name.partition("/")[0] for name in shown} == {"176x96x81", "176x96x33", "112x96x33"}
+    for name, (seen, caption) in shown.items():
+        frames = frames_of(folder / f"{name}.mp4")
+        assert (folder / f"{name}.txt").read_text() == caption
+        assert re.fullmatch(r"ohwx, clip <b>\d</b>", caption)
+        for number, (png, duration_s, _) in seen.items():
+            pixels = np.asarray(Image.open(io.BytesIO(base64.b64decode(png))).convert("RGB"))
+            errors = [np.abs(frame - pixels).mean() for frame in frames]
+            assert duration_s == pytest.approx(len(frames) / 16, abs=0.01)
+            assert np.argmin(errors) == number
+            assert errors[number] < 6  # the browser and FFmpeg interpolate chroma differently
+
+
+def test_fixes_and_drops_change_the_export_and_the_command_writes_the_same(page: Page, tmp_path: Path) -> None:
+    page.get_by_role("textbox", name="Folder").fill(str(tmp_path / "my set"))
+    page.get_by_label("Template").fill("{caption}, it's {duration_s:.0f} s")
+    page.get_by_role("textbox", name="Frames").fill("33,81")
+    expect_clips(page, 5)
+    expect(page.locator(".left-out")).to_contain_text("Left out: 1 clip (1.2 s), shorter than 33 frames")
+    page.get_by_role("button", name="Add a length of 17 frames").click()
+    expect_clips(page, 6)
+    expect(page.locator(".left-out")).to_have_count(0)
+    second_long_piece = page.locator(".piece", has_text="81 frames").nth(1).get_by_role("button", name="Drop")
+    second_long_piece.click()
+    expect_clips(page, 5)
+    page.get_by_role("button", name="Undo").click()
+    expect_clips(page, 6)
+    second_long_piece.click()
+    expect_clips(page, 5)
+    page.reload()
+    expect_clips(page, 5)
+    write(page)
+
+    written = contents(tmp_path / "my set")
+    assert sum("x81/" in name for name in written) == 2  # one video, and its caption
+    *command, folder = shlex.split(page.locator("#command code").text_content())
+    assert folder == str(tmp_path / "my set")
+    result = CliRunner().invoke(main, [*command[1:], str(tmp_path / "again")])
+    assert result.exit_code == 0, result.output
+    assert contents(tmp_path / "again") == written
+
+
+def written(http: TestClient, **choices: Any) -> dict[str, Any]:
+    key = http.get("plan", params=choices).json()["key"]
+    status = http.post("write", params=choices, json={"key": key}).json()
+    while status.get("running"):
+        time.sleep(0.05)
+        status = http.get("write").json()
+    return status
+
+
+def test_a_caption_that_was_edited_in_the_folder_is_the_one_shown(http: TestClient, dataset: Path) -> None:
+    assert not written(http, frames="81")["failed"]
+    folder = dataset / "exports/default/musubi-tuner-wan"
+    min(folder.glob("*/*.txt")).write_text("my own words\n")
+    for frames in ("81", "65"):
+        key = http.get("plan", params={"frames": frames}).json()["key"]
+        shown = http.get("tiles", params={"key": key}).json()["html"].count("my own words")
+        written(http, frames=frames)
+        assert shown == sum("my own words" in path.read_text() for path in folder.glob(f"*x{frames}/*.txt")) > 0
+
+
+def test_nothing_is_written_or_dropped_that_was_not_shown(http: TestClient, dataset: Path) -> None:
+    key = http.get("plan").json()["key"]
+    file = re.findall('data-file="(.*?)"', http.get("tiles", params={"key": key}).json()["html"])[0]
+    clipmill.open(dataset).crop_clip(file.partition("/")[2].partition("-")[0], (0, 0, 0.5, 1))
+    assert http.post("write", json={"key": key}).status_code == 409
+    assert http.post("drop", json={"file": file}).status_code == 409
+    assert not (dataset / "exports").exists()
+
+
+def test_bad_choices_are_named(http: TestClient, dataset: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    problems = {
+        "Frames: ": {"frames": "33,long"},
+        "try 33 or 37": {"frames": "34"},
+        "Size: give width": {"size": "big"},
+        "Size: give the width": {"sizes": "exact"},
+        "Trainer: ": {"trainer": "other"},
+        "does not train": {"model": "other"},
+        "Captions: ": {"caption": "list.csv"},
+        "there is no {nothing}": {"template": "{nothing}"},
+        "holds other files": {"folder": str(dataset)},
+        "Folder: give a path": {"folder": "memory://set"},
+        "missing": {"decision": "missing"},
+        "have no captions yet": {"caption": "long"},
+    }
+    for said, choices in problems.items():
+        answer = http.get("plan", params=choices).json()
+        assert said in answer["summary"]
+        assert "key" not in answer
+    monkeypatch.setattr(_preview, "_MOST_CLIPS", 3)
+    answer = http.get("plan").json()
+    assert "previews up to 3" in answer["summary"]
+    assert answer["command"].endswith("-o FOLDER")
+
+
+@pytest.mark.parametrize(("runs_jobs", "host"), [(False, "127.0.0.1"), (True, "192.0.2.1")])
+def test_only_a_person_at_the_machine_chooses_the_folder(
+    dataset: Path, tmp_path: Path, runs_jobs: bool, host: str
+) -> None:
+    http = TestClient(app_of(dataset, runs_jobs), "http://testserver/d/data/export", client=(host, 1))
+    answer = http.post("write", params={"folder": str(tmp_path / "elsewhere")}, json={"key": ""})
+    assert (answer.status_code, "only into the dataset" in answer.text) == (400, True)
+    assert http.get("plan").json()["folder"].startswith(str(dataset))
