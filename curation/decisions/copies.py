@@ -32,15 +32,16 @@ def was_compared(scores: Scores) -> bool:
 
 
 def worse_copies(scores: Scores, competing: ClipSet, crop: bool) -> ClipSet:
-    """Which of the competing clips have a better copy among these: more pixels, then more bytes.
+    """Which of the competing clips have a better copy among these: audible audio, more pixels, then more bytes.
 
     A clip that a person has corrected is better than any other, and stays.
     """
     places, groups = scores.once("copies", lambda: _groups(scores))
     worse = []
     if (competes := competing.has(places)).any():
-        pixels, size, is_plain = scores.once(("quality of copies", crop), lambda: _quality(scores, places, crop))
-        order = np.lexsort((places, -size, -pixels, is_plain, groups))
+        quality = scores.once(("quality of copies", crop), lambda: _quality(scores, places, crop))
+        pixels, size, is_plain, is_mute = quality
+        order = np.lexsort((places, -size, -pixels, is_mute, is_plain, groups))
         order = order[competes[order]]
         is_best = np.append(True, np.diff(groups[order]) != 0)
         worse.append(places[order[~is_best & (is_plain[order] != 0)]])
@@ -49,7 +50,7 @@ def worse_copies(scores: Scores, competing: ClipSet, crop: bool) -> ClipSet:
 
 
 def _quality(scores: Scores, places: np.ndarray, crop: bool) -> np.ndarray:
-    """(3, N): pixels, bytes, and 1 for a clip without a correction."""
+    """(4, N): pixels, bytes, 1 for a clip without a correction, and 1 for one without audible audio."""
     wanted = ClipSet.at(scores.clips, [places])
     return np.concatenate(list(scores.map(_quality_in, wanted, crop, step="comparing copies", only=wanted)), axis=1)
 
@@ -58,7 +59,14 @@ def _quality_in(part: ScoreTable, wanted: ClipSet, crop: bool) -> np.ndarray:
     sides = ("width.cropped", "height.cropped") if crop else ("width", "height")
     width, height, size = (part.column(part.score(name).name)[wanted.where] for name in (*sides, "media_size"))
     is_plain = part.once("uncorrected", lambda: np.asarray(part.stored(["correction"])["correction"].is_null(), bool))
-    return np.array([width * height, size, is_plain[wanted.where]], np.float64)
+    return np.array([width * height, size, is_plain[wanted.where], _is_mute(part)[wanted.where]], np.float64)
+
+
+def _is_mute(part: ScoreTable) -> np.ndarray:
+    """A track whose silence was not measured counts as audible."""
+    clips = part.stored(["has_audio", "silence"])
+    has_audio = np.asarray(clips["has_audio"].fill_null(False), bool)
+    return np.asarray(~has_audio | (np.asarray(clips["silence"].fill_null(0)) >= 1))
 
 
 def copies_of(scores: Scores, clip_ids: list[str]) -> list[str]:

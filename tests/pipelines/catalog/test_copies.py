@@ -79,3 +79,10 @@ def test_a_correction_and_its_undo_change_which_copy_a_saved_decision_keeps(clip
     assert saved() == {"best", "compressed"}
     clips.undo_edit()
     assert saved() == {"small", "compressed"}
+
+
+@pytest.mark.parametrize("mute", [{"has_audio": False}, {"has_audio": True, "silence": 1.0}])
+def test_a_copy_with_audio_stays_before_a_larger_mute_one(tmp_path, monkeypatch, mute):
+    for name, audio in (("best", mute), ("compressed", mute), ("small", {"has_audio": True, "silence": 0.2})):
+        monkeypatch.setitem(CLIPS, name, CLIPS[name] | audio)
+    assert dropped(clipmill.open(copied_dataset(tmp_path)).filter(BEST)) == {"best", "compressed"}
