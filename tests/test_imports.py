@@ -18,7 +18,8 @@ FOLDERS = {
         "moved mounts _cgroups machine own_packages ray_usage gpu errors data_files weights fetch video cuts clips "
         "scoring scorers dataset decisions _source_settings _source_rows _source_shots _source_clips source stored_clip"
     ),
-    "workers": "threads watchdog wire _blocks child _isolated _source_files scoring",  # the other actors come after these
+    # The other actors come after these.
+    "workers": "threads watchdog wire _blocks child _isolated _source_files scoring",
     "pipelines": "catalog export report ablation job api dashboard service commands",
     "model": "network conditioning diffusion data video_io tasks training evaluation commands",
     "clipmill": "",

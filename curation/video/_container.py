@@ -78,7 +78,7 @@ def _unsupported_projection(path: str, container: InputContainer) -> str | None:
 
 def _summary(container: InputContainer) -> str:
     with _logging():
-        return container.dumps_format()
+        return str(container.dumps_format())  # type: ignore[attr-defined]  # PyAV's stubs lack it
 
 
 @contextmanager

@@ -1,5 +1,6 @@
 """The transcript of a clip. The model hears only what `speech` found: it invents text for music and silence."""
 
+import logging
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
@@ -22,6 +23,13 @@ _BESIDE = (
     field("transcript_words", pa.list_(pa.struct([("word", pa.string()), *SPAN])), "each word with its times", "s"),
 )
 
+_MIXED_LANGUAGES = (
+    "transcript: clips of one video got different languages. Whisper often mistakes that of a short clip; "
+    "check transcript_language, or name a larger Whisper in models.roles.transcript"
+)
+
+logger = logging.getLogger(__name__)
+
 Spans = list[tuple[float, float]]
 
 
@@ -38,6 +46,7 @@ class Transcript(BuiltIn):
 
     def setup(self, context: Context) -> None:
         self._model = context.models["transcript"]
+        self._latest: tuple[str | None, str] | None = None  # source and language of the last clip with speech
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
@@ -56,11 +65,19 @@ class Transcript(BuiltIn):
                 words.append({"word": word} | _in_speech(start_s, end_s, window))
             texts.append(heard.text)
             languages[heard.language] += len(heard.words)
+        language = languages.most_common(1)[0][0] if words else None
+        if language is not None:
+            self._warn_if_changed(clip.row.get("source_id"), language)
         return {
             "transcript": " ".join(filter(None, texts)),
-            "transcript_language": languages.most_common(1)[0][0] if words else None,
+            "transcript_language": language,
             "transcript_words": words,
         }
+
+    def _warn_if_changed(self, source_id: str | None, language: str) -> None:
+        if self._latest is not None and self._latest[0] == source_id and self._latest[1] != language:
+            logger.warning(_MIXED_LANGUAGES)
+        self._latest = source_id, language
 
 
 def _windows(spans: Spans) -> Iterator[Spans]:

@@ -15,7 +15,9 @@ from curation.scorers.transcript.words import WORD
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
-_TOKENS_PER_S, _MOST_TOKENS = 20, 440  # ends a loop early; the decoder holds 448
+_TOKENS_PER_S = 60  # ends a loop early; scripts such as Telugu take up to three tokens a character
+_MOST_TOKENS = 440  # the decoder holds 448
+_PAUSE_SAMPLES = RATE // 10
 _LOOPING_RATIO = 2.4  # text that compresses better repeats itself (the paper, section 4.5)
 
 
@@ -58,6 +60,18 @@ class Whisper:
 
     def transcribe(self, samples: NDArray[np.float32]) -> Heard:
         """Up to 30 s of mono samples at 16 kHz. Raises CannotScore: `unintelligible`."""
+        if (heard := self._heard(samples)) is not None:
+            return heard
+        if _most_tokens(samples) < _MOST_TOKENS:
+            raise CannotScore("unintelligible", "Whisper writes more than anybody can say")
+        pause = _pause_near_middle(samples)  # the text is longer than the decoder holds
+        first, second = self.transcribe(samples[:pause]), self.transcribe(samples[pause:])
+        later = [(word, start_s + pause / RATE, end_s + pause / RATE) for word, start_s, end_s in second.words]
+        language = max(first, second, key=lambda each: len(each.words)).language
+        return Heard(f"{first.text} {second.text}".strip(), language, first.words + later)
+
+    def _heard(self, samples: NDArray[np.float32]) -> Heard | None:
+        """None if the text was cut off at the limit of tokens."""
         import torch
 
         given = self._processor(samples, sampling_rate=RATE, return_attention_mask=True, return_tensors="pt")
@@ -68,14 +82,15 @@ class Whisper:
             if self._languages:
                 options |= {"language": self._languages[int(model.detect_language(**options))], "task": "transcribe"}
             options["attention_mask"] = given.attention_mask
-            options["max_new_tokens"] = min(_MOST_TOKENS, round(_TOKENS_PER_S * (1 + len(samples) / RATE)))
+            options["max_new_tokens"] = _most_tokens(samples)
             for against_loops in ({}, {"no_repeat_ngram_size": 4}):
-                text, words = self._decoded(options | against_loops)
-                if len(text.encode()) <= _LOOPING_RATIO * len(zlib.compress(text.encode())):
-                    return Heard(text, options.get("language", "en").strip("<|>"), words)
+                text, words, is_complete = self._decoded(options | against_loops)
+                if not _repeats_itself(text):
+                    return Heard(text, options.get("language", "en").strip("<|>"), words) if is_complete else None
         raise CannotScore("unintelligible", "Whisper repeats itself")
 
-    def _decoded(self, options: dict[str, Any]) -> tuple[str, list[tuple[str, float, float]]]:
+    def _decoded(self, options: dict[str, Any]) -> tuple[str, list[tuple[str, float, float]], bool]:
+        """The text, its words, and whether the model ended it."""
         tokenizer = self._processor.tokenizer
         made = self._model.generate(
             **options, return_timestamps=False, return_token_timestamps=True, force_unique_generate_call=True
@@ -89,4 +104,21 @@ class Whisper:
         for word in WORD.finditer(texts[-1] if texts else ""):
             first, last = (places[bisect_right(lengths, at)] for at in (word.start(), word.end() - 1))
             words.append((word[0], ends_s[first - 1] if first > places[0] else 0.0, ends_s[last]))
-        return texts[-1].strip() if texts else "", words
+        return texts[-1].strip() if texts else "", words, len(places) < options["max_new_tokens"]
+
+
+def _most_tokens(samples: NDArray[np.float32]) -> int:
+    return min(_MOST_TOKENS, round(_TOKENS_PER_S * (1 + len(samples) / RATE)))
+
+
+def _repeats_itself(text: str) -> bool:
+    """Each character counts as one byte: in UTF-8, any text in a script of three bytes a character compresses well."""
+    numbers = {character: number % 256 for number, character in enumerate(dict.fromkeys(text))}
+    return len(text) > _LOOPING_RATIO * len(zlib.compress(bytes(numbers[character] for character in text)))
+
+
+def _pause_near_middle(samples: NDArray[np.float32]) -> int:
+    """The number of a sample in the quietest moment of the middle third."""
+    starts = range(len(samples) // 3, 2 * len(samples) // 3, _PAUSE_SAMPLES)
+    quietest = min(starts, key=lambda start: float(np.abs(samples[start : start + _PAUSE_SAMPLES]).sum()))
+    return quietest + _PAUSE_SAMPLES // 2

@@ -1,12 +1,15 @@
 """Speech detection, splitting in pauses, and what the transcript's model gets to hear."""
 
 import itertools
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
+from curation.errors import CannotScore
 from curation.scorers.built_in import SCORERS
-from curation.scorers.transcript.whisper import Heard
+from curation.scorers.transcript.scorer import Transcript
+from curation.scorers.transcript.whisper import Heard, Whisper
 from curation.scorers.transcript.words import clip_transcript, language_name, words_between
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import plan
@@ -136,3 +139,27 @@ def test_words_of_a_time_range_follow_an_edit(edited, first, second):
 def test_text_without_spaces_gets_none():
     row = row_of(["你", "好，", "世", "界"], joint="")
     assert (words_between(row, 0, 3), words_between(row, 3, 6), language_name(row)) == ("你好，", "世界", "Chinese")
+
+
+def test_a_text_that_the_decoder_cannot_hold_is_heard_in_parts_or_not_stored(monkeypatch):
+    """In the model's place: one that is cut off above 8 s, then one that always is."""
+    whisper, samples = Whisper.__new__(Whisper), np.ones(12 * 16000, np.float32)
+    samples[5 * 16000 : 5 * 16000 + 1600] = 0
+    word = Heard("la", "te", [("la", 0, 1)])
+    monkeypatch.setattr(whisper, "_heard", lambda some: word if len(some) < 8 * 16000 else None)
+    assert whisper.transcribe(samples) == Heard("la la", "te", [("la", 0, 1), ("la", 5.05, 6.05)])
+    monkeypatch.setattr(whisper, "_heard", lambda some: None)
+    with pytest.raises(CannotScore, match="more than anybody can say"):
+        whisper.transcribe(samples)
+
+
+@pytest.mark.parametrize(("sources", "warnings"), [("aa", 1), ("ab", 0)])
+def test_different_languages_in_one_video_are_warned_of(caplog, sources, warnings):
+    languages = iter(["hi", "ur"])
+    scorer = Transcript()
+    model = SimpleNamespace(transcribe=lambda samples: Heard("la", next(languages), [("la", 0, 1)]))
+    scorer.setup(Context(models={"transcript": model}))
+    for source in sources:
+        row = {"source_id": source, "speech_times": [{"start_s": 0.0, "end_s": 1.0}]}
+        scorer.score([SimpleNamespace(row=row, audio=np.zeros((1, 16000), np.float32), sample_rate=16000)])
+    assert caplog.text.count("different languages") == warnings
