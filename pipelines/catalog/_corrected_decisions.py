@@ -1,12 +1,10 @@
 """Saved decisions after a correction: the corrected clips and their copies are judged again, and no others."""
 
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from typing import Any
 
 import pyarrow as pa
 
-from curation.dataset.schema import BY_HAND
 from curation.decisions.by_part import Scores
 from curation.decisions.copies import copies_of
 from curation.decisions.decide import TABLE
@@ -15,27 +13,23 @@ from curation.decisions.sampling_rules import COPIES
 from curation.decisions.score_table import ScoreTable
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, names, read_decision, rows_in_sql, save
-from pipelines.catalog.saved_rows import current_rows, is_current, replace_rows, saved_rows
+from pipelines.catalog.saved_rows import change_choices, current_rows, is_current, replace_rows, saved_rows
 
 
-def judge_again(dataset: Dataset, scores: Scores, clip_ids: Collection[str], parents: Mapping[str, str]) -> None:
-    """The caller holds `locked`. `parents`: by new clip, the one whose manual choices it starts with."""
+def judge_again(
+    dataset: Dataset, scores: Scores, clip_ids: Collection[str], choices: Mapping[str, Mapping[str, str | None]]
+) -> None:
+    """The caller holds `locked`. `choices` are the manual choices that change, by decision and clip id."""
     for name in names(dataset):
         try:
             record = read_decision(dataset, name)
         except DatasetError:  # it cannot be read
             continue
-        with suppress(RulesError):  # its set or column is gone
-            _inherit_choices(record, parents)
+        change_choices(record, choices.get(name, {}))
+        try:
             _judge(dataset, scores, record, pa.array(clip_ids, pa.string()))
-
-
-def _inherit_choices(record: dict[str, Any], parents: Mapping[str, str]) -> None:
-    entry = record["rules"].get(BY_HAND.name, {})
-    for lists in (entry.get("rule", {}), entry.get("resolved", {})):
-        for choice in lists.keys() & {"keep", "drop"}:
-            others = [each for each in lists[choice] if each not in parents]
-            lists[choice] = others + [new for new, parent in parents.items() if parent in others]
+        except RulesError:  # its set or column is gone, but its choices count again once it is saved anew
+            replace_rows(dataset, record, pa.array([], pa.string()))
 
 
 def _judge(dataset: Dataset, scores: Scores, record: dict[str, Any], affected: pa.Array) -> None:

@@ -25,7 +25,8 @@ from pipelines.catalog.cache import Catalog, open_catalog
 from pipelines.catalog.clip import Clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import check_name, locked, names, write_decision
-from pipelines.catalog.edits import CAPTION, TRANSCRIPT, Change
+from pipelines.catalog.edits import CAPTION, TRANSCRIPT, Change, conflict_warnings
+from pipelines.catalog.footage.follow import finish_change, settle
 from pipelines.catalog.given_rules import GivenRules, read_rules
 from pipelines.catalog.parted_scores import whole_scores
 from pipelines.catalog.selection import Selected, Step
@@ -46,6 +47,7 @@ def open_clips(dataset: str | Path | Dataset, decision: str | None = None) -> Cl
         SchemaError: its tables cannot be read, or are of another schema version.
     """
     clips = Clips(open_catalog(dataset))
+    finish_change(clips.dataset)
     clips.catalog.now()
     return clips if decision is None else clips.decision(decision)
 
@@ -257,6 +259,7 @@ class Clips:
         if self._steps:
             raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")
         with self.catalog.lock, locked(self.dataset):
+            settle(self.dataset)
             scores = whole_scores(self.catalog)
             return write_decision(self.dataset, scores, read_rules(rules, self.dataset, scores, _warn), name, seen)
 
@@ -267,6 +270,7 @@ class Clips:
         that no single set of rules describes, such as a slice, is saved as a list of clip ids.
         """
         check_name(name)
+        settle(self.dataset)
         with self.catalog.lock, locked(self.dataset), self.current() as (snapshot, selected):
             write_decision(self.dataset, whole_scores(self.catalog), _saving.rules_for(snapshot, selected), name)
             saved = type(self)(self.catalog).decision(name)
@@ -348,6 +352,7 @@ class Clips:
         return self._set_texts(TRANSCRIPT, transcripts)
 
     def _set_texts(self, field: str, texts: Mapping[str, str | None]) -> int:
+        finish_change(self.dataset)
         with self.catalog.lock:
             scores = self.catalog.now().scores
             originals = listing.originals(scores, listing.places_of(scores, list(texts)), field)
@@ -371,6 +376,8 @@ class Clips:
         return self._corrected(correcting.crop(self.catalog, clip_id, rectangle))[0]
 
     def _corrected(self, done: correcting.Corrected) -> list[Clip]:
+        for line in conflict_warnings(done.change.conflicts if done.change else ()):
+            warnings.warn(line, stacklevel=3)
         with self.current() as (snapshot, selected):
             places = listing.places_of(snapshot.scores, done.clip_ids)
             return self._clips(snapshot, places, _crop_limit(snapshot, selected))
@@ -383,6 +390,7 @@ class Clips:
     def _editing(self) -> Iterator[tuple[Snapshot, np.ndarray]]:
         """The clips that an edit goes to. An edit can take them out of the selection, or bring others in; the next
         one still goes to the same clips, so that `bad.drop(); bad.tag("bad")` tags those that were dropped."""
+        finish_change(self.dataset)
         with self.current() as (snapshot, selected):
             places, last = selected.places, self._edited
             if last and last.tables == snapshot.files and np.array_equal(last.places_after, places):

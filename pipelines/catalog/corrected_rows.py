@@ -23,6 +23,7 @@ from curation.scoring.column import SCORED_ON
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog._column_reader import read_columns
 from pipelines.catalog._corrected_speech import retimed_speech
+from pipelines.catalog.corrected_columns import fitting, read_column_values
 from pipelines.catalog.corrected_scores import read_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import CROP, FOOTAGE, Edits
@@ -65,12 +66,14 @@ class CorrectedRows:
 
     def __init__(self, dataset: Dataset, edits: Edits | None = None) -> None:
         footages, crops = (edits or Edits(dataset)).refresh().values(FOOTAGE, CROP)
-        self._replaced = pa.array([*footages.keys() | crops.keys()], pa.string())
+        columns = read_column_values(dataset)
+        self._replaced = pa.array([*footages.keys() | crops.keys() | columns.keys()], pa.string())
         self.stored_ids: dict[str, list[str]] = {}
         self.joined_parts: list[tuple[str, Row]] = []
         if not self:
             return
-        clips = {key: read_footage(footages.get(key)) for key in (*footages, *crops) if footages.get(key) != JOINED}
+        shown = (key for key in (*footages, *crops, *columns) if footages.get(key) != JOINED)
+        clips = {key: read_footage(footages.get(key)) for key in shown}
         made_of = {key: list(footage.clips) if footage else [key] for key, footage in clips.items()}
         schema, measured = dataset.clip_schema(), read_scores(dataset)
         stored = _stored_rows(dataset, schema, {each for ids in made_of.values() for each in ids})
@@ -82,10 +85,15 @@ class CorrectedRows:
             for part, _, _ in footage.ranges()
             if footages.get(part) == JOINED
         ]
-        rows = [
-            _corrected(key, [stored[each] for each in ids], clips[key], crops.get(key), measured.get(key, {}))
-            for key, ids in self.stored_ids.items()
-        ]
+        rows = []
+        for key, ids in self.stored_ids.items():
+            parts = [stored[each] for each in ids]
+            is_corrected = key in footages or key in crops
+            row = (
+                _corrected(key, parts, clips[key], crops.get(key), measured.get(key, {})) if is_corrected else parts[0]
+            )
+            joined = columns.get(key, {})
+            rows.append(row | {name: fitting(joined[name], schema.field(name).type) for name in joined.keys() & row})
         self._rows = pa.Table.from_pylist(rows, schema)
 
     def __bool__(self) -> bool:

@@ -1,35 +1,32 @@
 """Manual corrections: trim, split, join and crop. The dashboard, commands and Python share these.
 
-Each is one change of the journal, after which the saved decisions are brought up to date. Times are seconds in the
+Each is one change of the journal, which the other choices and the saved decisions follow. Times are seconds in the
 stored clip, or in the stored clips of a joined one end to end, and go to the nearest edge between two frames.
 All functions raise DatasetError for what cannot be done, and then change nothing.
 """
 
 import json
 import sys
-from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import count, pairwise
+from itertools import pairwise
 from numbers import Real
 from typing import Any, NamedTuple
 
 from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, Footage, correction_of, stored_parts
 from curation.clips.delivery import SMALLEST_PX, even_span
 from curation.errors import CannotDecode
-from curation.fetch.identity import clip_id as id_of
-from pipelines.catalog import _transcript_edits, listing
-from pipelines.catalog._corrected_decisions import judge_again
-from pipelines.catalog.cache import Catalog, open_catalog
+from pipelines.catalog import listing
+from pipelines.catalog.cache import Catalog
 from pipelines.catalog.corrected_rows import JOINED, Row, read_footage
 from pipelines.catalog.decide import DatasetError, locked
-from pipelines.catalog.edits import CAPTION, CROP, FOOTAGE, TAG, Change, Edits, Values
+from pipelines.catalog.edits import CROP, FOOTAGE, Change, Values
+from pipelines.catalog.footage import follow
+from pipelines.catalog.footage.cuts import footage_between, journal_value, nearest_edge, split_ids
+from pipelines.catalog.footage.writes import judge_corrected
 from pipelines.catalog.media import frame_times
-from pipelines.catalog.parted_scores import whole_scores
 from pipelines.catalog.snapshot import Snapshot
 
-_UNFINISHED = "edits/unfinished.json"
-"""Exists from before a correction until the decisions follow it."""
 _END_SLACK_S = 0.05  # a duration that was read with one decimal may lie this far beyond the end
 
 Rectangle = Sequence[float] | str
@@ -56,13 +53,13 @@ def trim(catalog: Catalog, clip_id: str, start: float | None = None, end: float 
             raise DatasetError(
                 f"no frame is left from {times[first]:.3f} s to {times[last]:.3f} s; start before the end"
             )
-        values = {(FOOTAGE, clip_id): _written(clip_id, _between(footage.clips, times, first, last))}
-        values |= _transcript_edits.following(catalog.edits, [row], values)
-        return Corrected(_commit(catalog, f"trim to {times[first]:.3f}-{times[last]:.3f} s", values), (clip_id,))
+        values = {(FOOTAGE, clip_id): journal_value(clip_id, footage_between(footage.clips, times, first, last))}
+        action = f"trim to {times[first]:.3f}-{times[last]:.3f} s"
+        return Corrected(_commit(catalog, action, values, parents={clip_id: clip_id}), (clip_id,))
 
 
 def split(catalog: Catalog, clip_id: str, at: float) -> Corrected:
-    """Make two clips of one. The second starts with the caption edit, tags, crop and manual choices of the first."""
+    """Make two clips of one. Both have its choices, unless the split parts two stored clips that were joined."""
     with _locked(catalog) as snapshot:
         row, edits = _row(snapshot, clip_id), snapshot.edits
         footage, times = _footage(snapshot, row)
@@ -73,17 +70,15 @@ def split(catalog: Catalog, clip_id: str, at: float) -> Corrected:
                 "where the clip starts and ends in the stored one"
             )
         first, second = (
-            _without_unused(_between(footage.clips, times, *edges), times)
+            _without_unused(footage_between(footage.clips, times, *edges), times)
             for edges in ((footage.start, middle), (middle, footage.end))
         )
         stored_id = next(iter(second.clips))
         is_former_clip = second.start == 0 and edits.value(FOOTAGE, stored_id) == JOINED
-        new_id = stored_id if is_former_clip else _unused_id(edits, stored_id, second.start)
-        values = {(FOOTAGE, clip_id): _written(clip_id, first), (FOOTAGE, new_id): _written(new_id, second)}
-        parents = {} if is_former_clip else {new_id: clip_id}
-        fields = [CROP, CAPTION, *(TAG + tag for tag in edits.tags())]
-        values |= {(field, new): edits.value(field, clip_id) for new in parents for field in fields}
-        values |= _transcript_edits.following(edits, [_row(snapshot, clip_id)], values)
+        unused = (each for each in split_ids(stored_id, second.start) if edits.value(FOOTAGE, each) in (None, JOINED))
+        new_id = stored_id if is_former_clip else next(unused)
+        values = {(FOOTAGE, clip_id): journal_value(clip_id, first), (FOOTAGE, new_id): journal_value(new_id, second)}
+        parents = {} if is_former_clip else dict.fromkeys((clip_id, new_id), clip_id)
         return Corrected(_commit(catalog, f"split at {times[middle]:.3f} s", values, parents), (clip_id, new_id))
 
 
@@ -99,8 +94,10 @@ def join(catalog: Catalog, clip_id: str, other_id: str) -> Corrected:
         times = _times(snapshot, [parts[each] for each in clips])
         end = sum(clips.values()) - (second.stored_frames - second.end)
         kept, gone = early["clip_id"], late["clip_id"]
-        values = {(FOOTAGE, kept): _written(kept, _between(clips, times, first.start, end)), (FOOTAGE, gone): JOINED}
-        values |= _transcript_edits.following(catalog.edits, [early, late], values)
+        values = {
+            (FOOTAGE, kept): journal_value(kept, footage_between(clips, times, first.start, end)),
+            (FOOTAGE, gone): JOINED,
+        }
         return Corrected(_commit(catalog, "join", values), (kept,))
 
 
@@ -125,7 +122,8 @@ def undo(catalog: Catalog, number: int) -> Change | None:
             raise DatasetError(
                 f"cannot undo change {number}: clip {changed[0]} was trimmed, split or joined since; undo that first"
             )
-        return _commit(catalog, f"undo {number}", edits.inverse(number), undoes=number)
+        trimmed = {row["clip_id"]: row["clip_id"] for row in rows} if len(rows) == 1 else {}
+        return _commit(catalog, f"undo {number}", edits.inverse(number), trimmed, undoes=number)
 
 
 def neighbours(snapshot: Snapshot, clip_id: str) -> tuple[str | None, str | None]:
@@ -144,21 +142,14 @@ def neighbours(snapshot: Snapshot, clip_id: str) -> tuple[str | None, str | None
 
 def update_decisions(catalog: Catalog, parents: Mapping[str, str] | None = None) -> None:
     """Judge the clips that were ever corrected again, in every saved decision."""
-    catalog = open_catalog(catalog.dataset)  # the caller's may show a sample
     if catalog.edits.refresh().corrected:
-        with catalog.lock, locked(catalog.dataset):
-            judge_again(catalog.dataset, whole_scores(catalog), catalog.edits.corrected, parents or {})
+        with follow.changing(catalog.dataset) as whole:
+            judge_corrected(whole, parents or {})
 
 
 def finish_correction(catalog: Catalog) -> None:
-    """Update the decisions after a correction, also after one that was interrupted."""
-    storage = catalog.dataset.storage
-    if not storage.exists(_UNFINISHED):
-        return
-    with catalog.lock, locked(catalog.dataset):
-        if storage.exists(_UNFINISHED):  # its writer may have finished meanwhile
-            update_decisions(catalog, json.loads(storage.read(_UNFINISHED)))
-            storage.remove(_UNFINISHED)
+    """Finish an interrupted change of the dataset. Raises DatasetError if only its own command can."""
+    follow.settle(catalog.dataset)
 
 
 @contextmanager
@@ -173,9 +164,8 @@ def _commit(
 ) -> Change | None:
     (footages,) = catalog.edits.values(FOOTAGE)
     _check_no_overlap(footages | {clip_id: value for (field, clip_id), value in values.items() if field == FOOTAGE})
-    catalog.dataset.storage.write(_UNFINISHED, json.dumps(parents or {}).encode())
-    change = catalog.edits.commit(action, lambda: values, undoes)
-    finish_correction(catalog)
+    change = follow.correct(catalog.dataset, action, values, parents or {}, undoes)
+    catalog.edits.refresh()
     return change
 
 
@@ -196,7 +186,7 @@ def _check_no_overlap(footages: Mapping[str, str | None]) -> None:
 
 def _row(snapshot: Snapshot, clip_id: str) -> Row:
     if snapshot.edits.value(FOOTAGE, clip_id) == JOINED:
-        raise DatasetError(f"clip {clip_id} was joined to the one before it, and has that one's id now")
+        raise DatasetError(f"clip {clip_id} was joined to the one before it, whose id it has now, or trimmed away")
     scores = snapshot.scores
     return scores.rows(listing.places_of(scores, [clip_id]).tolist(), embeddings=False)[0]
 
@@ -224,12 +214,7 @@ def _edge(times: Sequence[float], seconds: float, name: str) -> int:
     """The number of the frame whose start is nearest to this time; the number of frames for the end."""
     if not isinstance(seconds, Real) or not 0 <= seconds <= times[-1] + _END_SLACK_S:
         raise DatasetError(f"{name} must be from 0 to {times[-1]:.3f}, in seconds of the stored clip; got {seconds!r}")
-    after = min(max(1, bisect_left(times, seconds)), len(times) - 1)
-    return after if times[after] - seconds < seconds - times[after - 1] else after - 1
-
-
-def _between(clips: dict[str, int], times: Sequence[float], start: int, end: int) -> Footage:
-    return Footage(clips, start, end, round(times[start], 9), round(times[end], 9))
+    return nearest_edge(times, seconds)
 
 
 def _without_unused(footage: Footage, times: Sequence[float]) -> Footage:
@@ -238,19 +223,7 @@ def _without_unused(footage: Footage, times: Sequence[float]) -> Footage:
     skipped = footage.start - ranges[0][1]
     later = [time - times[skipped] for time in times[skipped:]]
     clips = {clip_id: footage.clips[clip_id] for clip_id, _, _ in ranges}
-    return _between(clips, later, footage.start - skipped, footage.end - skipped)
-
-
-def _written(clip_id: str, footage: Footage) -> str | None:
-    """The journal's value: nothing for a stored clip with all its frames."""
-    is_stored = list(footage.clips) == [clip_id] and footage.frames == footage.stored_frames
-    return None if is_stored else json.dumps(footage._asdict())
-
-
-def _unused_id(edits: Edits, stored_id: str, frame: int) -> str:
-    """The same split gives the same id, unless another clip still has it."""
-    ids = (id_of(stored_id, frame, attempt, "split") for attempt in count())
-    return next(each for each in ids if edits.value(FOOTAGE, each) in (None, JOINED))
+    return footage_between(clips, later, footage.start - skipped, footage.end - skipped)
 
 
 def _of_source(snapshot: Snapshot, row: Row) -> list[str]:

@@ -23,7 +23,21 @@ from pipelines.catalog.decide import (
     saved_name,
     write_decision,
 )
-from pipelines.catalog.edits import CAPTION, TAG, TRANSCRIPT, Change, Edits, Values, counted
+from pipelines.catalog.edits import (
+    CAPTION,
+    FOLLOWED,
+    TAG,
+    TRANSCRIPT,
+    Change,
+    Edits,
+    Values,
+    conflict_warnings,
+    counted,
+)
+from pipelines.catalog.footage.follow import finish_change
+from pipelines.catalog.footage.record import restate
+from pipelines.catalog.footage.rule import DECISION
+from pipelines.catalog.unfinished import check_finished
 
 _LONGEST_CAPTION = 20_000
 _MOST_CHOICES = 20_000  # they are listed in the decision's YAML, which is parsed whenever the decision is used
@@ -128,9 +142,11 @@ def set_tag(edits: Edits, clip_ids: Sequence[str], tag: str, on: bool = True) ->
 
 def undo(edits: Edits, number: int | None = None) -> str:
     """Take back a change, by default the last one that still has an effect. Returns what was done, in words."""
+    finish_change(edits.dataset)
     changes = {each.number: each for each in edits.refresh().changes}
     if number is None:
         undone = {each.undoes for each in changes.values()}
+        undone |= {key for key, each in changes.items() if each.action == FOLLOWED}
         open_ = (key for key in reversed(changes) if changes[key].undoes is None and key not in undone)
         number = next((key for key in open_ if edits.inverse(key)), None)
         if number is None:
@@ -138,13 +154,16 @@ def undo(edits: Edits, number: int | None = None) -> str:
     if number not in changes:
         raise DatasetError(f"there is no change {number}; `clipmill edit history` lists them")
     change = changes[number]
+    if change.action == FOLLOWED:
+        raise DatasetError(f"change {number} gave a job's new clips the choices about their frames; edit those clips")
     if change.is_correction:
         made = correcting.undo(open_catalog(edits.dataset), number)
     else:
         made = edits.commit(f"undo {number}", lambda: edits.inverse(change.number), number)
-    since = change.clips - (made.clips if made else 0)
+    since = max(0, change.clips - (made.clips if made else 0))
     left = f"; left alone, because changed again since: {since}" * bool(since)
-    return f"undone: {change.action} ({counted(change.clips - since)}){left}"
+    warnings = conflict_warnings(made.conflicts if made else ())
+    return "; ".join([f"undone: {change.action} ({counted(change.clips - since)}){left}", *warnings])
 
 
 def choice_words(choices: Mapping[str, str]) -> str:
@@ -177,6 +196,7 @@ class Chosen(NamedTuple):
 def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, str]) -> Chosen:
     """Save manual choices into a decision, beside those that it has. A dataset's first decision is created."""
     with locked(dataset):
+        check_finished(dataset)
         name = saved_name(dataset, name) or name
         rules, warning = Rules(), ""
         if names(dataset):
@@ -185,4 +205,6 @@ def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, st
             if outdated(scores, bounds_of(scores, record), record):
                 warning = f"the dataset has changed since {name} was saved; its rules now apply to the current clips"
         rules, before = with_manual(rules, choices)
-        return Chosen(write_decision(dataset, scores, rules, name), before, warning)
+        decision = write_decision(dataset, scores, rules, name)
+        restate(dataset, DECISION + name, choices.keys())
+        return Chosen(decision, before, warning)

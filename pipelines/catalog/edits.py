@@ -3,12 +3,10 @@
     edits/00000001.parquet ...    one change each: clip_id, field, value, before; what it was and when in the metadata
 
 A field is `caption`, `transcript`, `tag:NAME`, or `footage` and `crop` (`pipelines.catalog.corrected_rows`); a null
-value removes it. The last row of a clip and field counts. A change is worked out from the journal so far and can only
-take the next number, so of two writers at once the later one starts over and nothing is overwritten. Undo is a change
-too.
+value removes it. The last row of a clip and field counts. Writers take turns, and each works its change out from the
+journal so far. Undo is a change too.
 """
 
-import fcntl
 import json
 import re
 import threading
@@ -26,12 +24,14 @@ from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import SchemaError
 from curation.scorers.captions.kinds import EDITED
 from curation.scorers.transcript import words
-from pipelines.catalog import corrected_scores
+from pipelines.catalog import corrected_columns, corrected_scores
+from pipelines.catalog._lock import exclusive
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.formatting import count
+from pipelines.catalog.formatting import count, some_of
 
 CAPTION, TRANSCRIPT, TAG = "caption", "transcript", "tag:"
 FOOTAGE, CROP = "footage", "crop"
+FOLLOWED = "follow the footage"  # the action of a change that a job has made, and that cannot be undone
 TAGS = "manual_tags"  # in a clip's row; `tags` is a common column of the lists that videos come with
 _ROWS = pa.schema([(name, pa.string()) for name in ("clip_id", "field", "value", "before")])
 _FILE = re.compile(r"\d{8}\.parquet")
@@ -43,7 +43,12 @@ Values = Mapping[tuple[str, str], str | None]
 
 @dataclass(frozen=True)
 class Change:
-    """One entry of the journal. `undoes`: the number of the change that it takes back."""
+    """One entry of the journal.
+
+    Attributes:
+        undoes: the number of the change that it takes back.
+        conflicts: of a correction that was just made, the choices that differed between the clips that it united.
+    """
 
     number: int
     action: str
@@ -51,10 +56,17 @@ class Change:
     clips: int
     undoes: int | None = None
     is_correction: bool = False
+    conflicts: tuple[str, ...] = ()
 
     @property
     def words(self) -> str:
-        return f"{self.action} ({counted(self.clips)})"
+        return "; ".join([f"{self.action} ({counted(self.clips)})", *conflict_warnings(self.conflicts)])
+
+
+def conflict_warnings(conflicts: Sequence[object]) -> list[str]:
+    """Return a line that names the choices which have met in one clip, or none if there are none."""
+    said = f"different choices met in one clip, where a drop wins and else the earlier one: {some_of(conflicts)}"
+    return [said] if conflicts else []
 
 
 def counted(clips: int) -> str:
@@ -73,6 +85,7 @@ class Edits:
         self.dataset, self._lock = dataset, threading.RLock()
         self._stamps: dict[str, tuple[Any, ...]] = {}
         self._fields: dict[str, dict[str, str]] = {}
+        self._changed_in: dict[tuple[str, str], int] = {}
         self.changes: list[Change] = []
         self.corrected: frozenset[str] = frozenset()
         self.corrections_stamp: tuple[Any, ...] = ()
@@ -84,10 +97,12 @@ class Edits:
             stamps = {name: each for name, each in listed.items() if _FILE.match(name)}
             if not self._stamps.items() <= stamps.items():  # `forget` has rewritten some
                 self._stamps, self._fields, self.changes, self.corrected = {}, {}, [], frozenset()
+                self._changed_in = {}
             new = [name for name in stamps if name not in self._stamps]
             for name, table in zip(new, self.dataset.storage.each(self.read_change, new), strict=True):
                 columns = (table[key].to_pylist() for key in ("clip_id", "field", "value"))
                 for clip_id, field, value in zip(*columns, strict=True):
+                    self._changed_in[field, clip_id] = int(name[:8])
                     values = self._fields.setdefault(field, {})
                     if value is None:
                         values.pop(clip_id, None)
@@ -100,6 +115,7 @@ class Edits:
                 self.changes.append(Change(int(name[:8]), *said, is_correction=bool(corrected)))
                 self._stamps[name] = stamps[name]
             files = [stamps[f"{each.number:08d}.parquet"] for each in self.changes if each.is_correction]
+            files += [listed[corrected_columns.NAME]] if corrected_columns.NAME in listed else []
             self.corrections_stamp = (*files, listed.get(corrected_scores.NAME)) if files else ()
         return self
 
@@ -116,6 +132,14 @@ class Edits:
 
     def value(self, field: str, clip_id: str) -> str | None:
         return self._fields.get(field, {}).get(clip_id)
+
+    @property
+    def last_number(self) -> int:
+        return self.changes[-1].number if self.changes else 0
+
+    def changed_in(self, field: str, clip_id: str) -> int:
+        """Return the number of the last change of this value, or 0."""
+        return self._changed_in.get((field, clip_id), 0)
 
     def values(self, *fields: str) -> list[dict[str, str]]:
         """For each of these fields, its values by clip id."""
@@ -162,7 +186,7 @@ class Edits:
 
     def commit(self, action: str, values: Callable[[], Values], undoes: int | None = None) -> Change | None:
         """Append a change; None if it would change nothing. `values` is called again after another writer was first."""
-        with self._lock:
+        with exclusive(self.dataset.storage), self._lock:
             while True:
                 self.refresh()
                 rows = [
@@ -172,7 +196,7 @@ class Edits:
                 ]
                 if not rows:
                     return None
-                number = self.changes[-1].number + 1 if self.changes else 1
+                number = self.last_number + 1
                 about = {"action": action, "time": datetime.now(UTC).isoformat(timespec="seconds"), "undoes": undoes}
                 table = pa.Table.from_pylist(rows, _ROWS.with_metadata({_ABOUT: json.dumps(about)}))
                 try:
@@ -182,16 +206,13 @@ class Edits:
                 return next(each for each in reversed(self.refresh().changes) if each.number == number)
 
     def _create(self, name: str, data: bytes) -> None:
-        """Write a whole file where there is none. Raises FileExistsError."""
+        """Raises FileExistsError if an earlier release, which does not take the lock, has written the file first."""
         storage = self.dataset.storage
         if not storage.is_local:
             storage.create(name, data)
-            return
-        storage.local("edits").mkdir(exist_ok=True)
-        with storage.local("edits/.lock").open("a") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            if storage.exists(name):
-                raise FileExistsError(name)
+        elif storage.exists(name):
+            raise FileExistsError(name)
+        else:
             storage.write(name, data)
 
     def inverse(self, number: int) -> Values:
@@ -207,10 +228,12 @@ class Edits:
 def forget(dataset: Dataset, clip_ids: Sequence[str] | pa.Array) -> None:
     """Erase these clips from every change. Emptied files stay, so that no number is used twice."""
     edits, gone = Edits(dataset), pa.array(clip_ids, pa.string())
-    for name in filter(_FILE.match, dataset.storage.list("edits")):
-        table = edits.read_change(name)
-        rest = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))
-        if len(rest) < len(table):
-            dataset.storage.write(f"edits/{name}", parquet_bytes(rest))
-    corrected_scores.forget_scores(dataset, gone.to_pylist())
-    dataset.storage.remove_leftovers("edits")
+    with exclusive(dataset.storage):
+        for name in filter(_FILE.match, dataset.storage.list("edits")):
+            table = edits.read_change(name)
+            rest = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))
+            if len(rest) < len(table):
+                dataset.storage.write(f"edits/{name}", parquet_bytes(rest))
+        corrected_scores.forget_scores(dataset, gone.to_pylist())
+        corrected_columns.forget_column_values(dataset, gone.to_pylist())
+        dataset.storage.remove_leftovers("edits")

@@ -1,14 +1,24 @@
 """Numbers, rules and manual choices as text, the same in messages and on pages."""
 
 import math
+from collections.abc import Iterable
 from typing import Any, TypeGuard
 
 from curation.dataset.schema import BY_HAND
+
+_NAMED = 8
 
 
 def _is_number(number: float | None) -> TypeGuard[float]:
     """Whether there is a number to show: NaN and infinity say no more than null."""
     return number is not None and math.isfinite(number)
+
+
+def some_of(names: Iterable[object], separator: str = ", ") -> str:
+    """Name the first few, and count the rest."""
+    listed = list(map(str, names))
+    more = f" and {len(listed) - _NAMED} more" if len(listed) > _NAMED else ""
+    return separator.join(listed[:_NAMED]) + more
 
 
 def clock(seconds: float | None) -> str:

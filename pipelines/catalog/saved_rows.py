@@ -4,7 +4,7 @@ The caller holds `locked`.
 """
 
 import zlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.schema import BY_HAND
 from curation.dataset.storage import Storage
 from curation.decisions.by_part import Scores, id_numbers, with_ids
 from curation.decisions.decide import checksum
@@ -63,6 +64,20 @@ def _checksum(rows: pa.Table) -> int:
     texts = pc.binary_join(rows["reasons"], "\n").combine_chunks().dictionary_encode()
     numbers = np.array([zlib.crc32(text.encode()) for text in texts.dictionary.to_pylist()], np.uint64)
     return checksum(id_numbers(rows["clip_id"]), numbers[texts.indices.to_numpy()])
+
+
+def change_choices(record: dict[str, Any], choices: Mapping[str, str | None]) -> bool:
+    """Set or remove manual choices in a decision's record. Returns whether that changed any."""
+    rule = record["rules"].get(BY_HAND.name, {}).get("rule", {})
+    before = {clip_id: choice for choice in ("keep", "drop") for clip_id in rule.get(choice, ())}
+    after = {clip_id: choice for clip_id, choice in {**before, **choices}.items() if choice}
+    if after == before:
+        return False
+    entry = record["rules"].setdefault(BY_HAND.name, {"rule": {}, "resolved": {}})
+    for lists in (entry["rule"], entry["resolved"]):
+        for choice in ("keep", "drop"):
+            lists[choice] = [clip_id for clip_id in after if after[clip_id] == choice]
+    return True
 
 
 def replace_rows(dataset: Dataset, record: dict[str, Any], clip_ids: pa.Array, added: Sequence[pa.Table] = ()) -> None:

@@ -4,9 +4,10 @@ sets/NAME.parquet    clip_id, likeness; the most alike first
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.dataset.schema import FOUND
 from curation.dataset.segment import parquet_bytes
@@ -14,6 +15,8 @@ from curation.decisions.rules import DECISION_NAME, Rule, Rules, RulesError
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import check_name
 from pipelines.catalog.edits import Edits
+from pipelines.catalog.footage import rule
+from pipelines.catalog.footage.record import discard
 
 SET: pa.Schema = pa.schema(
     [
@@ -27,7 +30,23 @@ def write_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Se
     """Write a set of clips, in the place of one of the same name. Raises RulesError for what is no name."""
     if not re.fullmatch(DECISION_NAME, name):
         raise RulesError(f"{name!r} cannot name a set of clips: use letters, digits, and - _ . after the first letter")
+    discard(dataset, rule.SET + name)
     dataset.storage.write(f"sets/{name}.parquet", parquet_bytes(pa.table([clip_ids, likeness], SET)))
+
+
+def stored_sets(dataset: Dataset) -> Iterator[tuple[str, pa.Table]]:
+    """Yield the name and the rows of each set."""
+    for name in (name for name in dataset.storage.list("sets") if name.endswith(".parquet")):
+        yield name.removesuffix(".parquet"), dataset.read_table(f"sets/{name}", SET.names).cast(SET)
+
+
+def change_set(dataset: Dataset, name: str, likeness: Mapping[str, float | None]) -> None:
+    """Add clips to a set, which need not exist yet, and take out those whose value is None."""
+    path = f"sets/{name}.parquet"
+    rows = dataset.read_table(path, SET.names).cast(SET) if dataset.storage.exists(path) else SET.empty_table()
+    rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], pa.array(likeness, pa.string()))))
+    added = pa.table([list(likeness), list(likeness.values())], SET).drop_null().sort_by("clip_id")
+    dataset.storage.write(path, parquet_bytes(pa.concat_tables([rows, added]).sort_by([("likeness", "descending")])))
 
 
 def save_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Sequence[float]) -> Rules:

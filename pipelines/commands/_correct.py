@@ -10,6 +10,7 @@ from curation.clips.correction import correction_of
 from pipelines.catalog import correcting
 from pipelines.catalog.clips import Clips, open_clips
 from pipelines.catalog.decide import read_rows
+from pipelines.catalog.edits import conflict_warnings
 from pipelines.catalog.reason_words import reasons_words
 from pipelines.commands.decide import plainly
 
@@ -74,6 +75,8 @@ COMMANDS = (_trim, _split, _join, _crop)
 def _report(clips: Clips, done: correcting.Corrected) -> None:
     """The change, and each clip as it is now with its verdicts."""
     click.echo(f"change {done.change.number}: {done.change.action}" if done.change else "nothing to change")
+    for line in conflict_warnings(done.change.conflicts if done.change else ()):
+        click.echo(f"warning: {line}", err=True)
     dataset, is_stale = shlex.quote(str(clips.dataset)), False
     for clip in (clips[clip_id] for clip_id in done.clip_ids):
         correction = correction_of(clip)

@@ -31,15 +31,15 @@ def remove_command(dataset: str, sources: tuple[str, ...], yes: bool, dry_run: b
     video's clips. The video file itself is not touched. It is listed in DATASET/removed.jsonl, so that `clipmill
     curate` does not add it again. Exported folders that hold its clips are named, not changed.
 
-    From a merged dataset, the video is removed in its parts too.
+    The video is also removed from the parts of a merged dataset, and from the datasets that were merged from DATASET.
     """
     done = remove_videos(dataset, sources, dry_run, partial(_ask, _removal_lines, yes, dry_run), _show)
     _show("")
     if not dry_run:
         if not done.done_before:
             click.echo(f"removed {_videos(done)} and {clip_count(done.clips)}")
-        if -1 in done.parts.values():
-            click.echo("warning: run this again when the parts that were not found are back", err=True)
+        if -1 in (*done.parts.values(), *done.merged.values()):
+            click.echo("warning: run this again when the datasets that were not found are back", err=True)
         if done.exports:
             click.echo("warning: check the exported folders above: export to them again, or delete them", err=True)
 
@@ -54,6 +54,7 @@ def prune_command(dataset: str, decisions: tuple[str, ...], yes: bool, dry_run: 
     """Free disk space: delete the media of the clips that every DECISION drops. Their scores stay.
 
     Pruned clips can no longer be played, scored or exported; later decisions drop them with the reason `pruned`.
+    Clips that a dataset merged from this one keeps are spared.
     """
     done = prune_clips(dataset, decisions, dry_run, partial(_ask, _pruning_lines, yes, dry_run), _show)
     _show("")
@@ -75,9 +76,20 @@ def _removal_lines(plan: Deletion) -> list[str]:
     lines += ["Videos with near-duplicates of these clips, which are not removed:"] * bool(plan.similar)
     lines += [f"  {uri}: {clip_count(n)}" for uri, n in list(plan.similar.items())[:_LISTED]]
     lines += [f"  and {count(len(plan.similar) - _LISTED)} more"] * (len(plan.similar) > _LISTED)
-    lines += ["Parts that this dataset was merged from:"] * bool(plan.parts)
-    for part, n in plan.parts.items():
-        lines.append(f"  {part}: " + (clip_count(n) if n >= 0 else "not found; it may still hold them"))
+    if plan.namesakes:
+        lines += [
+            "Other videos that had the same path, which are not removed:",
+            *(f"  {uri}" for uri in plan.namesakes),
+        ]
+    related = {
+        "Parts that this dataset was merged from:": plan.parts,
+        "Datasets that were merged from it:": plan.merged,
+    }
+    for title, datasets in related.items():
+        if datasets:
+            lines.append(title)
+        for place, n in datasets.items():
+            lines.append(f"  {place}: " + (clip_count(n) if n >= 0 else "not found; it may still hold them"))
     lines += ["Exported folders, which are not changed:"] * bool(plan.exports)
     for folder, n in plan.exports.items():
         lines.append(
@@ -87,12 +99,14 @@ def _removal_lines(plan: Deletion) -> list[str]:
 
 
 def _pruning_lines(plan: Deletion) -> list[str]:
+    spared = [f"  {clip_count(n)} spared for the merged dataset {place}" for place, n in plan.merged.items()]
     if not plan.clips:
-        return ["Nothing to prune: no clip with media is dropped by all of these decisions."]
+        other = "other " if spared else ""
+        return [f"Nothing to prune: no {other}clip with media is dropped by all of these decisions.", *spared]
     lines = [f"To delete: the media of {clip_count(plan.clips)}, {clock(plan.seconds)}, {size(plan.bytes)}"]
     for name, n in plan.decisions.items():
         lines.append(f"  decision {name} keeps {count(n)} of them, and cannot export them afterwards")
-    return lines
+    return lines + spared
 
 
 def _ask(lines: Callable[[Deletion], list[str]], yes: bool, dry_run: bool, plan: Deletion) -> bool:

@@ -164,6 +164,8 @@ def _outcome(written: "Written", folder: str) -> str:
     there, removed = written.there, written.removed
     said = [f"{folder}: {count(written.written)} clip{'s' * (written.written != 1)} written"]
     said += [f"{count(there)} were there"] * bool(there) + [f"{count(removed)} removed"] * bool(removed)
+    if written.of_others:
+        said.append(f"{count(written.of_others)} from other datasets stay")
     if written.captions_kept:
         said.append(f"{count(written.captions_kept)} captions left as you changed them")
     if written.uncaptioned:

@@ -9,6 +9,7 @@ from curation.dataset.entries import CAPTION, types_of
 from curation.dataset.list_layout import plain_name
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
+from pipelines.job._replaced_clips import hold_described_anew, hold_replaced
 from pipelines.job.errors import Refused
 from pipelines.job.sources.changed_files import changed_files
 from pipelines.job.sources.columns import widest
@@ -125,11 +126,14 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
         rename_sources(dataset, moved)
         named.remarks.append(f"{len(moved)} videos were renamed or moved; they keep their clips")
         work = survey(named, dataset, spec.input.retry_failed)
-    work = after(work, *changed_files(work, dataset, spec.input.fps, compared))
+    changed, remarks = changed_files(work, dataset, spec.input.fps, compared)
+    hold_replaced(dataset, [row["source_uri"] for row in changed if row["status"] != "ok"])
+    work = after(work, changed, remarks)
     duplicates = find_duplicates(work.alike, work.curated) if work.pending else {}
     known = work.stored_duplicates() | duplicates
     named.remarks += named.parts.borrow(known)
     described_anew, remarks = named.parts.compare()
+    hold_described_anew(dataset, [row["source_uri"] for row in described_anew])
     work = after(work, described_anew, remarks)
     if described_anew:  # they are pending only now, and may be copies of each other
         duplicates = find_duplicates(work.alike, work.curated)

@@ -19,6 +19,7 @@ from curation.scoring.plan import given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
+from pipelines.job._replaced_clips import hold_for_new_sources
 from pipelines.job._second_pass import deferred, job_rules, second_pass
 from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
@@ -45,6 +46,7 @@ from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import Committer, compact, duplicate_row, finish_compaction
 from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.job.store.join import follow_footage
 from workers.wire import Kind
 
 _FEW_FILES = 10_000
@@ -108,6 +110,8 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
             with written(dataset):
                 spec = with_inputs(spec, named, dataset)
                 work = pending_work(spec, named, dataset, show)
+                if work.pending:
+                    hold_for_new_sources(dataset, work.parts.have_spans())
         except NoRoom as error:
             raise Refused(str(error)) from None
         check_space(dataset.storage, work.pending, work.size)
@@ -128,6 +132,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
                     _curate_sources(spec, dataset, work, place, progress, show)
             discard_steps(dataset.storage)
             _compact(spec, dataset, progress, show)
+            progress.warn(follow_footage(dataset))
             for unscored in second_pass(spec, dataset, resumed=earlier > 0):
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)

@@ -27,6 +27,7 @@ from pipelines.job.spec import Spec
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import finish_compaction
+from pipelines.job.store.join import follow_footage
 from pipelines.job.store.unscored import Unscored
 
 Run = Callable[..., Iterator[Any]]
@@ -59,12 +60,16 @@ def score(
     dataset = Dataset(spec.output)
     spec = with_stored_inputs(spec, dataset)
     catalog = open_catalog(dataset)
-    finish_correction(catalog)
+    try:
+        finish_correction(catalog)
+    except DatasetError as error:
+        raise Refused(str(error)) from None
     before = _checksum(_decided(dataset, decision))
     crop_limit = _crop_limit(spec, dataset, decision)
     with locked(dataset.storage):
         finish_compaction(dataset)
         progress = Progress(unit="clips")
+        progress.warn(follow_footage(dataset))
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
             unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit)
             progress.warnings += _said(unscored, decision or spec.decision.name)

@@ -30,6 +30,7 @@ from pipelines.catalog.media import clip_media
 from pipelines.catalog.spreadsheet import cells
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._input_columns import write_input_columns
+from pipelines.export.trainers._owners import Owner, clip_id_of
 from pipelines.export.trainers._piece_captions import PieceCaptions
 from pipelines.export.trainers._shared_sizes import Sizing
 from pipelines.export.trainers.plan import LeftOut, Plan, Planned
@@ -47,7 +48,7 @@ class Record:
     trainer: str
     model: str | None
     files: dict[str, dict[str, str]] = field(default_factory=dict)
-    """By the name of a clip without its suffix: the data set that it is from, a mark of the caption as written,
+    """By the name of a clip without its suffix: its dataset's id and its video, a mark of the caption as written,
     and any caption of the piece itself with the models that wrote it."""
     own: dict[str, str] = field(default_factory=dict)
     """Marks of the trainer's own files as written."""
@@ -67,7 +68,7 @@ class Record:
     @property
     def sizes(self) -> dict[str, Size]:
         """Of each clip, by its id."""
-        return {_clip_id(name): _bucket(name.partition("/")[0])[:2] for name in self.files}
+        return {clip_id_of(name): _bucket(name.partition("/")[0])[:2] for name in self.files}
 
 
 @dataclass
@@ -84,6 +85,8 @@ class Written:
     left_out: list[LeftOut] = field(default_factory=list)
     uncaptioned: int = 0
     """Pieces that have the caption of their clip, because the captioner failed on them."""
+    of_others: int = 0
+    """Clips that other datasets have exported into the folder."""
 
 
 class FinalCaption(NamedTuple):
@@ -144,11 +147,14 @@ def write(
     out.prepare()
     record.sizing = str(plan.sizing or "")
     record.lengths = list(plan.lengths) if plan.at_pauses else []
-    source, done = dataset.storage.url(), Written(left_out=list(plan.left_out))
+    owner, done = Owner(dataset), Written(left_out=list(plan.left_out))
     before = dict(record.files)
     changed = _changed(out, before, plan)
     wanted = {f"{bucket.name}/{name}": clip for clip in plan.clips for name, bucket in clip.files}
-    record.files |= {name: before.get(name, {}) | {"dataset": source} for name in wanted}
+    own = owner.own(before, {clip.row["source_uri"] for clip in plan.clips})
+    # The files to delete are stamped too: after an interruption, nothing else may say whose they are.
+    record.files |= {name: before[name] | owner.stamp(before[name].get("source", "")) for name in own}
+    record.files |= {name: before.get(name, {}) | owner.stamp(clip.row["source_uri"]) for name, clip in wanted.items()}
     _save(out, record)
     here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     missing = [clip for clip in plan.clips if any(f"{bucket.name}/{name}" not in here for name, bucket in clip.files)]
@@ -177,9 +183,11 @@ def write(
 
     done.there, done.written = len(here), len(present - here)
     done.captions_kept = out.storage.each(caption, present).count(False)
-    for name in [name for name, file in before.items() if name not in wanted and file["dataset"] == source]:
+    for name in sorted(own - wanted.keys()):
         _remove(out, name, record.files.pop(name))
         done.removed += 1
+    owner.delete_removed(out, out.storage.folders(""))
+    done.of_others = len(record.files.keys() - wanted.keys())
     _configure(out, record, trainer, plan, done)
     write_input_columns(out, dataset, {name: wanted[name].row["clip_id"] for name in present}, record.files)
     _save(out, record)
@@ -238,14 +246,10 @@ def _changed(out: Destination, files: Mapping[str, Mapping[str, str]], plan: Pla
 def _footage(name: str, plan: Plan) -> str:
     """Equal for files that one edited caption fits: those of a clip, or with spoken words, those of one time range."""
     if plan.model is None or plan.template is None or not plan.template.has_speech:
-        return _clip_id(name)
+        return clip_id_of(name)
     folder, _, file = name.partition("/")
     start = next(filter(str.isdigit, file.split("-")[1:]), "")
-    return f"{_clip_id(name)} {start} {_bucket(folder).frames}"
-
-
-def _clip_id(name: str) -> str:
-    return name.partition("/")[2].partition("-")[0]
+    return f"{clip_id_of(name)} {start} {_bucket(folder).frames}"
 
 
 def _write_caption(out: Destination, name: str, caption: str, file: dict[str, str]) -> bool:

@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.extra_columns import conformed
+from curation.dataset.schema import CONTENT_ID
 from curation.dataset.segment import PRUNED, parquet_bytes
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.decisions.score_table import check_version
@@ -28,6 +29,7 @@ from pipelines.job.merging._members import Member, reading
 from pipelines.job.merging._sources import MergedSources
 from pipelines.job.store.commit import finish_compaction
 from pipelines.job.store.files import names_after
+from pipelines.job.store.join import columns_joined_here
 from workers.tasks import each
 
 _EARLIER = -1  # stands among the numbers of the members for the merged dataset's own rows
@@ -60,7 +62,8 @@ def stage_clips(
     members: Sequence[Member], merged: Dataset, sources: MergedSources, copied: bool, show: Show
 ) -> StagedClips:
     """`copied`: the merged dataset has its own media. Raises Refused."""
-    combiner = Combiner(common_schema(members, merged), [member.part.models for member in members], copied)
+    models = [member.part.models for member in members]
+    combiner = Combiner(common_schema(members, merged), models, copied, columns_joined_here(merged))
     shuffle, stored = _Shuffle(members, merged, sources, combiner, show), merged.part_files("clips")
     if sources.keeps_all() and (found := additions(members, merged, combiner.schema)):
         old, new = found
@@ -161,6 +164,7 @@ def _gather(
     clips = pa.concat_tables(chosen).sort_by([("source_id", "ascending"), ("start_pts", "ascending")])
     about = _about(clips, videos)
     clips = replaced(clips, "source_uri", about["uri"])
+    clips = replaced(clips, CONTENT_ID, pc.coalesce(clips[CONTENT_ID], about["content_id"]))
     clips = combiner.combined(clips, about["member"], pa.concat_tables(copies), pa.concat_tables(earlier))
     storage.write(f"clips/{NEXT}{name}", parquet_bytes(clips.combine_chunks()))
     scored = []

@@ -1,6 +1,6 @@
 """The columns of merged clips, where parts differ in them or several datasets have a row of one clip."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -74,11 +74,13 @@ class Combiner:
     Attributes:
         former_models: of each member, by column, its models at the last merge.
         copied: the merged dataset has its own media.
+        own_columns: those that were joined in the merged dataset, whose values there stay.
     """
 
     schema: pa.Schema
     former_models: Sequence[Mapping[str, Sequence[str]]]
     copied: bool
+    own_columns: Collection[str]
 
     def widened(self, table: pa.Table) -> pa.Table:
         """A part's rows with the common columns. `conformed` alone would clear a column of another type."""
@@ -101,6 +103,8 @@ class Combiner:
             for column in scores_in(self.schema):
                 clips = _taken(clips, earlier, self._fields(column), self._stays(column, clips, members, earlier))
             clips = self._with_gaps_filled(clips, earlier)
+            for name in set(self.own_columns).intersection(self.schema.names):
+                clips = _taken(clips, earlier, [name], _valid(earlier, name))
             clips = _taken(clips, earlier, ["gate"], ~_valid(clips, "gate"))
             clips = _taken(clips, earlier, NEAR_COLUMNS, _valid(earlier, "clip_id"))
             is_own = _true(pc.invert(pc.match_substring(earlier["media_file"], "/")))

@@ -1,7 +1,7 @@
 """The parts that a merge is asked for, and whether they are all there and finished. Errors are Refused."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import count, groupby
@@ -11,6 +11,7 @@ from curation.dataset.parts import Part, Parts, canonical_uri, read_parts
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_uri
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.formatting import some_of
 from pipelines.catalog.snapshot import Stamps, table_files
 from pipelines.job.errors import Refused
 from pipelines.job.removal.parts import JOURNAL
@@ -18,8 +19,6 @@ from pipelines.job.sources.partition import Partition, read_seen
 from pipelines.job.spec import Spec, SpecError
 from pipelines.job.spec.changes import resolve
 from pipelines.job.status.live import read_live
-
-_NAMED = 8  # so many are named in a message, and the rest counted
 
 
 @dataclass(frozen=True)
@@ -33,12 +32,6 @@ class Member:
 
     def __str__(self) -> str:
         return str(self.dataset)
-
-
-def some_of(names: Iterable[object], separator: str = ", ") -> str:
-    listed = list(map(str, names))
-    more = f" and {len(listed) - _NAMED} more" if len(listed) > _NAMED else ""
-    return separator.join(listed[:_NAMED]) + more
 
 
 @contextmanager

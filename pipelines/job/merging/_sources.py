@@ -5,15 +5,16 @@ DuckDB compares a few columns, and goes to the temporary folder where its memory
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.schema import SOURCES
+from curation.dataset.schema import CONTENT_ID, SOURCES
 from curation.dataset.segment import parquet_bytes
+from curation.dataset.video_identity import file_keys, video_ids
 from curation.decisions.score_table import connect
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.job.errors import Refused
@@ -25,7 +26,17 @@ from pipelines.job.store import commit
 from pipelines.job.store.files import in_groups, names_after, numbered
 from workers.tasks import each
 
-_KEYS = ["source_uri", "source_id", "status", "clips", "input_hash", "duplicate_of"]
+_KEYS = [
+    "source_uri",
+    "source_id",
+    "status",
+    "clips",
+    "input_hash",
+    "duplicate_of",
+    CONTENT_ID,
+    "size_bytes",
+    "checksum",
+]
 _ID_DIGITS = 8  # of the id that tells two videos with one name apart
 
 # As in a single job, the copy that is curated already stays, and else the first by name. Two videos may have had the
@@ -47,10 +58,27 @@ _CHOSEN = f"""
     FROM candidates
 """
 
+# Earlier releases stored no content hash, so their spans of one file are recognised by its size and checksum. They take
+# the hash that any part has, and else the id of the whole video or of one of them.
+_VIDEOS = f"""
+    CREATE TABLE same_file AS
+    WITH curated AS (FROM found WHERE status = 'ok' AND file_key IS NOT NULL), files AS (
+        SELECT file_key, first(video ORDER BY {CONTENT_ID} IS NULL, input_hash != 0, video) AS new FROM curated
+        WHERE hash(file_key) IN (SELECT hash(file_key) FROM curated WHERE {CONTENT_ID} IS NULL AND input_hash != 0)
+        GROUP BY file_key
+    )
+    SELECT DISTINCT source_id AS old, new FROM (
+        SELECT source_id, file_key FROM curated WHERE {CONTENT_ID} IS NULL
+        UNION ALL SELECT source_id, file_key FROM earlier WHERE source_id = video
+    ) JOIN files USING (file_key) WHERE old != new;
+    CREATE VIEW videos AS SELECT source_id, member, video AS own_id, coalesce(new, video) AS video
+    FROM found LEFT JOIN same_file ON source_id = old WHERE status = 'ok'
+"""
+
 _BUCKETS = """
-    CREATE OR REPLACE TABLE buckets AS SELECT source_id, uri, member, is_unchanged, clips,
+    CREATE OR REPLACE TABLE buckets AS SELECT source_id, uri, member, is_unchanged, clips, new AS content_id,
         (sum(coalesce(clips, 0)) OVER (ORDER BY source_id) - coalesce(clips, 0))::BIGINT // $rows AS bucket
-    FROM chosen WHERE NOT ($only_new AND is_unchanged) ORDER BY source_id
+    FROM chosen LEFT JOIN same_file ON source_id = old WHERE NOT ($only_new AND is_unchanged) ORDER BY source_id
 """
 
 # The few rows that are not taken over as they are. Hashes find the uris that have several rows, of which one stays.
@@ -97,24 +125,26 @@ class MergedSources:
         self._con = con = connect()
         self.removed, self.clips = [0] * len(members), [0] * len(members)
         self._files: list[_File] = []
-        insert(con, "found", numbered(SOURCES.empty_table().select(_KEYS)), member=0, file=0)
-        con.execute("CREATE TABLE earlier AS SELECT source_id, source_uri, input_hash FROM found")
+        insert(con, "found", numbered(_keys(SOURCES.empty_table())), member=0, file=0)
+        con.execute("CREATE TABLE earlier AS SELECT * EXCLUDE (member, file, place) FROM found")
         for number, member in enumerate(members):
             for name, table in _tables(member):
                 gone = is_removed(table, removed)
                 self.removed[number] += table.filter(gone).filter(pc.field("status") == "ok").num_rows
                 self.clips[number] += pc.sum(table["clips"]).as_py() or 0
-                insert(con, "found", numbered(table).filter(pc.invert(gone)), member=number, file=len(self._files))
+                rows = numbered(_keys(table)).filter(pc.invert(gone))
+                insert(con, "found", rows, member=number, file=len(self._files))
                 self._files.append(_File(member.dataset.storage.uri, name, len(table), np.flatnonzero(gone)))
-        for table in merged.source_parts(["source_id", "source_uri", "input_hash", "status"]):
-            con.from_arrow(table.filter(pc.field("status") == "ok").drop_columns("status")).insert_into("earlier")
+        for table in merged.source_parts(_KEYS):
+            con.from_arrow(_keys(table).filter(pc.field("status") == "ok")).insert_into("earlier")
         con.execute(_CHOSEN)
+        con.execute(_VIDEOS)
 
     def keeps_all(self) -> bool:
         """Whether every video of the merged dataset stays in it, with its name and description."""
         kept = "SELECT count(*) FROM chosen WHERE is_unchanged AND had_name AND uri = found_uri"
         ((same,),) = self._con.execute(f"SELECT ({kept}) = count(*) FROM earlier").fetchall()
-        return bool(same)
+        return bool(same) and not self.videos_by_former_id()
 
     def divide(self, only_new: bool) -> tuple[list[str], int]:
         """Put the videos into buckets: ranges of `source_id` with about one file of clips each.
@@ -127,11 +157,12 @@ class MergedSources:
         return [first for first, _ in buckets[1:]], sum(clips for _, clips in buckets)
 
     def buckets(self) -> Iterator[pa.Table]:
-        """Of each, its videos: `source_id`, `uri`, the `member` that gives their clips, and `is_unchanged` for those
-        that the merged dataset has already. Without any video there is one that is empty."""
+        """Of each, its videos: `source_id`, `uri`, the `member` that gives their clips, `is_unchanged` for those
+        that the merged dataset has already, and the `content_id` that an earlier release's source gets. Without any
+        video there is one that is empty."""
         numbers = self._con.execute("SELECT DISTINCT bucket FROM buckets ORDER BY bucket").fetchall()
         for (number,) in numbers or [(0,)]:
-            sql = f"SELECT source_id, uri, member, is_unchanged FROM buckets WHERE bucket = {number}"
+            sql = f"SELECT source_id, uri, member, is_unchanged, content_id FROM buckets WHERE bucket = {number}"
             yield self._con.sql(sql).to_arrow_table()
 
     def stage(self, merged: Dataset) -> list[str]:
@@ -152,13 +183,46 @@ class MergedSources:
         return videos, clips, found - videos
 
     def renamed(self) -> list[str]:
-        """The uris that have an id appended."""
-        return [uri for (uri,) in self._con.execute("SELECT uri FROM chosen WHERE uri != found_uri").fetchall()]
+        """The uris that have an id appended, because another video has the same path."""
+        sql = """
+            WITH named AS (SELECT DISTINCT uri, found_uri, video FROM chosen JOIN videos USING (source_id))
+            SELECT DISTINCT late.uri FROM named late JOIN named first ON first.uri = late.found_uri
+            WHERE late.uri != late.found_uri AND late.video != first.video ORDER BY 1
+        """
+        return [uri for (uri,) in self._con.execute(sql).fetchall()]
 
-    def lost(self) -> int:
-        """How many videos of the merged dataset no part has."""
-        ((number,),) = self._con.execute("SELECT count(*) FROM earlier ANTI JOIN chosen USING (source_id)").fetchall()
-        return int(number)
+    def videos_by_former_id(self) -> dict[str, str]:
+        """Return the video of each source that an earlier release stored, where other sources are of the same file."""
+        return dict(self._con.execute("FROM same_file").fetchall())
+
+    def videos_in(self, member: int | None, videos: Collection[str]) -> set[str]:
+        """Return those of these videos that a member has, by the ids that they have there; for None, that any has."""
+        self._con.register("asked", pa.table({"video": pa.array(videos, pa.string())}))
+        column, condition = ("video", "true") if member is None else ("own_id", f"member = {member}")
+        return (
+            self._set(f"SELECT {column} FROM videos SEMI JOIN asked USING (video) WHERE {condition}")
+            if videos
+            else set()
+        )
+
+    def videos_cut_differently(self) -> set[str]:
+        """Return the videos that several sources are of, and those whose rows in the merged dataset are replaced."""
+        several = "SELECT video FROM videos GROUP BY video HAVING min(source_id) != max(source_id)"
+        replaced = "SELECT video FROM earlier ANTI JOIN (FROM chosen WHERE is_unchanged) USING (source_id)"
+        return self._set(f"{several} UNION {replaced}")
+
+    def lost_ids(self) -> set[str]:
+        """Return the `source_id` of each source of the merged dataset that no part has."""
+        return self._set("SELECT source_id FROM earlier ANTI JOIN chosen USING (source_id)")
+
+    def _set(self, sql: str) -> set[str]:
+        return {value for (value,) in self._con.execute(sql).fetchall()}
+
+
+def _keys(sources: pa.Table) -> pa.Table:
+    """Return the columns that DuckDB compares."""
+    keys = sources.select(_KEYS).drop_columns(["size_bytes", "checksum"])
+    return keys.append_column("video", video_ids(sources)).append_column("file_key", file_keys(sources))
 
 
 def _tables(member: Member) -> Iterator[tuple[str, pa.Table]]:

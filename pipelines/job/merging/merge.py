@@ -1,14 +1,14 @@
 """Join datasets into one, which has its own tables and leaves the media where it is.
 
-    checks -> removals -> sources, clips -> [commit] -> deduplication, [copy] -> edits -> decisions, [shards], report
+    checks -> removals -> sources, clips -> [commit] -> deduplication, [copy] -> choices -> decisions, [shards], report
 
-The parts are only read. The tables are replaced in one step, and all later steps can be repeated, so a merge can be
-killed at any time and is finished by the same command.
+The parts only get a note that the merged dataset depends on them. The tables are replaced in one step, and all later
+steps can be repeated, so a merge can be killed at any time and is finished by the same command.
 """
 
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
@@ -22,16 +22,18 @@ from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.formatting import some_of
 from pipelines.catalog.snapshot import table_files
 from pipelines.job._second_pass import deferred
 from pipelines.job.curate import Show, finish, written
 from pipelines.job.errors import Refused
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.merging import _additions
+from pipelines.job.merging._choices import PartChoices
 from pipelines.job.merging._clips import StagedClips, stage_clips
 from pipelines.job.merging._copy import with_own_media
-from pipelines.job.merging._manual import Carrier
-from pipelines.job.merging._members import Member, open_members, reading, some_of
+from pipelines.job.merging._members import Member, open_members, reading
+from pipelines.job.merging._rules import PartRules
 from pipelines.job.merging._sources import MergedSources
 from pipelines.job.removal.remove import finish_removal, remove_only_here
 from pipelines.job.sources.removed import NAME as REMOVED
@@ -41,6 +43,7 @@ from pipelines.job.spec.changes import resolve
 from pipelines.job.spill import enough_room
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import compact, finish_compaction, replace_tables
+from pipelines.job.store.dependents import register
 from pipelines.job.store.duplicates import near_duplicates_of
 from pipelines.job.store.output import locked
 
@@ -124,15 +127,22 @@ def _merge(run: _Run, spec: Spec) -> Merged:
     dataset, progress = run.dataset, run.progress
     finish_compaction(dataset)
     finish_removal(dataset, run.step)
-    carrier = Carrier(run.members, dataset, progress.warnings)
+    rules = PartRules(run.members, dataset, progress.warnings)
     sources = _chosen_sources(run)
+    choices = PartChoices(run.members, dataset, sources, progress.warnings)
     progress.sources, progress.clips, copies = sources.totals()
-    parts = _write_tables(run, sources, spec)
+    parts = _write_tables(run, sources, spec, before_commit=choices.hold)
     progress.sources_done = progress.sources
+
+    def decided() -> None:
+        rules.remember()
+        choices.release()
+
     with told(dataset.storage, lambda ended: describe(progress, ended)):
         _compact(run, spec, parts.copied)
+        progress.warnings += register(dataset)
         run.step("carrying over edits and decisions")
-        finish(spec, dataset, progress, run.show, carrier.carry_over(spec), on_decided=carrier.remember)
+        finish(spec, dataset, progress, run.show, rules.carry_over(spec, choices.follow()), on_decided=decided)
     return Merged(dataset, spec, parts, progress.sources, copies, progress.warnings)
 
 
@@ -207,7 +217,7 @@ def _chosen_sources(run: _Run) -> MergedSources:
     run.step("comparing sources")
     sources = MergedSources(members, dataset, removed)
     keys = {member.part.key for member in members}
-    if (gone := [part.uri for part in before.parts if part.key not in keys]) and (lost := sources.lost()):
+    if (gone := [part.uri for part in before.parts if part.key not in keys]) and (lost := len(sources.lost_ids())):
         way_out = f"merge {dataset} and the other parts into a new folder" if before.copied else "start a new folder"
         raise Refused(
             f"{some_of(gone)}: not found, and {lost} videos of {dataset} are in no other part; "
@@ -223,7 +233,9 @@ def _chosen_sources(run: _Run) -> MergedSources:
     return sources
 
 
-def _write_tables(run: _Run, sources: MergedSources, spec: Spec) -> Parts:
+def _write_tables(
+    run: _Run, sources: MergedSources, spec: Spec, before_commit: Callable[[], None] = lambda: None
+) -> Parts:
     members, dataset, storage = run.members, run.dataset, run.dataset.storage
     copied = run.before.copied or run.options.copy
     try:
@@ -243,6 +255,7 @@ def _write_tables(run: _Run, sources: MergedSources, spec: Spec) -> Parts:
     # Until the tables are replaced, the old rows and the new ones must find their media.
     write_parts(storage, Parts(tuple(both.values()), copied, run.before.left_out or run.left_out))
     storage.write("job.yaml", spec.as_yaml().encode())
+    before_commit()
     storage.remove(_additions.NAME)
     replace_tables(dataset, staged.names, source_files)
     _additions.remember(dataset, members, staged.files)

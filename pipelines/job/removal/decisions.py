@@ -10,7 +10,6 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.schema import BY_HAND
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.by_part import Scores
 from curation.decisions.rules import DECISION_NAME, RulesError
@@ -27,7 +26,7 @@ from pipelines.catalog.decide import (
     save,
 )
 from pipelines.catalog.parted_scores import forget_parts, whole_scores
-from pipelines.catalog.saved_rows import is_current, replace_rows, saved_rows
+from pipelines.catalog.saved_rows import change_choices, is_current, replace_rows, saved_rows
 from pipelines.job.removal.media import Show
 from pipelines.report.page import write_report
 
@@ -61,21 +60,10 @@ def _drop_clips(dataset: Dataset, record: dict[str, Any], seconds: Mapping[str, 
         for total in ("candidates", "kept" if row["keep"] else "dropped"):
             record["clips"][total] -= 1
             record["seconds"][total] = max(0.0, round(record["seconds"][total] - seconds[row["clip_id"]], 6))
-    if _drop_choices(record, seconds) or rows:
+    if change_choices(record, dict.fromkeys(seconds)) or rows:
         replace_rows(dataset, record, doomed)
     else:
         copy_record(dataset, record["name"])  # an interrupted removal may have left none
-
-
-def _drop_choices(record: dict[str, Any], doomed: Mapping[str, float]) -> bool:
-    """Returns whether there were any."""
-    entry, changed = record["rules"].get(BY_HAND.name, {}), False
-    for lists in (entry.get("rule", {}), entry.get("resolved", {})):
-        for key in lists.keys() & {"keep", "drop"}:
-            left = [each for each in lists[key] if each not in doomed]
-            changed |= len(left) < len(lists[key])
-            lists[key] = left
-    return changed
 
 
 def reported(dataset: Dataset) -> str | None:

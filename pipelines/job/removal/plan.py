@@ -1,25 +1,28 @@
 """What a removal will delete: found by reading, before anything changes."""
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from operator import itemgetter
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.parts import NAME as PARTS
 from curation.dataset.segment import PRUNED
+from curation.dataset.video_identity import video_ids
 from curation.fetch.member import member_of
 from pipelines.catalog.corrected_rows import CorrectedRows, split_origins
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Edits
+from pipelines.catalog.footage.former_clips import former_clips
 from pipelines.export.trainers.locations import holding
 from pipelines.job.removal import shards
 from pipelines.job.removal._tables import Source, Tables
 from pipelines.job.removal.media import with_strays
 from pipelines.job.sources.inputs import absolute
-from pipelines.job.sources.removed import Removed, read_removed
+from pipelines.job.sources.removed import COLUMNS, Removed, aliases_of, identities, is_removed, read_removed
 from pipelines.job.spill import enough_room
 
 
@@ -36,6 +39,9 @@ class Deletion:
         similar: of `remove`, by URI of another video, how many of its clips are near-duplicates of these. They stay.
         done_before: of `remove`, an earlier run has removed these videos, and nothing is left to delete.
         parts: of `remove` from a merged dataset, by part, how many clips are deleted there; -1 if it was not found.
+        merged: by dataset that was merged from this one, how many clips `remove` deletes there, or `prune` spares for
+            it; -1 if it was not found.
+        namesakes: of `remove`, URIs of other videos that had the same path before a merge. They stay.
     """
 
     sources: tuple[str, ...] = ()
@@ -48,6 +54,8 @@ class Deletion:
     similar: dict[str, int] = field(default_factory=dict)
     done_before: bool = False
     parts: dict[str, int] = field(default_factory=dict)
+    merged: dict[str, int] = field(default_factory=dict)
+    namesakes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -69,11 +77,11 @@ def plan_removal(dataset: Dataset, asked: Sequence[str]) -> Removal:
 def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
     edits = Edits(dataset).refresh()
     origins = split_origins(edits) if edits.corrected else {}
-    videos = _videos(dataset, tables, asked, origins)
+    videos, former = _with_former_clips(dataset, _videos(dataset, tables, asked, origins), origins)
     uris = {each.source_uri for each in videos}
     theirs = tables.clips("source_id", {each.source_id for each in videos})
     named = _with_corrected(theirs, origins, CorrectedRows(dataset, edits))
-    seconds = dict(zip(named["clip_id"].to_pylist(), named["duration_s"].to_pylist(), strict=True))
+    seconds = former | dict(zip(named["clip_id"].to_pylist(), named["duration_s"].to_pylist(), strict=True))
     of_uri: dict[str, set[str]] = {uri: set() for uri in uris}
     uri_of = {each.source_id: each.source_uri for each in videos}
     for row in named.select(["clip_id", "source_id"]).to_pylist():
@@ -87,7 +95,13 @@ def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
     exports = holding(dataset, {clip for each in videos for clip in each.clip_ids})
     done = not seconds and not tables.sources("source_uri", uris)
     in_shards, similar = tables.in_shards(seconds), tables.similar(theirs)
+    namesakes = (
+        {row.source_uri for uri in uris for row in tables.containing(f"{uri}#")} - uris
+        if dataset.storage.exists(PARTS)
+        else ()
+    )
     deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, similar, done)
+    deletion = replace(deletion, namesakes=tuple(sorted(namesakes)))
     strays = with_strays(dataset.storage, tables.bytes_by_tar(), seconds)
     media = {*pc.unique(theirs["media_file"].drop_null()).to_pylist(), *strays}
     return Removal(videos, seconds, sorted(media), deletion)
@@ -110,11 +124,54 @@ def _videos(dataset: Dataset, tables: Tables, asked: Sequence[str], origins: Map
         found = {each.source_uri for each in exact if each.source_uri in paths or each.source_id in ids}
         uris |= found or _named(dataset, name, known(row for path in paths for row in tables.containing(path)))
     uris |= {row.duplicate_of for row in tables.sources("source_uri", uris) if row.duplicate_of}
+    named = [each for each in known(tables.sources("source_uri", uris)) if each.source_uri in uris]
+    aliases = _sources_of(dataset, named)
+    aliases = _sources_of(dataset, [*named, *(Removed("", key, (), its) for key, its in aliases.items())])
+    ids = {*aliases, *(each.source_id for each in named if each.source_id)}
+    uris |= {row.source_uri for row in tables.sources("source_id", ids)}
     uris |= {row.source_uri for row in tables.sources("duplicate_of", uris)}
-    rows = tables.sources("source_uri", uris)
-    ids = {each.source_id for each in known(rows) if each.source_uri in uris and each.source_id}
-    every = known([*rows, *tables.sources("source_id", ids)])
-    return [each for each in every if each.source_uri in uris or each.source_id in ids]
+    every = (
+        each for each in known(tables.sources("source_uri", uris)) if each.source_uri in uris or each.source_id in ids
+    )
+    return [each._replace(aliases=each.aliases or aliases.get(each.source_id or "", ())) for each in every]
+
+
+def _sources_of(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, tuple[str, ...]]:
+    """Return the aliases of each source that is of one of these videos, by `source_id`."""
+    found = {}
+    for table in dataset.source_parts(COLUMNS):
+        rows = table.filter(is_removed(table, videos))
+        for source_id, *aliases in zip(
+            *(each.to_pylist() for each in (rows["source_id"], *aliases_of(rows))), strict=True
+        ):
+            if source_id:
+                found[source_id] = tuple(filter(None, aliases))
+    return found
+
+
+def _with_former_clips(
+    dataset: Dataset, videos: list[Removed], origins: Mapping[str, str]
+) -> tuple[list[Removed], dict[str, float]]:
+    """Return the videos with the clips that they had before they were cut anew, and 0 seconds for each of these.
+
+    What their paths held before counts too, unless the dataset still has that video under another name.
+    """
+    own = identities(videos)
+    former = former_clips(dataset, own, [each.source_uri for each in videos])
+    elsewhere = _present(dataset, set(former["video"].to_pylist()) - own)
+    rows = [row for row in former.to_pylist() if row["video"] not in elsewhere]
+    clip_ids = {row["clip_id"] for row in rows}
+    clip_ids |= {clip_id for clip_id, origin in origins.items() if origin in clip_ids}
+    first, *others = videos
+    aliases = {*first.aliases, *(row["video"] for row in rows)}
+    first = first._replace(clip_ids=tuple(clip_ids.union(first.clip_ids)), aliases=tuple(sorted(aliases)))
+    return [first, *others], dict.fromkeys(clip_ids, 0.0)
+
+
+def _present(dataset: Dataset, videos: Collection[str]) -> set[str]:
+    wanted = pa.array(videos, pa.string())
+    columns = map(video_ids, dataset.source_parts(COLUMNS) if videos else ())
+    return {video for column in columns for video in column.filter(pc.is_in(column, wanted)).to_pylist()}
 
 
 def _with_corrected(stored: pa.Table, origins: Mapping[str, str], corrections: CorrectedRows) -> pa.Table:

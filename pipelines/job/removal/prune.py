@@ -6,6 +6,7 @@ Each round is one compaction, which is all or nothing; the old tars go when no r
 
 import shutil
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -16,12 +17,16 @@ from curation.dataset.segment import PRUNED
 from pipelines.catalog.corrected_rows import CorrectedRows
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_rows
+from pipelines.catalog.footage.by_clip import manual_choices
+from pipelines.catalog.footage.follow import settle
+from pipelines.catalog.unfinished import check_finished
 from pipelines.job.removal.decisions import readable
 from pipelines.job.removal.media import Show, moved_out
-from pipelines.job.removal.parts import uses_parts
+from pipelines.job.removal.parts import follow_parts, uses_parts
 from pipelines.job.removal.plan import Deletion, totals
 from pipelines.job.removal.remove import Confirm, opened
-from pipelines.job.store.commit import compact
+from pipelines.job.store.commit import compact, finish_compaction
+from pipelines.job.store.dependents import dependents, register
 
 _UNFINISHED = ".pruning"
 
@@ -33,12 +38,15 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
     with opened(path, dry_run, show) as dataset:
         storage = dataset.storage
         if uses_parts(dataset):
+            register(dataset)  # the parts of an earlier release's merge do not know yet what they have to spare
             raise DatasetError(
-                f"the media of {dataset} belong to its parts; prune those and merge again, or merge with --copy first"
+                f"the media of {dataset} belong to its parts; prune those, which spares the clips that it keeps, or "
+                "merge with --copy first"
             )
+        check_finished(dataset)
         if not dry_run and storage.exists(_UNFINISHED):
             show("finishing an interrupted prune")
-            compact(dataset)
+            _free_tars(dataset, show)
             storage.remove(_UNFINISHED)
         clips = dataset.clips(["clip_id", "duration_s", "media_file", "media_size", "thumbnail_size"])
         doomed = clips = clips.filter(pc.field("media_file") != PRUNED)
@@ -51,16 +59,64 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
             raise DatasetError(
                 f"{', '.join(names)} keeps no clip, so all media would be deleted; name another decision"
             )
+        spared = {}
+        for place, needed_there in _kept_elsewhere(dataset, dataset, names):
+            is_needed = pc.is_in(doomed["clip_id"], needed_there)
+            spared[place], doomed = pc.sum(is_needed).as_py(), doomed.filter(pc.invert(is_needed))
         others = (record["name"] for record in readable(dataset) if record["name"] not in names)
         needed = {name: corrections.made_of(_decided(dataset, name, keep=True)) for name in others}
         kept = {name: pc.sum(pc.is_in(doomed["clip_id"], clip_ids)) for name, clip_ids in needed.items()}
         deletion = Deletion((), *totals(doomed), decisions={name: n.as_py() for name, n in kept.items() if n.as_py()})
+        deletion = replace(deletion, merged={place: clips for place, clips in spared.items() if clips})
         if confirm(deletion) and doomed.num_rows and not dry_run:
             storage.write(_UNFINISHED, b"")
             for files in _rounds(dataset, clips, doomed):
                 _prune(dataset, doomed["clip_id"].filter(pc.is_in(doomed["media_file"], pa.array(files))), files, show)
+                if dependents(storage):
+                    _free_tars(dataset, show)
             storage.remove(_UNFINISHED)
     return deletion
+
+
+def _kept_elsewhere(dataset: Dataset, part: Dataset, names: Sequence[str]) -> Iterator[tuple[str, pa.ChunkedArray]]:
+    """Yield each dataset that reads the media of `part`, with the stored clips that it still needs.
+
+    A clip that a decision of `dataset` keeps too is not among them, unless it is kept manually: the user is told of
+    that decision, and has left it out of `names`.
+    """
+    unnamed = {record["name"] for record in readable(dataset)}.difference(names)
+    for each in (each for each in dependents(part.storage) if each.media):
+        if not each.is_found:
+            raise DatasetError(
+                f"{each.place} was merged from {part} and may keep these clips, but is not found. If it has moved, run "
+                f"`clipmill merge` into its new place; if it is gone, delete {part.storage.url(each.file)}"
+            )
+        merged = Dataset(each.place)
+        settle(merged)
+        corrections, kept = CorrectedRows(merged), []
+        for name, choices in manual_choices(merged):
+            kept.append(pa.array([clip_id for clip_id in choices if choices[clip_id] == "keep"], pa.string()))
+            there = _decided(merged, name, keep=True)
+            if name in unnamed:
+                there = there.filter(pc.invert(pc.is_in(there, _decided(dataset, name, keep=True))))
+            kept += there.chunks
+        yield each.place, corrections.made_of(pa.chunked_array(kept, pa.string()))
+        yield from _kept_elsewhere(dataset, merged, names)
+
+
+def _free_tars(dataset: Dataset, show: Show) -> None:
+    """Delete the old tars. One stays while a merged dataset reads it, so those are pointed to the new ones first."""
+    finish_compaction(dataset)
+    _update_merged(dataset, show)
+    compact(dataset)
+
+
+def _update_merged(part: Dataset, show: Show) -> None:
+    for each in (each for each in dependents(part.storage) if each.is_found and each.media):
+        show(f"updating {each.place}")
+        with opened(each.place, False, show) as merged:
+            follow_parts(merged)
+            _update_merged(merged, show)
 
 
 def _decided(dataset: Dataset, name: str, keep: bool) -> pa.ChunkedArray:

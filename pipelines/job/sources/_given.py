@@ -43,6 +43,9 @@ class Parts:
         self._con.execute("INSERT INTO parts SELECT * FROM described")
         self._con.unregister("described")
 
+    def have_spans(self) -> bool:
+        return bool(self._con.execute("SELECT 1 FROM parts WHERE spans LIMIT 1").fetchall())
+
     def borrow(self, duplicates: Mapping[str, str]) -> list[str]:
         """Give each source the caption and columns that only its copies have. Returns what to tell the user.
 
@@ -89,8 +92,8 @@ class Parts:
             ((kept,),) = con.execute(f"SELECT count(*) {differing} AND NOT {again}").fetchall()
         what = "spans, captions or columns"
         said = [f"the {what} of {len(changed)} videos have changed; they are curated again"] * bool(changed)
-        if changed and con.execute("SELECT 1 FROM parts WHERE spans LIMIT 1").fetchall():
-            said.append("if a video's spans changed, its clips get new ids and lose edits, tags and manual choices")
+        if changed and self.have_spans():
+            said.append("if a video's spans changed, its clips get new ids; manual choices stay with their frames")
         if kept:
             said.append(
                 f"{kept} videos keep the clips of an earlier run, which did not have their present {what}; "

@@ -37,6 +37,7 @@ from pipelines.job.status.metrics import job_name
 from pipelines.job.store._clip_files import ClipFiles, unchanged
 from pipelines.job.store._clip_files import Complete as Complete
 from pipelines.job.store._source_files import SourceFiles
+from pipelines.job.store.dependents import pinned_media
 from pipelines.job.store.files import source_of
 from pipelines.job.store.small_sources import PACK
 from workers.tasks import each
@@ -135,9 +136,10 @@ class Committer(Collector):
     def add_all(self, rows: pa.Table) -> pa.Table:
         """Commit the rows that a `Collector` in another process has given. Returns them as they are committed."""
         ids, uris, statuses = rows.select(["source_id", "source_uri", "status"]).to_pydict().values()
+        is_removed = self._removed.among(rows).to_pylist()
         is_usual = [
-            source_id not in self._removed and (status != "ok" or self._contents.first(source_id, uri) == uri)
-            for source_id, uri, status in zip(ids, uris, statuses, strict=True)
+            not removed and (status != "ok" or self._contents.first(source_id, uri) == uri)
+            for source_id, uri, status, removed in zip(ids, uris, statuses, is_removed, strict=True)
         ]
         usual = rows.filter(pa.array(is_usual, pa.bool_()))
         self._batches.append(usual)
@@ -283,10 +285,11 @@ def _remove_unfinished(dataset: Dataset) -> None:
 
 
 def _remove_orphans(dataset: Dataset, media: set[str]) -> None:
-    """Delete what no row points to, all but `media`, and temporary files of killed writers."""
+    """Delete the tars that neither `media` nor a merged dataset needs, and temporary files of killed writers."""
     storage = dataset.storage
     tars = [name for name in storage.list("media") if name.endswith(".tar")]  # one that a person has renamed stays
     spent = [name for name in tars if name.startswith(("part-", PACK)) and name not in media]
+    spent = sorted(set(spent) - pinned_media(storage)) if spent else []
     _delete(storage, [f"media/{name}" for name in spent])
     for folder in ("clips", "media", "sources"):
         storage.remove_leftovers(folder)

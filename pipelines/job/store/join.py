@@ -1,8 +1,10 @@
 """Join columns that were computed elsewhere to a dataset's clips, by `clip_id`.
 
-They are written into `clips/` by a compaction, so every reader sees them, and later jobs carry them along.
+They are written into `clips/` by a compaction, so every reader sees them, and later jobs carry them along. A trimmed,
+split or joined clip has no row there, and gets its values in `edits/columns.parquet`.
 """
 
+import json
 import re
 from collections import Counter
 from collections.abc import Callable
@@ -11,13 +13,22 @@ from dataclasses import dataclass
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.parts import NAME as PARTS
 from curation.decisions.columns import BUILT_IN, RESERVED, filterable, is_joined
+from pipelines.catalog.corrected_columns import fitting, read_column_values, write_column_values
+from pipelines.catalog.corrected_rows import CorrectedRows
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, check_is_dataset
+from pipelines.catalog.edits import FOOTAGE, Edits, conflict_warnings
+from pipelines.catalog.footage.follow import changing, follow_held, settle
+from pipelines.catalog.footage.record import restate
+from pipelines.catalog.footage.rule import COLUMN
 from pipelines.job.errors import Refused
 from pipelines.job.store._dependent_scores import differing, without_outdated
 from pipelines.job.store.commit import compact
 from pipelines.job.store.output import locked
+
+_JOINED_HERE = "edits/joined.json"
 
 
 @dataclass(frozen=True)
@@ -49,20 +60,69 @@ def join(dataset: Dataset, table: pa.Table, show: Callable[[int, int], None] = l
     check_is_dataset(dataset)
     try:
         with locked(dataset.storage):
-            return _join(dataset, table, show)
+            settle(dataset)
+            follow_footage(dataset)
+            done = _join(dataset, table, show)
+            for name in done.columns:
+                restate(dataset, COLUMN + name, _ids(table))
+            if dataset.storage.exists(PARTS):
+                names = sorted(columns_joined_here(dataset).union(done.columns))
+                dataset.storage.write(_JOINED_HERE, json.dumps(names).encode())
+            return done
     except Refused as error:
         raise DatasetError(str(error)) from None
+
+
+def columns_joined_here(merged: Dataset) -> set[str]:
+    """Return the columns that were joined to a merged dataset itself, and not only to its parts."""
+    return set(json.loads(merged.storage.read(_JOINED_HERE))) if merged.storage.exists(_JOINED_HERE) else set()
+
+
+def follow_footage(dataset: Dataset) -> list[str]:
+    """Give the clips that a job has stored the choices about their frames. Returns warnings.
+
+    The caller holds the job's lock.
+    """
+    conflicts = follow_held(dataset)
+    store_corrected_columns(dataset)
+    return conflict_warnings(conflicts)
+
+
+def store_corrected_columns(dataset: Dataset) -> None:
+    """Move the values that have followed the footage to stored clips into their rows. The caller has the job's lock."""
+    values = read_column_values(dataset)
+    if not values:
+        return
+    edits, schema = Edits(dataset).refresh(), dataset.clip_schema()
+    for name in sorted({name for its in values.values() for name in its}):
+        listed = {clip_id: its[name] for clip_id, its in values.items() if name in its}
+        if name not in schema.names or not all(edits.value(FOOTAGE, clip_id) for clip_id in listed):
+            kind = (
+                schema.field(name).type if name in schema.names else pa.scalar(max(listed.values(), key=_is_set)).type
+            )
+            column = pa.array([fitting(value, kind) for value in listed.values()], kind)
+            field = schema.field(name) if name in schema.names else pa.field(name, kind)
+            _join(
+                dataset, pa.table([list(listed), column], pa.schema([("clip_id", pa.string()), field])), lambda *_: None
+            )
+
+
+def _is_set(value: object) -> bool:
+    return value is not None
 
 
 def _join(dataset: Dataset, table: pa.Table, show: Callable[[int, int], None]) -> Joined:
     ids, schema = _ids(table), dataset.clip_schema()
     names = [name for name in table.column_names if name != "clip_id"]
     _check_names(names, schema)
-    clips = dataset.clips(["clip_id", *(name for name in names if name in schema.names)])
-    rows = pc.index_in(clips["clip_id"], ids)
-    matched = len(rows) - rows.null_count
+    stored = dataset.clips(["clip_id", *(name for name in names if name in schema.names)])
+    current = CorrectedRows(dataset).applied(stored)
+    matched = len(current) - pc.index_in(current["clip_id"], ids).null_count
     if not matched:
         raise DatasetError(f"{dataset} has none of the table's {len(ids)} clip ids, such as {ids[0].as_py()!r}")
+    hidden = stored.filter(pc.invert(pc.is_in(stored["clip_id"], current["clip_id"])))
+    clips = pa.concat_tables([current, hidden])
+    rows = pc.index_in(clips["clip_id"], ids)
     values = {name: _merged(name, _scalars(name, table[name]).take(rows), rows.is_valid(), clips) for name in names}
     new, done = pa.table({"clip_id": clips["clip_id"], "source_id": clips["source_id"]} | values), 0
     models, cleared = [name for name in schema.names if name.endswith("_model")], Counter[str]()
@@ -79,12 +139,24 @@ def _join(dataset: Dataset, table: pa.Table, show: Callable[[int, int], None]) -
             about = {key: text for key, text in (table.field(name).metadata or {}).items() if key in (b"doc", b"unit")}
             part = part.append_column(pa.field(name, near[name].type, metadata=about), near[name])
         done += part.num_rows
-        show(done, len(rows))
+        show(done, len(stored))
         return part
 
     compact(dataset, complete)
+    _write_corrected(dataset, new.slice(0, len(current)), names)
     scores = {name.removesuffix("_model"): clips for name, clips in cleared.items() if clips}
-    return Joined(tuple(names), matched, len(rows), len(ids) - matched, scores)
+    return Joined(tuple(names), matched, len(current), len(ids) - matched, scores)
+
+
+def _write_corrected(dataset: Dataset, clips: pa.Table, names: list[str]) -> None:
+    """Store these columns for the clips that have no row of their own, and for no others."""
+    with changing(dataset) as catalog:
+        (footages,) = catalog.edits.refresh().values(FOOTAGE)
+        before = read_column_values(dataset)
+        values = {key: {name: its[name] for name in its.keys() - set(names)} for key, its in before.items()}
+        for row in clips.filter(pc.is_in(clips["clip_id"], pa.array(footages, pa.string()))).to_pylist():
+            values.setdefault(row["clip_id"], {}).update({name: row[name] for name in names})
+        write_column_values(dataset, values)
 
 
 def _ids(table: pa.Table) -> pa.ChunkedArray:

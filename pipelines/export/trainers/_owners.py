@@ -1,0 +1,84 @@
+"""Which files of an export's folder came from a dataset. Several datasets can export into one folder."""
+
+import json
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+
+from curation.dataset.storage import Storage
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.footage.former_clips import former_ids_among
+from pipelines.catalog.footage.layouts import videos_of
+from pipelines.catalog.identity import dataset_id
+from pipelines.export.trainers._destination import Destination
+
+Files = Mapping[str, Mapping[str, str]]
+"""As `Record.files`."""
+
+
+def clip_id_of(name: str) -> str:
+    """Return the clip that a file of an export is from, given its path in the folder."""
+    return name.partition("/")[2].partition("-")[0].partition(".")[0]
+
+
+class Owner:
+    """A dataset that exports into a folder."""
+
+    def __init__(self, dataset: Dataset) -> None:
+        self._dataset, self._id, self._place = dataset, dataset_id(dataset), dataset.storage.url()
+        self._removed = _removed_clips(dataset)
+
+    def stamp(self, source_uri: str) -> dict[str, str]:
+        """Return what the folder's record says about the origin of a file from this video."""
+        return {"dataset": self._id, "place": self._place, "source": source_uri}
+
+    def own(self, files: Files, source_uris: Collection[str]) -> set[str]:
+        """Return the names of its files, and of any others that show a video which it has removed.
+
+        Args:
+            source_uris: the videos that it exports now.
+        """
+        by_dataset: dict[str, dict[str, Mapping[str, str]]] = defaultdict(dict)
+        for name, file in files.items():
+            by_dataset[file["dataset"]][name] = file
+        found = {name for name in files if clip_id_of(name) in self._removed}
+        return found.union(*(its for key, its in by_dataset.items() if self._is_this(key, its, source_uris)))
+
+    def delete_removed(self, out: Destination, folders: Collection[str]) -> None:
+        """Delete what is left of removed videos, such as a caption that a person has changed."""
+        for folder in folders if self._removed else ():
+            for name in (f"{folder}/{name}" for name in out.storage.list(folder)):
+                if clip_id_of(name) in self._removed:
+                    out.remove(name)
+
+    def _is_this(self, key: str, files: Files, source_uris: Collection[str]) -> bool:
+        if key in (self._id, self._place):  # earlier releases recorded the place
+            return True
+        if any("place" in file for file in files.values()):  # it may have been deleted and curated again
+            return any(file.get("place") == self._place and file["source"] in source_uris for file in files.values())
+        return _is_gone(key) and self._has_any(set(map(clip_id_of, files)))
+
+    def _has_any(self, clip_ids: set[str]) -> bool:
+        return bool(
+            clip_ids & self._removed
+            or videos_of(Edits(self._dataset).refresh(), clip_ids)
+            or former_ids_among(self._dataset, clip_ids)
+        )
+
+
+def _is_gone(place: str) -> bool:
+    try:
+        return not Storage(place).exists("job.yaml")
+    except (OSError, ValueError, ImportError):
+        return False
+
+
+def _removed_clips(dataset: Dataset) -> set[str]:
+    """A job reports a damaged line of this file. An export goes by the others."""
+    found: set[str] = set()
+    with suppress(FileNotFoundError):
+        for line in dataset.storage.read("removed.jsonl").splitlines():
+            with suppress(ValueError, AttributeError, TypeError):
+                found.update(json.loads(line).get("clip_ids", ()))
+    return found
