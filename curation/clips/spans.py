@@ -20,6 +20,7 @@ from curation.fetch.entry import Entry
 from curation.fetch.identity import ID_BYTES
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo
+from curation.video.timecode import in_seconds
 from curation.video.window import Window
 
 _CONTEXT_S = 0.5  # a span often starts a frame or two before a cut, which a detector finds only if it sees both shots
@@ -45,9 +46,10 @@ class Spans:
         self._ranges: dict[tuple[int, int], dict[str, Any]] = {}  # frames [first, stop) -> what their clips carry
         self.origins: dict[Frames, Frames] = {}  # of each planned clip, the span that it came from
         edges_s, entries = np.append(info.times_s, info.duration_s), entries or [Entry(None, {})]
-        starts_s = [span[0] for span, _ in entries if span]
+        spans_s = in_seconds(info, entries)
+        starts_s = [span[0] for span in spans_s if span]
         self._outside = sum(start >= info.duration_s for start in starts_s)
-        for span, row in entries:
+        for span, (_, row) in zip(spans_s, entries, strict=True):
             start_s, end_s = span or (0.0, None)
             if start_s < info.duration_s:
                 first, stop = FilmFrames.nearest_indices(

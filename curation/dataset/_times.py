@@ -9,9 +9,12 @@ from contextlib import suppress
 from typing import Any
 
 from curation.dataset.numbers import number_of
+from curation.fetch.entry import TIMECODE
 
 _CLOCK = re.compile(r"(?:(?:(\d+):)?(\d+):)?(\d+(?:[.,]\d*)?|\.\d+)\s*s?")
 _ISO_8601 = re.compile(r"PT(?=\d)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?")
+_MILLISECONDS_AFTER_COLON = re.compile(r"(\d+:\d\d:\d\d):(\d{3})")
+_WITH_UNITS = re.compile(r"(?=\d)(?:(\d+) ?h ?)?(?:(\d+) ?m(?:in)? ?)?(?:(\d+(?:[.,]\d+)?) ?(?:s|secs?|seconds?))?")
 
 
 def is_empty(cell: Any) -> bool:
@@ -19,18 +22,34 @@ def is_empty(cell: Any) -> bool:
 
 
 def seconds(cell: Any) -> float:
-    """Of a number, `[[H:]MM:]SS[.mmm]` or an ISO 8601 duration. Raises ValueError."""
+    """Of a number, `[[H:]MM:]SS[.mmm]`, `1m30s` or an ISO 8601 duration. Raises ValueError."""
     if isinstance(cell, datetime.timedelta):
         cell = cell.total_seconds()
     if type(cell) in (int, float) and 0 <= cell < math.inf:
         return float(cell)
     text = str(cell).strip()
-    if not (found := _CLOCK.fullmatch(text.removeprefix("0 days ")) or _ISO_8601.fullmatch(text)):  # days: pandas
+    clock = text.removeprefix("0 days ")  # pandas
+    if found := _MILLISECONDS_AFTER_COLON.fullmatch(clock):
+        clock = f"{found[1]}.{found[2]}"
+    if not (found := _CLOCK.fullmatch(clock) or _ISO_8601.fullmatch(text) or _WITH_UNITS.fullmatch(text)):
         if (number := number_of(text)) is not None and 0 <= number < math.inf:
             return round(float(number), 9)
-        raise ValueError(f"{text[:40]!r} is not a time (seconds or H:MM:SS.mmm)")
+        raise ValueError(f"{text[:40]!r} is not a time (seconds, H:MM:SS.mmm or H:MM:SS:FF)")
     hours, minutes, rest = found.groups("0")
     return round(3600 * int(hours) + 60 * int(minutes) + float(rest.replace(",", ".")), 9)
+
+
+def timecode(cell: Any) -> str | None:
+    """The cell, if it is `H:MM:SS:FF`."""
+    return cell.strip() if isinstance(cell, str) and TIMECODE.fullmatch(cell.strip()) else None
+
+
+def is_time(cell: Any) -> bool:
+    """Whether a cell could be a time in a video, in any unit."""
+    try:
+        return bool(timecode(cell)) or seconds(cell) >= 0
+    except ValueError:
+        return False
 
 
 def frame_number(cell: Any) -> float:

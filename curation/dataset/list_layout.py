@@ -12,8 +12,18 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from curation.dataset._times import frame_number, is_empty, literal, milliseconds, seconds
-from curation.dataset.entries import Span
+from curation.dataset._time_columns import (
+    FRAMES,
+    SECONDS_PER,
+    is_duration,
+    likely_spans,
+    range_in,
+    rate_column,
+    span_columns,
+    unit_of,
+)
+from curation.dataset._times import frame_number, is_empty, is_time, literal, milliseconds, seconds, timecode
+from curation.fetch.entry import Span, Time, seconds_at
 from curation.fetch.location import is_unicode
 from curation.fetch.member import escaped
 
@@ -35,6 +45,9 @@ _BOUNDS = (
     ("start_frame", "end_frame", "fps"),
     *((f"start{end}", f"duration{unit}") for end in _ENDS[:-1] for unit in ("", "_s")),
 )
+_ANY_RATE_FPS = 1000.0  # at which timecodes can be put in order before their video is known
+_UNIX_TIME_S = 1e8  # three years: a larger time is a date
+_ROWS_CHECKED = 100  # for columns that look like times
 _FIELD = re.compile(r"\{([^{}:]+)(?::0(\d{1,2})d)?\}")
 
 
@@ -121,23 +134,41 @@ class Video:
         return _FIELD.sub(filled, self.template) if all(values.values()) else ""
 
 
+class _Columns(NamedTuple):
+    """Those of a header that may hold spans, and that of the caption."""
+
+    spans: list[list[str]]
+    other_spans: list[list[str]]
+    """Under less common names, which may also mean something else: `from` and `to`."""
+    caption: str | None
+
+
 class Layout:
     """The spans and captions of rows with one header."""
 
     def __init__(self, options: Choices) -> None:
         self._span = [options.span] if isinstance(options.span, str) else options.span
         self._caption = options.caption
-        self._known: dict[tuple[str, ...], tuple[list[list[str]], str | None]] = {}
+        self._known: dict[tuple[str, ...], _Columns] = {}
+        self._rows = 0
         self.used: dict[str, str] = {}
         """The columns that `spans` and `captions` came from."""
+        self.has_other_spans = False
+        """Whether spans came from columns with less common names."""
+        self.unused_times: dict[tuple[str, ...], None] = {}
+        """Columns that look like spans, and were not read as such."""
 
     def clips(self, row: Mapping[str, Any]) -> list[Clip]:
         """One for each span of the row, or one for its whole video. Raises ValueError."""
         record = flattened({key: literal(cell) if key == "json" else cell for key, cell in row.items()})
         try:
-            return list(self._nested(record)) or list(self._own(record))
+            clips = list(self._nested(record)) or list(self._own(record))
         except ValueError as error:
             raise ValueError(f"{error}; fix the row, or see input.span") from None
+        self._rows += 1
+        if clips and self._span == ["auto"] and self._rows <= _ROWS_CHECKED:
+            self.unused_times |= dict.fromkeys(likely_spans(clips[0].cells))
+        return clips
 
     def check(self, header: Sequence[str]) -> None:
         """Raises ValueError for a column that the spec names and the header lacks."""
@@ -164,9 +195,12 @@ class Layout:
     def _own(self, record: dict[str, Any], inside: str = "") -> Iterator[Clip]:
         keys = (inside, *record)
         if keys not in self._known:
-            self._known[keys] = self._span_columns(keys[1:], inside), self._caption_column(keys[1:], inside)
-        choices, caption = self._known[keys]
+            self._known[keys] = self._columns(keys[1:], inside)
+        choices, others, caption = self._known[keys]
         names, spans, is_list = self._spans(record, choices)
+        if not names and others:
+            names, spans, is_list = self._spans(record, [each for each in others if self._holds_times(record, each)])
+            self.has_other_spans |= bool(names)
         if names:
             self.used.setdefault("spans", " and ".join(names))
         if caption:
@@ -180,29 +214,44 @@ class Layout:
             text = own.pop(caption) if caption else None
             yield Clip(span, next(iter(text), None) if isinstance(text, list) else text, own)
 
+    def _holds_times(self, record: dict[str, Any], names: list[str]) -> bool:
+        """`from` and `to` may be places or dates. Once they have held times, any other value is a mistake."""
+        if self.used.get("spans") == " and ".join(names):
+            return True
+        cells = [literal(record[name]) for name in names[:2]]
+        times = list(filter(is_time, (next(iter(each), None) if isinstance(each, list) else each for each in cells)))
+        per_unit_s = SECONDS_PER.get(unit_of(names[0]), 1.0)
+        return any(timecode(each) or seconds(each) * per_unit_s < _UNIX_TIME_S for each in times)
+
     def _spans(self, record: dict[str, Any], choices: list[list[str]]) -> tuple[list[str], list[Span | None], bool]:
         """The columns that hold spans, the spans, and whether the other cells have a value for each."""
         for names in choices:
             cells = [literal(record[name]) for name in names]
             if all(map(is_empty, cells[:2])):
                 continue
+            fps = record.get(names[2] if len(names) == 3 else rate_column(tuple(record)) or "")
             if len(names) > 1:
                 if isinstance(cells[0], list) and isinstance(cells[1], list):
                     if len(cells[0]) != len(cells[1]):
                         raise ValueError(f"{len(cells[0])} starts, but {len(cells[1])} ends")
-                    return names, [_span(names, *pair, *cells[2:]) for pair in zip(*cells[:2], strict=True)], True
-                return names, [_span(names, *cells)], False
+                    return names, [_span(names, *pair, fps=fps) for pair in zip(*cells[:2], strict=True)], True
+                return names, [_span(names, *cells[:2], fps=fps)], False
             cell = cells[0]
             if isinstance(cell, list) and all(isinstance(each, list | tuple) and len(each) == 2 for each in cell):
-                return names, [_span(names * 2, *each) for each in cell], True
+                return names, [_span(names * 2, *each, fps=fps) for each in cell], True
             if isinstance(cell, list) and len(cell) == 2:
-                return names, [_span(names * 2, *cell)], False
-            if isinstance(cell, str) and cell.count("-") == 1 and (":" in cell or self._span != ["auto"]):
-                with suppress(ValueError):  # 0:04-0:07
-                    return names, [_span(names * 2, *cell.split("-"))], False
+                return names, [_span(names * 2, *cell, fps=fps)], False
+            if (both := range_in(cell)) and (":" in cell or self._span != ["auto"]):
+                with suppress(ValueError):
+                    return names, [_span(names * 2, *both, fps=fps)], False
             if self._span != ["auto"] or str(record[names[0]]).lstrip().startswith("["):  # else a date, or a count
                 raise ValueError(f"{names[0]}: {str(cell)[:40]!r} is not [start, end] or a list of these")
         return [], [None], False
+
+    def _columns(self, keys: Sequence[str], inside: str) -> _Columns:
+        usual = self._span_columns(keys, inside)
+        others = span_columns(keys, inside) if self._span == ["auto"] else []
+        return _Columns(usual, [each for each in others if each not in usual], self._caption_column(keys, inside))
 
     def _span_columns(self, keys: Sequence[str], inside: str) -> list[list[str]]:
         if self._span == ["off"]:
@@ -223,25 +272,38 @@ class Layout:
         return next(filter(None, (column_of(name, keys) for name in names)), None)
 
 
-def _span(names: Sequence[str], start: Any, end: Any, fps: Any = 1) -> Span:
-    """With `fps`, start and end are frame numbers."""
-    if not (rate := seconds(fps)):
+def _span(names: Sequence[str], start: Any, end: Any, *, fps: Any) -> Span:
+    """With three names, start and end are frame numbers. `fps`: the row's frame rate, if it has one."""
+    in_frames = len(names) == 3
+    if in_frames and not seconds(fps):
         raise ValueError(f"{names[2]} is 0")
 
-    def time_s(name: str, cell: Any) -> float:
-        if plain_name(name).endswith("_ms"):
-            return milliseconds(cell) / rate / 1000
-        return (frame_number(cell) if len(names) == 3 else seconds(cell)) / rate
+    def time(name: str, cell: Any) -> Time:
+        read = _time(cell, FRAMES if in_frames else unit_of(name))
+        if not isinstance(read, str):
+            return read
+        rate_fps = seconds(fps) if is_time(fps) else 0.0
+        return seconds_at(read, rate_fps) if rate_fps else read
 
-    first, last = (
-        None if is_empty(cell) else time_s(name, cell) for name, cell in zip(names, (start, end), strict=False)
-    )
-    first = first or 0.0
-    if last is not None and "duration" in plain_name(names[1]):
-        last += first
-    if last is not None and last < first:
+    first = 0.0 if is_empty(start) else time(names[0], start)
+    if is_empty(end):
+        return first, None
+    last = time(names[1], end)
+    if is_duration(names[1]):
+        return first, f"{first}+{last}" if isinstance(first, str) or isinstance(last, str) else first + last
+    if type(first) is type(last) and seconds_at(last, _ANY_RATE_FPS) < seconds_at(first, _ANY_RATE_FPS):
         raise ValueError(f"the span from {start} to {end} ends before it starts")
     return first, last
+
+
+def _time(cell: Any, unit: str) -> Time:
+    if text := timecode(cell):
+        return text
+    if unit == FRAMES:
+        return f"{frame_number(cell):.0f}f"
+    if unit == "s" or ":" in str(cell):
+        return seconds(cell)
+    return milliseconds(cell) / 1000 if unit == "ms" else seconds(cell) * SECONDS_PER[unit]
 
 
 def _has_records(cell: Any) -> bool:

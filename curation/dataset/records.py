@@ -1,5 +1,6 @@
 """All columns of a list, with nested values as they are. `curation.dataset.lists` reads chosen columns as text."""
 
+import io
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -11,7 +12,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import lists
-from curation.dataset.lists import ListError, _opened
+from curation.dataset.lists import ListError, NoColumn, _opened
+from curation.dataset.path_lines import is_path_line
 
 _PARQUET_ROWS = 10_000
 _FILE_BYTES = 512  # on average; some writers store names as bytes too
@@ -49,10 +51,22 @@ def read_records(
         elif kind == "json":
             yield from _json(lists._items(opened, name), name, known[0])
         else:
-            header, parts, separator = lists._TABLES[kind](opened, wanted)
+            header, parts, separator = _text(opened, wanted) if kind == "text" else lists._TABLES[kind](opened, wanted)
             yield Records(tuple(header), [], [[] for _ in header])  # a list without rows has its header checked too
             for lines, columns in lists._pick(parts, range(len(header))):
                 yield Records(tuple(header), lines, columns, separator)
+
+
+def _text(text: io.TextIOWrapper, wanted: lists._Wanted) -> lists._Table:
+    """A table, or lines without a header, each a video and perhaps its label, which stay whole for `split_line`."""
+    try:
+        return lists._text(text, wanted)
+    except NoColumn:
+        text.seek(0)
+        if not is_path_line(next(filter(str.strip, text), "")):
+            raise
+    text.seek(0)
+    return lists._Table(wanted.columns, lists.in_parts((number, [line]) for number, line in enumerate(text, 1)))
 
 
 def file_columns(stored: pq.ParquetFile) -> list[str]:

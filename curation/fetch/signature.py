@@ -3,6 +3,13 @@
 What is in the film, and whether it can be read, is for `curation.video.probe` to say.
 """
 
+_SUFFIXES = (
+    "3g2 3gp asf avi divx dv f4v flv m1v m2p m2t m2ts m2v m4v mk3d mkv mov mp4 mpeg mpg mts mxf ogm ogv qt rm rmvb tod "
+    "tp trp ts vob vro webm wmv wtv"
+)
+VIDEO_SUFFIXES = frozenset(_SUFFIXES.split())
+"""Of films by their name alone, so that one that is broken is a row that says so. Other files are looked into, except
+on servers, where that would take too long."""
 HEAD_BYTES = 4096
 _MP4_BOXES = (b"ftyp", b"moov", b"mdat", b"wide", b"skip", b"free", b"pnot")
 _NOT_FILMS = (b"heic", b"heix", b"mif1", b"msf1", b"avif", b"avis", b"crx ", b"M4A ", b"M4B ", b"M4P ")

@@ -11,6 +11,7 @@ from curation.dataset.entries import Span
 from curation.dataset.list_layout import Choices, Layout, Video, column_of, header_names
 from curation.dataset.lists import ListError
 from curation.dataset.records import Records, read_records
+from curation.fetch.entry import seconds_at
 from curation.fetch.location import local_uri, on_disk
 from curation.fetch.member import member_of
 from pipelines.catalog.decide import DatasetError
@@ -50,8 +51,11 @@ class CaptionList:
 
         def fit(span: Span) -> tuple[float, float]:
             """Seconds of the clip that it covers; among equals, the span that starts nearest fits best."""
-            end = last if span[1] is None else span[1]
-            return round(min(last, end) - max(first, span[0]), 1), -abs(span[0] - first) - abs(end - last)
+            try:
+                start, end = (last if time is None else seconds_at(time, row["rate_fps"]) for time in span)
+            except ValueError as error:
+                raise DatasetError(f"{self._path}: {error}; give the list a column fps") from None
+            return round(min(last, end) - max(first, start), 1), -abs(start - first) - abs(end - last)
 
         span, caption = max(spans, key=lambda each: fit(each[0]))
         return caption if fit(span)[0] >= row["duration_s"] / 2 else None

@@ -8,14 +8,16 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from itertools import groupby, islice
 
-from curation.dataset.records import file_columns
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archive, Stored
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import local_path
 from curation.fetch.member import Member, member_of
 from pipelines.job.sources import _sidecars
-from pipelines.job.sources.folder import VIDEO_SUFFIXES, Others, _has_videos_name
+from pipelines.job.sources._metadata import Metadata, may_be_metadata
+from pipelines.job.sources._trash import Trash, is_trash
+from pipelines.job.sources._tree import InArchive
+from pipelines.job.sources.folder import Others, _has_videos_name
 from pipelines.job.sources.found import Found, Reading, version_of
 
 _THREADS = 8
@@ -41,25 +43,41 @@ class Listing:
             return True
         return self.asked.name not in self.files and fnmatchcase(name, pattern.replace("**/", "*"))
 
-    def videos(self, reading: Reading) -> Iterator[Found]:
-        """An archive that could not be read to its end is a source too, whose row says why."""
-        others, used = Others(), set[str]()
+    def videos(self, reading: Reading, listed: bool = False) -> Iterator[Found]:
+        """An archive that could not be read to its end is a source too, whose row says why.
+
+        `listed`: a list picks from these videos and describes them, so none is left out and only sidecars count.
+        """
+        others, trash, used = Others(), Trash(), set[str]()
+        top, tree = self.asked.archive, InArchive(self.asked.archive, self.sidecars)
+        metadata = Metadata(reading, tree)
         for name, stored in self.files.items():
-            if self.matches(name) and (_has_videos_name(name) or name == self.asked.name):
-                files = self._sidecars_of(name)
-                used.update(files, [name])
-                place = None if stored.offset is None else {"offset": stored.offset, "size": stored.size}
-                source = Found(self.asked._replace(name=name).uri, stored.size, version=self.version)
-                yield source.having(place=place, sidecar=_sidecars.values_of(files, reading, self.asked.archive))
+            if not (self.matches(name) and (_has_videos_name(name) or name == self.asked.name)):
+                continue
+            used.add(name)
+            if not listed and is_trash(name) and not is_trash(f"{self.asked.name}/") and name != self.asked.name:
+                trash.add(name)
+                continue
+            files = self._sidecars_of(name)
+            used.update(files)
+            apart = _sidecars.files_apart(tree.path(name), top, metadata)
+            sidecar = _sidecars.values_of(apart | files, reading, top)
+            place = None if stored.offset is None else {"offset": stored.offset, "size": stored.size}
+            source = Found(self.asked._replace(name=name).uri, stored.size, version=self.version).having(place=place)
+            if listed:
+                yield source.having(sidecar=sidecar)
+            elif described := metadata.described(source, tree.path(name), top, sidecar):
+                yield described
         for name in self.files:
-            if name not in used and self.matches(name):
+            if name not in used and self.matches(name) and not metadata.has_used(tree.path(name)):
                 others.add(name)
+        trash.report(top, reading.say)
         for remark in [*self.remarks, *[f"left out {others}"] * bool(others)]:
             reading.say(f"{self.asked.archive}: {remark}")
         if self.error:
             yield Found(self.asked._replace(name="*").uri)
 
-    def _sidecars_of(self, video: str) -> _sidecars.Files:
+    def _sidecars_of(self, video: str) -> dict[str, bytes | str]:
         folder, name = posixpath.split(video)
         keys = [video]
         if self.asked.kind == "tar":  # a WebDataset sample's key ends at the first dot
@@ -85,7 +103,7 @@ def _listing(asked: Member, reading: Reading) -> Listing:
             for member in archive.members():
                 repeated += member.name in found.files
                 found.files[member.name] = member
-                if reading.options.sidecars and member.name.endswith(_sidecars.SUFFIXES):
+                if reading.options.sidecars and _may_describe(member.name):
                     found.sidecars[member.name] = data = _sidecar(archive, member)
                     if (held := held + len(data)) > _SIDECARS_BYTES:
                         said = f"its sidecars exceed the limit of {_SIDECARS_BYTES >> 30} GiB; set input.sidecars=false"
@@ -96,6 +114,11 @@ def _listing(asked: Member, reading: Reading) -> Listing:
         found.error = str(error)
         found.remarks.append(found.error.removeprefix(f"{asked.archive}: "))
     return found
+
+
+def _may_describe(name: str) -> bool:
+    """LeRobot's `data/` holds the robot's states, which say nothing about the videos."""
+    return name.endswith(_sidecars.SUFFIXES) or (may_be_metadata(name) and "/data/chunk-" not in f"/{name}")
 
 
 def _sidecar(archive: Archive, member: Stored) -> bytes | str:
@@ -117,11 +140,3 @@ def member_ids(uris: Iterable[str]) -> dict[str, str]:
                 for *_, name in same:
                     found[Member(kind, name, uri).uri] = archive.content_id(name)
     return found
-
-
-def video_column(archive: Archive, asked: str) -> str | None:
-    """The column of a Parquet file in which videos are embedded. `asked`: the spec's `input.column`."""
-    files = file_columns(archive.parquet)
-    if asked != "uri":
-        return asked if asked in files else None
-    return next((each for each in files if "video" in each.lower() or each.lower() in VIDEO_SUFFIXES), None)

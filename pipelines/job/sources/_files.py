@@ -19,14 +19,19 @@ from curation.fetch.location import file_system, local_path, local_uri
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.version import combined
 from pipelines.job.sources._archived import listings
+from pipelines.job.sources._caption_tables import has_captions
+from pipelines.job.sources._metadata import may_be_metadata
 from pipelines.job.sources._not_footage import NotFootage
 from pipelines.job.sources._rows import embedded
 from pipelines.job.sources._sidecars import names_beside, names_in, with_sidecars
+from pipelines.job.sources._trash import is_trash
 from pipelines.job.sources._unfinished import has_unfinished_name
 from pipelines.job.sources.folder import Others, _contents, _has_videos_name
 from pipelines.job.sources.found import Found, Reading, found_at, is_web, local_file
 
 _LIKELY_VIDEO = 16  # numbered images, from which on the user is told about input.fps
+_TABLES = (".csv", ".tsv", ".jsonl", ".xlsx")
+_TABLES_OPENED = 5  # in one search, to see whether they hold captions
 
 
 def globbed(pattern: str) -> list[Found]:
@@ -43,7 +48,8 @@ def top_of(pattern: str) -> str:
 
 def of_files(pattern: str, files: Sequence[Found], reading: Reading) -> Iterator[Found]:
     """The sources among the files that a glob matches. Whatever is not known to be something else is tried."""
-    unwanted = NotFootage(top_of(pattern), keep_unfinished=has_unfinished_name(pattern))
+    asks_for_trash = is_trash(pattern.removeprefix(top_of(pattern)))
+    unwanted = NotFootage(top_of(pattern), keep_unfinished=has_unfinished_name(pattern), keep_trash=asks_for_trash)
     yield from unwanted.without_split_clips(_matched(files, reading, unwanted))
     unwanted.report(reading.say)
 
@@ -58,12 +64,14 @@ def _matched(files: Sequence[Found], reading: Reading, unwanted: NotFootage) -> 
         for above in (*unwanted.down_to(folder), folder):
             if above not in left_out:
                 left_out[above] = unwanted.among(above, names_in(above) or set(folders.get(above, ())))
+        unwanted.count_trash(matches[name].uri for name in matches.keys() & left_out[folder] if _has_videos_name(name))
         named = {name: each for name, each in matches.items() if name not in left_out[folder]}
         rest = [name for name in named if not _has_videos_name(name)]
         others: list[str] = []
         videos = [named[name] for name in named if _has_videos_name(name)]
         yield from _among(folder, videos, rest, reading, unwanted, others)
-        yield from with_sidecars(_owned([named[name] for name in others], reading, unwanted), reading)
+        unknown = [named[name] for name in others if not may_be_metadata(named[name].uri)]
+        yield from with_sidecars(_owned(unknown, reading, unwanted), reading, top=unwanted.top)
 
 
 def in_folder(
@@ -72,18 +80,23 @@ def in_folder(
     """The sources in a folder and below it, and the folders that cannot be read, which become rows that say so."""
     is_local = isinstance(fs, LocalFileSystem)
     others, unwanted = Others(), NotFootage(_uri(fs, path))
+    perhaps_used: list[str] = []  # that is known once all videos are found
 
     def sources() -> Iterator[Found]:
         for folder, videos, rest in _local(path, skip) if is_local else _remote(fs, path, skip):
             if rest is None:
-                yield from _owned([Found(folder)], reading, unwanted)
+                yield from _owned([] if unwanted.is_trash(f"{folder}/") else [Found(folder)], reading, unwanted)
                 continue
             left_out = unwanted.among(folder, {*rest, *(_name(each.uri) for each in videos)})
+            unwanted.count_trash(each.uri for each in videos if _name(each.uri) in left_out)
             videos = [each for each in videos if _name(each.uri) not in left_out]
             left: list[str] = []
             yield from _among(folder, videos, [name for name in rest if name not in left_out], reading, unwanted, left)
-            for name in left:
-                others.add(name)
+            for file in (f"{local_path(folder) or folder}/{name}" for name in left):
+                if may_be_metadata(file) or file.lower().endswith(_TABLES):
+                    perhaps_used.append(file)
+                else:
+                    others.add(file)
             if not reading.options.fps and any(len(each) >= _LIKELY_VIDEO for each in sequences(left).values()):
                 reading.say(f"{path}: has numbered images; to read them as videos, give their rate: --set input.fps=24")
 
@@ -92,6 +105,10 @@ def in_folder(
         found_any = True
         yield source
     unwanted.report(reading.say)
+    unused = [file for file in perhaps_used if not reading.metadata.has_used(file) and file not in reading.inputs]
+    for file in unused:
+        others.add(file)
+    _point_out_captions(unused, reading)
     found_any |= reading.owner.seen != seen
     if is_web(uri) and not found_any and not uri.endswith("/"):  # its links made it look like a folder
         if reading.owner.owns_input(uri):
@@ -100,11 +117,21 @@ def in_folder(
         reading.say(f"{path}: left out {others}")
 
 
-def members(archives: Iterable[Member], reading: Reading) -> Iterator[Found]:
-    """The videos that match each name or glob in its archive."""
+def _point_out_captions(unused: list[str], reading: Reading) -> None:
+    """Tell the user of lists that a search does not read by itself, although they give captions."""
+    if not reading.options.sidecars or reading.options.caption == "off":
+        return
+    tables = [file for file in unused if file.lower().endswith(_TABLES) and not may_be_metadata(file)]
+    for file in tables[:_TABLES_OPENED]:
+        if has_captions(file, reading.metadata.tree):
+            reading.say(f"{file}: has captions, which are not used; to use them, name it as the input")
+
+
+def members(archives: Iterable[Member], reading: Reading, listed: bool = False) -> Iterator[Found]:
+    """The videos that match each name or glob in its archive. `listed`: see `Listing.videos`."""
     for kind, same in groupby(archives, lambda each: each.kind):
         if kind in ("zip", "tar"):
-            yield from (source for listing in listings(same, reading) for source in listing.videos(reading))
+            yield from (source for listing in listings(same, reading) for source in listing.videos(reading, listed))
             continue
         for asked in same:
             reading.check(asked.archive)
@@ -128,7 +155,7 @@ class Located:
             if member := member_of(source.uri):
                 found = list(filter(None, [self._members(member._replace(name="")).get(member.name)]))
             elif kind := archive_kind(source.uri):
-                found = list(members([Member(kind, "", source.uri)], self._reading))
+                found = list(members([Member(kind, "", source.uri)], self._reading, listed=bool(source.part)))
             elif self._reading.options.fps and os.path.isdir(local_path(source.uri) or ""):
                 found = list(self._members(Member("frames", "", source.uri)).values())
             else:
@@ -143,9 +170,8 @@ class Located:
                 self._reading.check(archive.archive)
                 is_glob = "*" in archive.archive or "[" in archive.archive
                 uris = [each.uri for each in globbed(archive.archive)] if is_glob else []
-                for each in members(
-                    (archive._replace(archive=uri) for uri in uris or [archive.archive]), self._reading
-                ):
+                archives = (archive._replace(archive=uri) for uri in uris or [archive.archive])
+                for each in members(archives, self._reading, listed=True):
                     by_name.setdefault((member_of(each.uri) or archive).name, each)
             short = defaultdict(list)
             for name, each in by_name.items():
@@ -172,7 +198,7 @@ def _among(
     def owns(name: str) -> bool:
         return reading.owner.owns_file(_joined(folder, name), search.top)
 
-    yield from with_sidecars(list(_owned(videos, reading, search)), reading)
+    yield from with_sidecars(list(_owned(videos, reading, search)), reading, top=search.top)
     used = set[str]()
     if reading.options.sidecars:
         used.update(name for video in videos for name in names_beside(_name(video.uri)))

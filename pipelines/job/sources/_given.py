@@ -16,7 +16,7 @@ import pyarrow as pa
 
 from curation.dataset.entries import CAPTION, values_by_span
 from curation.source import failed_row
-from pipelines.job.sources.found import Found, tables
+from pipelines.job.sources.found import Found, former_digest, tables
 
 CHANGED = "input_changed"
 _AT_ONCE = 1000
@@ -90,6 +90,8 @@ class Parts:
         if con.execute("SELECT 1 FROM parts UNION ALL SELECT 1 FROM done WHERE hash != 0 LIMIT 1").fetchall():
             changed = con.execute(f"SELECT decode(uri) {differing} AND {again} ORDER BY uri").fetchall()
             ((kept,),) = con.execute(f"SELECT count(*) {differing} AND NOT {again}").fetchall()
+            unchanged = self._only_read_differently(f"SELECT uri, hash {differing} AND {again} AND status = 'ok'")
+            changed, kept = [row for row in changed if row[0] not in unchanged], kept + len(unchanged)
         what = "spans, captions or columns"
         said = [f"the {what} of {len(changed)} videos have changed; they are curated again"] * bool(changed)
         if changed and self.have_spans():
@@ -100,6 +102,22 @@ class Parts:
                 "to apply these, curate into a new folder"
             )
         return [failed_row(uri, CHANGED, f"its {what} have changed", input_hash=-1) for (uri,) in changed], said
+
+    def _only_read_differently(self, differing: str) -> set[str]:
+        """The sources whose inputs are as they were when an earlier release missed their spans and curated them whole.
+
+        Their clips may have edits, which an upgrade must not cost. `differing`: a query of uris and stored hashes.
+        """
+        found = self._con.cursor().execute(
+            f"SELECT decode(uri), hash, list(DISTINCT part) FROM parts JOIN ({differing}) USING (uri) "
+            """GROUP BY uri, hash HAVING bool_or(contains(part, '"former"'))"""
+        )
+        uris = set()
+        while some := found.fetchmany(_AT_ONCE):
+            for uri, stored, parts in some:
+                if reduce(xor, {former_digest(json.loads(part)) for part in parts}) == stored:
+                    uris.add(uri)
+        return uris
 
     def of_pending(self) -> Callable[[bytes], tuple[str, int]]:
         """Gives the parts of a source as JSON, and their hash. It must be asked about all pending uris, in order."""

@@ -1,6 +1,7 @@
-"""What a search of folders leaves out although it holds video: Clipmill's own outputs, and unfinished downloads.
+"""What a search of folders leaves out although it holds video: Clipmill's own outputs, unfinished downloads, deleted
+videos and previews.
 
-An output is read all the same when the input names its folder itself.
+These are read all the same when the input names their folder itself.
 """
 
 import os
@@ -12,6 +13,7 @@ import numpy as np
 
 from curation.clips.mark import has_mark
 from curation.fetch.location import local_path
+from pipelines.job.sources._trash import Trash, is_trash
 from pipelines.job.sources._unfinished import unfinished
 from pipelines.job.sources.found import Found
 
@@ -23,13 +25,14 @@ _TRAINING_STAGE = re.compile(r"\d\d-.+")
 class NotFootage:
     """One search below the folder `top`. Folders are given to `among` before those inside them."""
 
-    def __init__(self, top: str, keep_unfinished: bool = False) -> None:
+    def __init__(self, top: str, keep_unfinished: bool = False, keep_trash: bool = False) -> None:
         self.top, self._keep_unfinished = top.rstrip("/"), keep_unfinished
         self._stems = array("q")  # hashes of the videos' names
         self._outputs: dict[str, str] = {}  # folders that are left out whole, and what each is
         self._datasets: dict[str, None] = {}
         self._unfinished: list[str] = []
         self._split = 0
+        self._trash = None if keep_trash else Trash()
 
     def among(self, folder: str, names: Collection[str]) -> set[str]:
         """The files of a folder that are left out."""
@@ -39,9 +42,25 @@ class NotFootage:
         if folder != self.top and (kind := _kind_of_output(folder, names)):
             self._outputs[folder] = kind
             return set(names)
-        partial = set() if self._keep_unfinished else unfinished(folder, names)
+        if self.is_trash(f"{folder}/"):
+            return set(names)
+        trash = set() if self._trash is None else set(filter(is_trash, names))
+        partial = set() if self._keep_unfinished else unfinished(folder, names) - trash
         self._unfinished += sorted(partial)
-        return partial | self._stored_clips(folder, names)
+        return trash | partial | self._stored_clips(folder, names)
+
+    def is_trash(self, uri: str) -> bool:
+        """Whether a file is a deleted one or a preview. The names of the folders down to `top` do not count."""
+        return self._trash is not None and is_trash(self._below_top(uri))
+
+    def count_trash(self, videos: Iterable[str]) -> None:
+        """Take note of the uris that `among` has left out as deleted videos or previews."""
+        for uri in videos:
+            if self._trash is not None and self.is_trash(uri):
+                self._trash.add(self._below_top(uri))
+
+    def _below_top(self, uri: str) -> str:
+        return (local_path(uri) or uri).removeprefix(f"{local_path(self.top) or self.top}/")
 
     def down_to(self, folder: str) -> Iterator[str]:
         """The folders below `top` on the way to this one, and itself."""
@@ -77,6 +96,8 @@ class NotFootage:
             number = len(self._unfinished)
             what = f"{number} unfinished downloads, such as" if number > 1 else "the unfinished download"
             say(f"{self.top}: left out {what} {self._unfinished[0]}")
+        if self._trash is not None:
+            self._trash.report(self.top, say)
         if self._split:
             say(f"{self.top}: left out {self._split} clips that `clipmill clip` has cut out of its other videos")
 

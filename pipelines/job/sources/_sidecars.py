@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from curation.dataset.encodings import code_page, is_text, unicode_encoding
 from curation.dataset.list_layout import flattened, plain_name
@@ -15,6 +15,9 @@ from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path
 from curation.fetch.member import member_of
 from pipelines.job.sources.found import Found, Reading
+
+if TYPE_CHECKING:
+    from pipelines.job.sources._metadata import Metadata
 
 SIDECAR_BYTES = 16 << 20
 SUFFIXES = (".info.json", ".json", ".caption", ".txt")
@@ -54,25 +57,55 @@ def values_of(files: Files, reading: Reading, archive: str = "") -> dict[str, An
     return reading.columns.values(cells, None if asked == "off" else caption)
 
 
-def with_sidecars(sources: Iterable[Found], reading: Reading, remote: bool = True) -> Iterator[Found]:
-    """The same sources, with what their sidecars say. `remote`: look in object stores and on web servers too."""
+def with_sidecars(
+    sources: Iterable[Found], reading: Reading, remote: bool = True, top: str | None = None
+) -> Iterator[Found]:
+    """The same sources, with what their sidecars and folders say.
+
+    Args:
+        remote: look in object stores and on web servers too.
+        top: the folder whose search found them.
+    """
     if not reading.options.sidecars:
         yield from sources
         return
-    listing = lru_cache(64)(names_in)
+    listing, metadata = lru_cache(64)(names_in), reading.metadata
+
+    def path_of(source: Found) -> str | None:
+        """None where the files around a source are not looked at."""
+        if member_of(source.uri):
+            return None
+        return local_path(source.uri) or (source.uri if remote and "?" not in source.uri else None)
 
     def files(source: Found) -> Files:
         member = member_of(source.uri)
         if member and member.kind != "frames":
             return {}
-        return _read(member.archive if member else source.uri, reading, listing if remote else None)
+        beside = _read(member.archive if member else source.uri, reading, listing if remote else None)
+        path = path_of(source)
+        return {**files_apart(path, top, metadata), **beside} if path else beside
 
     left = iter(sources)
     with ThreadPoolExecutor(_THREADS) as pool:
         while some := list(islice(left, 4 * _THREADS)):
             each = map if not remote or local_path(some[0].uri) else pool.map
             for source, found in zip(some, each(files, some), strict=True):
-                yield source.having(sidecar=values_of(found, reading)) if found else source
+                sidecar = values_of(found, reading) if found else {}
+                if (path := path_of(source)) is None:
+                    yield source.having(sidecar=sidecar)
+                elif described := metadata.described(source, path, top, sidecar):
+                    yield described
+
+
+def files_apart(video: str, top: str | None, metadata: "Metadata") -> dict[str, bytes | str]:
+    """The sidecars that a video has in a folder of captions."""
+    found: dict[str, bytes | str] = {}
+    for path in metadata.caption_files(video, top):
+        try:
+            found[path] = metadata.tree.read(path)
+        except ValueError as error:
+            found[path] = str(error)
+    return found
 
 
 def _read(video: str, reading: Reading, listing: Callable[[str], Collection[str]] | None) -> Files:
@@ -110,6 +143,11 @@ def _text(data: bytes | str, reading: Reading) -> str:
         raise ValueError(data)
     if len(data) > SIDECAR_BYTES:
         raise ValueError(f"it is larger than the limit of {SIDECAR_BYTES >> 20} MiB")
+    return decoded(data, reading)
+
+
+def decoded(data: bytes, reading: Reading) -> str:
+    """The text of a file in any encoding. Raises ValueError."""
     try:
         text = data.decode(unicode_encoding(data) or "utf-8-sig")
     except UnicodeDecodeError:

@@ -18,6 +18,7 @@ _NAME = re.compile(
     SUFFIX + r"|\.temp\.\w+$"  # yt-dlp, while it joins streams
     r"|^\..+\.\w{2,4}\.[A-Za-z0-9]{6}$"  # rsync
     r"|\.\w{2,4}\.[0-9a-f]{8}$"  # the AWS CLI
+    r"|^\.pending-\d+-"  # Android
     r"|^\.(azDownload|tmp|partial|fuse_hidden|nfs)[-0-9]"  # AzCopy, our own writers, files deleted while open
 )
 _CONTROL_FILES = (".aria2", ".st", ".lftp-pget-status", ".ytdl")

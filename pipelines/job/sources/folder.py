@@ -10,14 +10,8 @@ from PIL import Image
 
 from curation.fetch.input_policy import Forbidden, from_environment
 from curation.fetch.signature import HEAD_BYTES, is_film
+from curation.fetch.signature import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 
-_SUFFIXES = (
-    "3g2 3gp asf avi divx dv f4v flv m1v m2p m2t m2ts m2v m4v mk3d mkv mov mp4 mpeg mpg mts mxf ogm ogv qt rm rmvb tod "
-    "tp trp ts vob vro webm wmv wtv"
-)
-VIDEO_SUFFIXES = frozenset(_SUFFIXES.split())
-"""Of films by their name alone, so that one that is broken is a row that says so. Other files are looked into, except
-on servers, where that would take too long."""
 _KINDS = 6
 
 

@@ -4,8 +4,9 @@ import hashlib
 import json
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import cached_property
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import fsspec
 import pyarrow as pa
@@ -13,12 +14,15 @@ from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.list_layout import Choices
 from curation.fetch.input_policy import Forbidden, from_environment
-from curation.fetch.location import file_system, local_uri, readable
+from curation.fetch.location import file_system, local_path, local_uri, readable
 from curation.fetch.pace import Pace, asks_to_slow_down, host_of, retry_after
 from curation.fetch.version import local_version, remote_version
 from pipelines.job.sources.columns import Columns
 from pipelines.job.sources.partition import Owner
 from pipelines.job.spec.sections import Input
+
+if TYPE_CHECKING:
+    from pipelines.job.sources._metadata import Metadata
 
 _AT_ONCE = 10_000
 _MOST_REMARKS = 30
@@ -40,7 +44,7 @@ class Found(NamedTuple):
     uri: str
     size: int | None = None
     part: dict[str, Any] | None = None
-    """See `curation.dataset.entries.Given.loads`."""
+    """See `curation.dataset.entries.Given.loads`. `former`: what releases had instead that missed its spans."""
     version: int | None = None
     """See `curation.fetch.version`."""
 
@@ -64,6 +68,20 @@ class Reading:
         """Knows which web servers have asked for a pause."""
         self._silent: set[str] = set()
         self._say, self._said = say, set[str]()
+
+    @cached_property
+    def inputs(self) -> set[str]:
+        """The local paths and URLs that the spec names."""
+        paths = {uri: local_path(uri) for uri in self.options.uris}
+        return {uri if path is None else os.path.abspath(os.path.expanduser(path)) for uri, path in paths.items()}
+
+    @cached_property
+    def metadata(self) -> "Metadata":
+        """What the folders on disks and servers say about their videos."""
+        from pipelines.job.sources._metadata import Metadata  # it reads lists, which need this class
+        from pipelines.job.sources._tree import Stored
+
+        return Metadata(self, Stored(self))
 
     def say(self, sentence: str) -> None:
         """Tell the user once. A corpus of a million files may have as many flaws."""
@@ -141,6 +159,13 @@ def described(part: dict[str, Any] | None) -> tuple[str | None, int, bool]:
         return None, 0, False
     text = json.dumps(part)
     in_tar = "offset" in part.get("place", ())  # where a member lies is no part of its description
-    content = json.dumps({key: part[key] for key in part if key != "place"}) if in_tar else text
+    left_out = part.keys() & ({"former", "place"} if in_tar else {"former"})
+    content = json.dumps({key: part[key] for key in part if key not in left_out}) if left_out else text
     digest = int.from_bytes(hashlib.blake2b(content.encode(), digest_size=7).digest()) if content != "{}" else 0
     return text, digest, any(span for span, _ in part.get("entries", ()))
+
+
+def former_digest(part: dict[str, Any]) -> int:
+    """The `digest` that this part had in the releases that missed its spans."""
+    former = part | part.get("former", {})
+    return described({key: value for key, value in former.items() if value})[1]

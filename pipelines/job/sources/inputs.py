@@ -24,7 +24,7 @@ from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.list_layout import header_names
 from curation.dataset.lists import ListError, NoColumn, suffix_of
-from curation.dataset.records import read_records
+from curation.dataset.records import Records, read_records
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.identity import source_id
@@ -33,6 +33,7 @@ from curation.fetch.location import file_system, local_path, local_uri, on_disk,
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.web_page import is_known_page
 from pipelines.job.sources._archived import listings, member_ids
+from pipelines.job.sources._caption_tables import VIDEO_LINES, paired_lines
 from pipelines.job.sources._files import Located, globbed, in_folder, members, of_files, top_of
 from pipelines.job.sources._rows import Rows, embedded
 from pipelines.job.sources._sidecars import with_sidecars
@@ -276,7 +277,7 @@ def _listed(file: IO[bytes], name: str, uri: str, reading: Reading, owner: Owner
     reading.lists.add(local_path(uri) or uri)
 
     def batches() -> Iterator[pa.ChunkedArray | list[Found]]:
-        for records in read_records(file, name, header_names(reading.choices), reading.say, reading.options.encoding):
+        for records in _records(file, name, uri, reading):
             if (names := rows.only_names(records)) is not None:
                 if not owner.owns_all:
                     names = names.filter(pa.array(map(owner.owns_row, names.to_pylist()), pa.bool_()))
@@ -308,8 +309,18 @@ def _listed(file: IO[bytes], name: str, uri: str, reading: Reading, owner: Owner
                 files = dict.fromkeys(each.uri for each in sources if not member_of(each.uri))
                 seen = dict(zip(files, pool.map(lambda uri: _stat(uri, reading), files), strict=True))
                 sized = (seen[each.uri]._replace(part=each.part) if each.uri in seen else each for each in sources)
-                yield from tables(with_sidecars(sized, reading, remote=False))
+                yield from tables(with_sidecars(sized, reading, remote=False, top=folder))
     rows.end()
+
+
+def _records(file: IO[bytes], name: str, uri: str, reading: Reading) -> Iterable[Records]:
+    """The rows of a list; those of a `videos.txt` with the captions beside it."""
+    folder, _, base = (path := local_path(uri) or uri).rpartition("/")
+    if base in VIDEO_LINES and reading.options.sidecars:
+        tree = reading.metadata.tree
+        if paired := paired_lines(path, tree.names(folder), tree, reading):
+            return [paired]
+    return read_records(file, name, header_names(reading.choices), reading.say, reading.options.encoding)
 
 
 @contextmanager

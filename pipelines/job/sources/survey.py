@@ -18,6 +18,7 @@ from curation.decisions.score_table import connect
 from curation.fetch.pace import Pace
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources._given import CHANGED, Parts
+from pipelines.job.sources._trash import PATTERN as TRASH
 from pipelines.job.sources._unfinished import SUFFIX as UNFINISHED
 from pipelines.job.sources.found import Found
 from pipelines.job.sources.inputs import SourceFile
@@ -133,6 +134,16 @@ class Survey:
             SELECT uri, whole FROM partial ANTI JOIN named USING (uri) WHERE whole IN (SELECT uri FROM named)
         """
         return {_text(uri): _text(whole) for uri, whole in self._rows(sql)}
+
+    def curated_trash(self) -> list[str]:
+        """Uris of the deleted videos and previews that have clips, unless an input names them or a copy of them."""
+        sql = """
+            SELECT decode(uri) FROM done ANTI JOIN named USING (uri)
+            WHERE clips > 0 AND regexp_matches(decode(uri), ?) AND decode(uri) NOT IN (
+                SELECT duplicate_of FROM done SEMI JOIN named USING (uri) WHERE duplicate_of IS NOT NULL
+            )
+        """
+        return sorted(uri for (uri,) in self._con.execute(sql, [TRASH]).fetchall())
 
     def copies_of(self, uris: list[str]) -> list[str]:
         """The sources of the inputs that the dataset knows as copies of these."""

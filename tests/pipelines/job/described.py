@@ -28,6 +28,13 @@ def described(uri: Path | str, said: list[str] | None = None, **keys: Any) -> di
     return found
 
 
+def filled(folder: Path, files: dict[str, bytes]) -> Path:
+    for name, data in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(data)
+    return folder
+
+
 def packed(path: Path, members: dict[str, bytes]) -> Path:
     path.parent.mkdir(exist_ok=True)
     if path.suffix == ".zip":

@@ -14,7 +14,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job.curate import curate
 from pipelines.job.errors import Refused
-from tests.pipelines.job.described import described, packed
+from tests.pipelines.job.described import described, filled, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, rows, write_short_films
 
@@ -27,13 +27,6 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> list[bytes]:
     made = [path.read_bytes() for path in sorted(write_short_films(tmp_path_factory.mktemp("v") / "v", 3).iterdir())]
     size = max(map(len, made)) + 8
     return [(data + (size - len(data)).to_bytes(4) + b"free").ljust(size, b"\0") for data in made]
-
-
-def filled(folder: Path, files: dict[str, bytes]) -> Path:
-    for name, data in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(data)
-    return folder
 
 
 def run(uri: Path | str, out: Path, *columns: str) -> tuple[list[tuple[Any, ...]], list[str]]:

@@ -1,0 +1,176 @@
+"""Which columns of a list hold times, by the names that people and programs give them."""
+
+import re
+import unicodedata
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
+from itertools import combinations, product
+from typing import Any, NamedTuple
+
+from curation.dataset._times import is_time, literal, seconds
+
+_ENDS_OF = {
+    "start": "end stop finish",
+    "starting": "ending",
+    "begin": "end finish",
+    "beginning": "end ending",
+    "from": "to until till",
+    "in": "out",
+    "onset": "offset",
+    "first": "last",
+    "t0": "t1",
+    "t1": "t2",
+    "anfang": "ende",
+    "beginn": "ende",
+    "von": "bis",
+    "debut": "fin",
+    "inicio": "fin fim final",
+    "inizio": "fine",
+    "начало": "конец",
+    "开始": "结束",
+    "開始": "終了 結束",
+}
+"""For each word that names a start, those that name its end."""
+_PAIRS = {("start", "ende"), *((start, end) for start, ends in _ENDS_OF.items() for end in ends.split())}
+_DURATIONS = ("duration", "dur")
+_LENGTHS = (*_DURATIONS, "length", "len")  # a length may count frames, so it is only pointed out
+_WORDS = sorted({*(word for pair in _PAIRS for word in pair), *_DURATIONS}, key=lambda word: (-len(word), word))
+
+FRAMES = "frames"
+SECONDS_PER = {"s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9, "min": 60.0}
+_UNITS = {
+    "s": "seconds?|secs?|s",
+    "ms": "milliseconds?|millis|msecs?|ms",
+    "us": "microseconds?|micros|usecs?|us|μs",
+    "ns": "nanoseconds?|ns",
+    "min": "minutes?|mins?",
+    FRAMES: "frames?(?:index|idx|number|num|no|id)?",
+}
+_UNIT = "|".join(_UNITS.values())
+_TIME = "timestamp|timecode|time|ts|tc|t|point|position|pos|offset|at|h{0,2}mmss(?:ff|m{3}|ms)?|hms|zeit|时间|時間"
+_NAME = re.compile(
+    "(?P<subject>clip|segment|seg|scene|shot|span|cut|trim|mark|video|source|src|)"
+    f"(?:{_TIME}|(?P<before>frame|sec|ms))??(?P<word>{'|'.join(_WORDS)})(?:{_TIME}){{0,2}}(?:(?:in)?(?P<unit>{_UNIT}))?"
+)
+_ABOUT_TIME = re.compile(r"time|zeit|(^| )(t|ts|tc|s|sec|secs|seconds?|ms)( |\d|$)")
+_RANGE = re.compile(r"\s*(?:-->|[-\u2013\u2014~]|\bto\b)\s*")
+_RATES = ("fps", "framerate")
+
+
+class _Name(NamedTuple):
+    """The parts of a column's name, such as `clip`, `start` and `ms`."""
+
+    subject: str
+    word: str
+    unit: str
+
+
+@lru_cache(4096)
+def _words(column: str) -> str:
+    """`Début_Time (s)` and `debutTime s` -> `debut time s`."""
+    spaced = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", column)
+    unaccented = re.sub(r"[\u0300-\u036f]", "", unicodedata.normalize("NFKD", spaced))
+    return re.sub(r"[\W_]+", " ", unaccented.casefold()).strip()
+
+
+@lru_cache(4096)
+def _parsed(column: str) -> _Name | None:
+    found = _NAME.fullmatch(_words(column).replace(" ", ""))
+    if found is None:
+        return None
+    written = found["unit"] or found["before"] or "s"
+    return _Name(found["subject"], found["word"], _unit_named(written) or "s")
+
+
+def _unit_named(word: str) -> str | None:
+    return next((unit for unit, pattern in _UNITS.items() if re.fullmatch(pattern, word)), None)
+
+
+@lru_cache(4096)
+def unit_of(column: str) -> str:
+    """`FRAMES` or a key of `SECONDS_PER`."""
+    if name := _parsed(column.rpartition(".")[2]):
+        return name.unit
+    unit = _unit_named(_words(column).rpartition(" ")[2])
+    return unit if unit and unit != "min" else "s"  # `t_min` is a minimum
+
+
+@lru_cache(4096)
+def is_duration(column: str) -> bool:
+    return "duration" in column.casefold() or "dur" in _words(column).split()
+
+
+def span_columns(columns: Sequence[str], above: str = "") -> list[list[str]]:
+    """The columns whose names are a start and its end or duration, the most exact first.
+
+    `above`: the prefix of nested values.
+    """
+    names = {each: name for each in columns if each.startswith(above) and (name := _parsed(each.removeprefix(above)))}
+    found = []
+    for (first, start), (second, end) in product(names.items(), repeat=2):
+        is_length = end.word in _DURATIONS and start.word in ("start", "begin", "onset", "offset")
+        is_pair = is_length or (start.word, end.word) in _PAIRS
+        in_frames = start.unit == FRAMES
+        if start.word == "first" and not in_frames:
+            continue
+        if is_pair and start.subject == end.subject and in_frames == (end.unit == FRAMES):
+            rank = is_length, in_frames, start.unit != end.unit
+            found.append((rank, [first, second]))
+    return [pair for _, pair in sorted(found, key=lambda each: each[0])]
+
+
+@lru_cache(64)
+def rate_column(columns: tuple[str, ...]) -> str | None:
+    """The column of the frame rate at which frame numbers and timecodes count."""
+    return next((each for each in columns if _words(each).replace(" ", "") in _RATES), None)
+
+
+def range_in(cell: Any) -> list[str] | None:
+    """The two times of a text such as `0:04-0:07`, of which one may be empty."""
+    times = _RANGE.split(cell.strip()) if isinstance(cell, str) else []
+    return times if len(times) == 2 and all(is_time(each) for each in times if each) else None
+
+
+def likely_spans(cells: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
+    """The columns of a row that look like a time span: pairs, and single ones that hold a start and an end."""
+    times = [name for name, cell in cells.items() if is_time(cell) and (_is_clock(cell) or _may_be_time(name))]
+    for pair in combinations(times, 2):
+        first, second = (cells[name] for name in pair)
+        are_clocks = _is_clock(first) and _is_clock(second)
+        are_named_times = all(_ABOUT_TIME.search(_words(name)) for name in pair) and _ascend(first, second)
+        if _are_opposites(*pair[::-1]):
+            yield pair[::-1]
+        elif _are_opposites(*pair) or are_clocks or are_named_times:
+            yield pair
+    for name, cell in cells.items():
+        both = range_in(cell) or literal(cell)
+        if isinstance(both, list) and both and isinstance(both[0], list):
+            both = both[0]
+        is_span = isinstance(both, list) and len(both) == 2 and all(map(is_time, both))
+        if is_span and (_is_clock(both[0]) or re.search("time|range|interval|window|sec", _words(name))):
+            yield (name,)
+
+
+@lru_cache(4096)
+def _may_be_time(column: str) -> bool:
+    words = _words(column)
+    return bool(_ABOUT_TIME.search(words)) or not {*_WORDS, *_LENGTHS}.isdisjoint(words.split())
+
+
+def _are_opposites(first: str, second: str) -> bool:
+    """As `action_start` and `action_end` are, or `start` and `length`."""
+    starts, ends = set(_words(first).split()), set(_words(second).split())
+    if starts & {"start", "begin"} and not ends.isdisjoint(_LENGTHS):
+        return True
+    return not _PAIRS.isdisjoint(product(starts, ends))
+
+
+def _is_clock(cell: Any) -> bool:
+    return bool(re.search(r":\d\d", str(cell)))
+
+
+def _ascend(first: Any, second: Any) -> bool:
+    try:
+        return seconds(first) < seconds(second)
+    except ValueError:
+        return False
