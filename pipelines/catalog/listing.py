@@ -23,6 +23,8 @@ from pipelines.catalog.find import Found, Question, read_columns
 _CONDITION = re.compile(r"\s*([\w.\-]+)\s*(>=|<=|!=|!~|==|=|>|<|~)\s*(.*?)\s*", re.S)
 _CAPTIONS = [f"caption_{kind}" for kind in CAPTIONS]
 _FEW = 1000  # clips whose rows are picked out of the files; for more, whole columns are faster
+ANY_OF = "|"
+"""Joins the reasons of a verdict that selects the clips with any of them."""
 MANUAL = ("caption", "edited", "tag")
 """What conditions can name besides columns: the caption as exported, whether a text is edited, and the tags."""
 
@@ -34,7 +36,7 @@ class Query:
     Attributes:
         where: conditions such as `height>=720`, `camera=static`, `caption~dog`; all must hold.
         source: a source's id, URI or file name.
-        verdict: `kept`, `dropped`, `repaired` or one reason, such as `text_area above`.
+        verdict: `kept`, `dropped`, `repaired` or a reason, such as `text_area above`; see `ANY_OF`.
         search: text; only clips above the search's cut-off are listed, by default the most similar first.
         sort: a column, descending with `-` before it. Clips without a value come last.
         min_similarity: replaces the search's cut-off.
@@ -306,6 +308,11 @@ def _with_verdict(scores: ScoreTable, bounds: Sequence[Bound], verdict: str) -> 
         if verdict == "repaired":
             return np.asarray(marks.keeps & _repaired(scores, bounds))
         reasons = {each.text: each for each in marks.reasons}
-        if verdict not in OCCASIONAL:
-            _check(verdict, ["kept", "dropped", "repaired", *reasons], "verdict")
-        return marks.has(reasons[verdict]) if verdict in reasons else np.zeros(scores.clips, bool)
+        found = np.zeros(scores.clips, bool)
+        for text in verdict.split(ANY_OF):
+            if text in reasons:
+                found |= marks.has(reasons[text])
+            elif text not in OCCASIONAL:
+                known = ", ".join(["kept", "dropped", "repaired", *reasons])
+                raise DatasetError(f"verdict: there is no {text!r}; there are: {known}")
+        return found

@@ -35,5 +35,5 @@ def dashboard_command(datasets: tuple[str, ...], port: int, all_clips: bool = Fa
         port = probe.getsockname()[1]
     from pipelines.dashboard.server import serve  # takes seconds, for which nobody waits to be refused
 
-    click.echo(f"http://127.0.0.1:{port}/   (Ctrl-C ends it)")
-    serve(datasets, port=port, all_clips=all_clips)
+    address = f"http://127.0.0.1:{port}/   (Ctrl-C ends it)"
+    serve(datasets, port=port, all_clips=all_clips, on_listening=lambda: click.echo(address))

@@ -19,10 +19,11 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Change
 from pipelines.catalog.find import Found, Question, read_picture
 from pipelines.catalog.parted_scores import whole_scores
-from pipelines.dashboard import _scoring
+from pipelines.dashboard import _scoring, _sources
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard._corrections import CORRECTIONS, correct, footage_of
 from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
+from pipelines.dashboard._job_notice import job_words, read_job
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.page import _links, head
 from pipelines.dashboard.save_dialog import replaced
@@ -132,9 +133,8 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
 
     @router.get("/browse/sources")
     def sources(name: str, q: str = "") -> list[str]:
-        sql = "SELECT source_uri FROM sources WHERE status = 'ok' AND contains(lower(source_uri), lower(?))"
-        with opened(name) as data:
-            return [uri for (uri,) in data.ask(f"{sql} ORDER BY 1 LIMIT 20", [q])]
+        with opened(name) as data, data.lock:
+            return _sources.suggested_uris(data.scores, q)
 
     @router.get("/browse/footage")
     def footage(request: Request, name: str, clip: str) -> JSONResponse:
@@ -152,6 +152,9 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         if "job" in status:
             return status
         with opened(name) as data, data.lock:
+            job = read_job(data.dataset)
+            if job and (job.running or name not in runs):  # `ended` says how this page's own run stopped
+                status |= {"unfinished": {"words": job_words(job), "running": job.running}}
             return status | _scoring.outstanding(Browser(data, read_view(data, request.query_params)))
 
     @router.get("/browse/scoring/command")

@@ -25,12 +25,12 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
 from pipelines.catalog.edits import TAGS
 from pipelines.catalog.find import read_columns
-from pipelines.catalog.reason_words import menu_words, reasons_words, videos_without_clips
-from pipelines.catalog.timeline import timeline
+from pipelines.catalog.reason_words import filter_words, menu_words, reasons_words, videos_without_clips
+from pipelines.catalog.timeline import short_shots, timeline
+from pipelines.dashboard import _sources
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import look
 from pipelines.dashboard.view import View
-from pipelines.report import figures
 
 PAGE = 48  # tiles
 _LISTINGS, _TILES = 16, 20_000  # kept in memory per dataset
@@ -39,7 +39,6 @@ _TILE = (
     *("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size"),
 )
 _DETAILS = ("width", "height", "rate_fps", "transcript", *(f"caption_{kind}" for kind in CAPTIONS))
-_LOSSES = ("lost_transition", "lost_short", "lost_keyframe", "lost_error")
 
 
 class Expired(DatasetError):
@@ -58,11 +57,23 @@ class Browser:
         """Answer a query. Returns the key of the result, which stays as it is while its clips are edited: further
         pages skip no clip, and "select all" means the clips that were counted."""
         key = uuid.uuid4().hex
-        result = self._listings[key] = listing.listed(self.scores, self.edits, self.bounds, query, self.data.find)
+        result = self._listings[key] = self._listed(query)
         result.places = result.places.astype(np.uint32)  # half the memory
         while len(self._listings) > _LISTINGS:
             del self._listings[next(iter(self._listings))]
         return key
+
+    def _listed(self, query: listing.Query) -> listing.Listing:
+        """Only here, where a person sees the result before editing it, does a part of a name select sources."""
+        scores, by_column = self.scores, replace(query, source="", sort=_column_sort(query.sort))
+        result = listing.listed(scores, self.edits, self.bounds, by_column, self.data.find)
+        if query.source:
+            wanted = _sources.of_sources(scores, _sources.matching_ids(scores, query.source))
+            result.places = result.places[wanted[result.places]]
+        order = query.sort or ("" if query.question else _sources.default_order(scores))
+        if order.removeprefix("-") == _sources.BY_NAME:
+            result.places = _sources.by_name(scores, np.sort(result.places), order.startswith("-"))
+        return result
 
     def result(self, key: str) -> listing.Listing:
         if key not in self._listings:
@@ -110,7 +121,7 @@ class Browser:
 
     def tiles(self, key: str, offset: int, sort: str, details: bool) -> list[dict[str, Any]]:
         result = self.result(key)
-        numbers, text = listing.sort_values(self.scores, result, sort)
+        numbers, text = listing.sort_values(self.scores, result, _column_sort(sort))
         limit = crop_limit(self.bounds)
         is_stored = limit is None and not self.edits.corrected
         planned = () if is_stored and not details else COLUMNS
@@ -147,7 +158,7 @@ class Browser:
             if scores.measured[score.name].scored:
                 value = scores.column(high_column(score, "any"))[row["place"]].item()
                 value = [None, *scores.labels[score.name]][value] if score.kind == "label" else value
-                values.append((score.name, _shown(value)))
+                values.append((filter_words(score.name, scores.known), _shown(value), score.name))
         delivery, transcript = plan_delivery(row, limit), clip_transcript(row)
         rate = "" if delivery.distinct else f"{row['rate_fps']:.4g} fps"  # else the repair names both rates
         return {
@@ -166,6 +177,7 @@ class Browser:
             "listing": key,
             "total": len(result.places),
             "all": self.scores.clips,
+            "order": _sources.default_order(self.scores),
             "sample": self.data.sample_words(),
             "duration": formatting.clock(self.scores.columns.us[result.places].sum() / 1e6),
             "notes": result.notes,
@@ -188,27 +200,35 @@ class Browser:
         common = [plain.pop(name) for name in dict.fromkeys(suggested(scores.filterable)) if name in plain]
         return [
             {"name": each.name, "group": group, "text": each.kind == "label", "labels": each.labels, "doc": each.doc}
+            | {"title": filter_words(each.name, scores.known)}
             for group, columns in (("Clip", common), ("Scores", measured), ("Other columns", plain.values()))
             for each in columns
         ]
 
-    def timeline(self, name: str) -> dict[str, Any]:
-        """All clips of a source with its cuts and lost footage, and the totals that its row records."""
-        source_id = listing.source_id(self.scores, name)
-        columns = ", ".join(f"coalesce({each}_s, 0)" for each in ("duration", *_LOSSES))
-        sql = f"SELECT source_uri, hard_cuts, gradual_cuts, {columns} FROM sources WHERE source_id = ?"
-        uri, hard, gradual, duration_s, *lost = self.data.ask(f"{sql} ORDER BY status = 'ok' DESC", [source_id])[0]
+    def timeline(self, name: str) -> dict[str, Any] | None:
+        """All clips of a source with its cuts and lost footage; None if several sources match the name."""
+        source_id, *others = _sources.matching_ids(self.scores, name)
+        if others:
+            return None
+        uri, duration_s, totals = _sources.source_facts(self.scores, source_id)
         places = np.flatnonzero(listing.of_source(self.scores, source_id)).tolist()
         rows = sorted(self.rows(places, ["shot", "mode"]), key=lambda row: row["start_s"])
         drawn = timeline(rows, duration_s)
-        words = [f"{formatting.clock(drawn.duration_s)}", f"cuts: {hard or 0} hard, {gradual or 0} gradual"]
-        words += [
-            f"{formatting.clock(seconds)} lost: {figures.WORDS[step].lower()}"
-            for step, seconds in zip(_LOSSES, lost, strict=True)
-            if seconds
-        ]
-        shown = {"uri": uri, "words": words, "duration": drawn.duration_s, "clips": self._judged(rows)}
-        return shown | {"cuts": drawn.cuts_s, "lost": drawn.lost}
+        short = {gap.start_s: gap for gap in short_shots(rows, drawn, totals)}
+        return {
+            "uri": uri,
+            "words": _sources.totals_words(drawn.duration_s, totals),
+            "duration": drawn.duration_s,
+            "clips": self._judged(rows),
+            "cuts": drawn.cuts_s,
+            "lost": [gap for gap in drawn.lost if gap.start_s not in short],
+            "short": list(short.values()),
+            "rescue": _sources.rescue(self.data.dataset, totals),
+        }
+
+
+def _column_sort(sort: str) -> str:
+    return "" if sort.removeprefix("-") in (_sources.BY_NAME, _sources.AS_STORED) else sort
 
 
 def _ids_of(scores: ScoreTable) -> pa.Array:

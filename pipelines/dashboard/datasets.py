@@ -36,6 +36,7 @@ from pipelines.catalog.snapshot import Snapshot, table_files
 from pipelines.report.page import sources_of
 
 _MOST_OPEN = 8  # datasets whose scores are held in memory
+_PAST_THRESHOLD = 0.05  # of a histogram's axis
 _MOST_ROWS = 1000  # of a dataset, about 10 kB each
 
 
@@ -194,10 +195,15 @@ class OpenDataset:
         """`curation.decisions.distributions.score_summary` of every score, on axes that do not move with the bounds;
         also of the plain columns that have a bound or are in `more`."""
         with self.lock, decisions.marked(self.scores, bounds) as marks:
-            return {
+            found = {
                 score.name: distributions.score_summary(self.scores, score, bounds, marks, fixed_axis=True)
                 for score in distributions.described_scores(self.scores, bounds, more)
             }
+            for bound in bounds:
+                summary = found.get(bound.rule.score, {})
+                if "histogram" in summary and (wider := _past_outliers(bound, summary["histogram"])):
+                    summary["histogram"] = distributions.histogram(self.scores, summary["shown"], marks, wider)
+            return found
 
     def statistics(self, bounds: Sequence[Bound]) -> dict[str, Any]:
         """Everything that a report would say."""
@@ -352,6 +358,14 @@ class OpenDataset:
                 return near[0]
         found = self.ask("SELECT place FROM clips WHERE clip_id = ? LIMIT 1", [clip_id])
         return self.rows([found[0][0]])[0] if found else None
+
+
+def _past_outliers(bound: Bound, histogram: dict[str, Any]) -> Bound | None:
+    """The last bin holds the outliers. With a threshold among them, the bins must reach a little past it."""
+    highest = max((each for each in (bound.low, bound.high) if each is not None), default=-np.inf)
+    if not histogram["beyond"] or not histogram["high"] < highest < np.inf:
+        return None
+    return replace(bound, low=None, high=highest + _PAST_THRESHOLD * (highest - histogram["low"]))
 
 
 def _nearest(values: np.ndarray, sign: str, edge: float, most: int) -> list[int]:

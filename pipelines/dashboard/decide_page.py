@@ -1,6 +1,7 @@
-"""The deciding page: thresholds with their effect, the clips on either side of them, save, export and download."""
+"""The deciding page: the result and its reasons, thresholds with the clips on either side, save, export, download."""
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial, reduce
@@ -8,31 +9,35 @@ from typing import Any
 
 from nicegui import ui
 
-from curation.dataset.schema import BY_HAND
+from curation.dataset.schema import BY_HAND, Score
 from curation.decisions import presets
-from curation.decisions.columns import CROPPED, WITHOUT_COLUMN, Column, suggested
+from curation.decisions.columns import CROPPED, Column, suggested
 from curation.decisions.copies import was_compared
-from curation.decisions.reasons import Bound, choices, judged_score
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError, read_decision
-from pipelines.catalog.display import shown_with_outline
-from pipelines.catalog.reason_words import menu_words
+from pipelines.catalog.reason_words import filter_words, menu_words
+from pipelines.dashboard import _overview
+from pipelines.dashboard._examples import Examples
+from pipelines.dashboard._filter_cards import FilterCards, Fold
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.export_dialog import Cancelled, Export
-from pipelines.dashboard.page import background, dressed, figure, html, may_change, part
+from pipelines.dashboard.page import background, figure, html, may_change, part
 from pipelines.dashboard.save_dialog import SaveDialog, save_decision
 from pipelines.dashboard.score_card import ScoreCard
-from pipelines.dashboard.trainer_dialog import TrainerDialog
 from pipelines.dashboard.view import View, read_view, view_of
 from pipelines.report import figures
 
 _CLIPS = 24
-_AT_EDGE = 2  # clips on each side of a threshold that its card shows
 _LONGEST_LINK = 60_000  # characters; servers and proxies refuse longer ones
 _LOOK_S = 3.0  # from one look for decisions made elsewhere to the next
+
+
+def _with_title(name: str, known: Sequence[Score]) -> str:
+    title = filter_words(name, known)
+    return name if title == name.replace("_", " ") else f"{title} ({name})"
 
 
 class DecidePage:
@@ -48,6 +53,7 @@ class DecidePage:
         self._waiting = self._working = False
         self._redraw = True  # the clips, too, are others once the page has answered
         self._drawn = ""  # which clips are shown
+        self._rearrange = True  # other rules were loaded, so other cards come first
         self._build()
 
     def _build(self) -> None:
@@ -59,9 +65,8 @@ class DecidePage:
             with ui.button("Preset").props("outline no-caps icon-right=arrow_drop_down"), ui.menu():
                 for name in presets.names():
                     ui.menu_item(name, on_click=partial(self._take_preset, name))
-            ui.button("Save as", on_click=self._ask_name).props("unelevated no-caps").mark("save")
+            self._save_as = ui.button("Save as", on_click=self._ask_name).props("unelevated no-caps").mark("save")
             self.export = ui.button("Export shards", on_click=self._export).props("outline no-caps")
-            self.to_trainer = ui.button("Export for a trainer", on_click=self.ask_trainer).props("outline no-caps")
             download = "Download sample" if self.data.sample else "Download"
             with ui.button(download).props("outline no-caps icon-right=arrow_drop_down"), ui.menu():
                 ui.menu_item("CSV", on_click=lambda: self._download("csv"))
@@ -74,21 +79,29 @@ class DecidePage:
             with ui.element("div").classes("left"):
                 with ui.element("section").classes("panel").props('aria-label="Result" aria-live="polite"'):
                     self.summary = html()
+                    self._next_step()
                 self._clips_panel()
                 with ui.element("section").classes("panel"):
                     html("<h2>Funnel</h2>")
                     self.funnel = html()
-            with ui.element("div").classes("right") as self._grid:
+            with ui.element("div").classes("right"):
+                with ui.element("section").classes("panel why-dropped").props('aria-label="Why clips were dropped"'):
+                    html("<h2>Why the rest was dropped<small>A clip can have several reasons.</small></h2>")
+                    self._reasons = html().classes("reasons")
+                    self._losses = html()
                 self._filter_bar()
-                self.cards = {
-                    score.name: ScoreCard(score, scores, self.view.rule(score.name), self._rule_changed)
-                    for score in sorted(scores.known, key=lambda score: self.view.rule(score.name) is None)
-                    if scores.measured[score.name].scored or scores.measured[score.name].failed
-                    if not score.name.endswith(".cropped")  # with `crop: auto`, the plain score's card shows it
-                }
-                with ui.element("section").classes("panel wide") as self.joint_panel:
-                    html("<h3>Dropped by both</h3>")
-                    self.joint = html().style("margin-top: 8px")
+                self._cards = FilterCards(scores, self._rule_changed)
+                self.cards = self._cards.by_name
+                both = Fold("Clips that two filters both drop")
+                with both.body, ui.element("section").classes("panel wide"):
+                    self.joint = html()
+                self.joint_panel = both.whole
+
+    def _next_step(self) -> None:
+        with ui.element("div").classes("next"):
+            self._next = html()
+            self._to_browse = html().classes("button-link")
+            self.to_trainer = ui.button("Export for a trainer", on_click=self.ask_trainer).props("unelevated no-caps")
 
     def _clips_panel(self) -> None:
         """Beside the cards, so that the clips stay in sight whichever threshold moves."""
@@ -97,13 +110,15 @@ class DecidePage:
             self.which.props('dense outlined options-dense aria-label="Which clips"')
             self.more = ui.button("Show more", on_click=self._show_more).props("flat no-caps")
             self.clips = html().classes("choosing")
-            html(part("to_browse", self.link))
 
     def _filter_bar(self) -> None:
         scores = self.data.scores
-        with ui.element("div").classes("options wide").style("margin: 0"):
+        with ui.element("div").classes("options filter-bar"):
+            html("<h2>Filters</h2>").style("width: auto; flex: 1")
             columns = [each.name for each in scores.filterable if isinstance(each, Column) and each not in CROPPED]
-            offered = list(dict.fromkeys([*suggested(scores.filterable), *columns]))
+            measured = [each.name for each in scores.known if scores.measured[each.name].scored]
+            names = [*measured, *suggested(scores.filterable), *columns]
+            offered = {name: _with_title(name, scores.known) for name in names if not name.endswith(".cropped")}
             self.add = ui.select(offered, label="Add a filter", with_input=True, on_change=self._add_filter)
             self.add.props("dense outlined options-dense").style("width: 190px")
             self.crop = ui.switch("Auto crop", value=self.view.rules.crop, on_change=self._crop_changed).props("dense")
@@ -125,7 +140,7 @@ class DecidePage:
     async def _crop_changed(self, event: Any) -> None:
         if event.value != self.view.rules.crop:
             rules = tuple(rule for rule in self.view.rules.rules if event.value or rule.score != "crop_loss")
-            self.view = View(Rules(rules, event.value), show=self.view.show)
+            self.view, self._rearrange = View(Rules(rules, event.value), show=self.view.show), True
             await self.refresh()
 
     async def _add_filter(self, event: Any) -> None:
@@ -137,16 +152,8 @@ class DecidePage:
         if not (await background(self.data.score_summaries, [], [name]))[name]["scored"]:
             ui.notify(f"no clip has a value in {name}", type="warning")
             return
-        self._add_card(name)
+        self._cards.bring_to_front(name)
         await self.refresh()
-
-    def _add_card(self, name: str) -> None:
-        """Give a plain column, whose values are read by now, a card before the others."""
-        if name not in (*self.cards, *WITHOUT_COLUMN):
-            scores = self.data.scores
-            with self._grid:
-                self.cards[name] = ScoreCard(scores.score(name), scores, self.view.rule(name), self._rule_changed)
-            self.cards[name].panel.move(target_index=1)
 
     async def _rule_changed(self, rule: Rule) -> None:
         self.view = self.view.with_rule(rule)
@@ -174,8 +181,10 @@ class DecidePage:
         except (RulesError, DatasetError) as error:
             ui.notify(str(error), type="negative", multi_line=True)
             return
-        for rule in reversed(view.rules.rules):
-            self._add_card(rule.score)
+        for rule in view.rules.rules:
+            self._cards.add(rule.score)
+        if self._rearrange and view is self.view:
+            self._arrange(self.what)
         if not begins:  # else no handle is moving
             self._show(None)
             await asyncio.sleep(0.12)
@@ -185,12 +194,33 @@ class DecidePage:
         if self._waiting:
             return
         self._offer_clips()
+        await self._show_overview(view, self.what)
         edges = await background(self._edges)
         if self._redraw or self.which.value != self._drawn:
             await self._show_clips()
         self._link()
         for card, edge, clips in edges:  # with all other clips: the browser draws the whole page for every message
             card.show_edge(edge, clips)
+
+    def _arrange(self, what: WhatIf) -> None:
+        """The reasons keep this height, like the cards their places: else a handle would move while it is dragged."""
+        self._rearrange = False
+        self._cards.arrange(what)
+        self._reasons.style(f"--rows: {max(1, _overview.reason_rows(self.data, what))}")
+
+    async def _show_overview(self, view: View, what: WhatIf) -> None:
+        try:
+            self._reasons.content = await background(_overview.reasons_html, self.data, view, what, self.link)
+            self._losses.content = await background(_overview.losses_html, self.data, what, self.link)
+            uncaptioned = await background(_overview.uncaptioned, self.data, view)
+        except (DatasetError, SchemaError) as error:
+            self._reasons.content, uncaptioned = part("problem", str(error)), 0
+        kept = what.outcome.kept[0]
+        self._next.content = _overview.next_step_html(view, kept, uncaptioned)
+        self._to_browse.content = part("to_browse", self.link, kept, uncaptioned)
+        for button, is_next in ((self._save_as, not view.saved), (self.to_trainer, view.saved and not uncaptioned)):
+            button.props["outline"] = not is_next
+            button.update()
 
     def _link(self) -> None:
         """Have the browser's link say what the page shows; while that is nothing that can be read again, the last
@@ -208,7 +238,7 @@ class DecidePage:
 
     def _show(self, summaries: dict[str, dict[str, Any]] | None) -> None:
         assert self.what is not None
-        rows = figures.funnel(self.what.funnel["steps"])
+        rows = figures.funnel(self.what.funnel["steps"], self.data.scores.known)
         clips, _ = self.what.outcome.all
         seconds = {row["step"]: row["seconds"] for row in rows if row["kind"] == "level"}
         share = seconds["kept"] / seconds["sources"] if seconds["sources"] else None
@@ -231,7 +261,7 @@ class DecidePage:
         self.copies.value = self.view.rule(COPIES) is not None
         self.anew.set_visibility(False)
         self.export.set_enabled(self.view.saved is not None)
-        self.to_trainer.set_enabled(self.view.saved is not None)
+        self.to_trainer.set_enabled(self.what.outcome.kept[0] > 0)
 
     def _note(self, clips: int, outdated: bool) -> str:
         """What a person must know before exporting: that nothing is saved or can be, or that the dataset has changed
@@ -254,20 +284,21 @@ class DecidePage:
 
     def _offer_clips(self) -> None:
         assert self.what is not None
-        options = {}
+        known = self.data.scores.known
+        options = {"kept": f"Kept ({formatting.count(self.what.outcome.kept[0])})"}
         for bound in self.what.bounds:
             if bound.low is not None or bound.high is not None:
-                options[f"near:{bound.rule.score}"] = f"Around the threshold of {bound.rule.score}"
-        words = menu_words([reason.text for reason in self.what.outcome.reasons])
+                options[f"near:{bound.rule.score}"] = f"Around the threshold of {filter_words(bound.rule.score, known)}"
+        words = menu_words([reason.text for reason in self.what.outcome.reasons], known)
         for reason in self.what.outcome.reasons:
             n, _ = self.what.outcome.total(self.what.outcome.has([reason]))
             by_hand = reason.filter == BY_HAND.name
             if n and (reason.drops or by_hand):
                 text = reason.text.capitalize() if by_hand else f"Dropped: {words[reason.text]}"
                 options[f"reason:{reason.text}"] = f"{text} ({formatting.count(n)})"
-        options["kept"] = f"Kept ({formatting.count(self.what.outcome.kept[0])})"
         options["all"] = f"All ({formatting.count(self.what.outcome.all[0])})"
         wanted = self.view.show if self.view.show in options else next(iter(options))
+        self.view = replace(self.view, show=wanted)
         self.which.set_options(options, value=wanted)
 
     async def _which_changed(self, event: Any) -> None:
@@ -284,8 +315,9 @@ class DecidePage:
     async def _show_clips(self) -> None:
         assert self.what is not None
         self._redraw, self._drawn = False, self.which.value
+        examples = Examples(self.data, self.view, self.what, self.link)
         try:
-            content, full = await background(self._clips_html, self.which.value, self.what)
+            content, full = await background(examples.grid, self.which.value, self.shown)
         except (DatasetError, SchemaError) as error:
             content, full = part("problem", str(error)), False
         self.clips.content = content
@@ -295,51 +327,14 @@ class DecidePage:
         """Every card whose threshold has moved, with its bounds and the clips next to them."""
         assert self.what is not None
         bounds = {bound.rule.score: bound for bound in self.what.bounds}
-        found = []
+        found, examples = [], Examples(self.data, self.view, self.what, self.link)
         for name, card in self.cards.items():
             bound = bounds.get(name)
             edge = (bound.low, bound.high, bound.rule.frames, bound.crop) if bound else None
             if edge != card.edge and not self._waiting:
                 with suppress(DatasetError, SchemaError):
-                    found.append((card, edge, self._edge_html(bound) if bound else ""))
+                    found.append((card, edge, examples.at_edge(bound) if bound else ""))
         return found
-
-    def _edge_html(self, bound: Bound) -> str:
-        sides = self.data.around(bound, _AT_EDGE)
-        rows = []
-        for lower, higher in zip(sides[::2], sides[1::2], strict=True):
-            rows += [(lower, row) for row in reversed(lower.rows)] + [(higher, row) for row in higher.rows]
-        column = judged_score(self.data.scores, bound.rule.score, bound.crop).column
-        chosen = choices(self.what.bounds) if self.what else {}
-        shown = [
-            row
-            | {"choice": chosen.get(row["clip_id"], ""), "reasons": [], "look": side.look}
-            | {"query": self.view.query(), "badge": formatting.score(row[column])}
-            | shown_with_outline(row, 1.0 if bound.crop else None)
-            for side, row in rows
-        ]
-        return part("clips", shown, self.link) if shown else ""
-
-    def _clips_html(self, which: str, what: WhatIf) -> tuple[str, bool]:
-        """The grid, and whether there may be more."""
-        kind, _, name = which.partition(":")
-        if kind == "near":
-            return self._both_sides(name, what)
-        rows = self.data.some(what.bounds, name if kind == "reason" else kind, self.shown)
-        reason = next((each for each in what.outcome.reasons if kind == "reason" and each.text == name), None)
-        badge = reason.filter if reason and not name.startswith("gate:") else None
-        grid = part("clips", dressed(self.data, what.bounds, rows, self.view.query(), badge), self.link)
-        return grid if rows else '<p class="hint clips-none">No clips here.</p>', len(rows) == self.shown
-
-    def _both_sides(self, name: str, what: WhatIf) -> tuple[str, bool]:
-        bound = next(bound for bound in what.bounds if bound.rule.score == name)
-        pieces, full = [], False
-        for side in self.data.around(bound, self.shown // 2):
-            full = full or len(side.rows) == self.shown // 2
-            grid = part("clips", dressed(self.data, what.bounds, side.rows, self.view.query(), name), self.link)
-            none = '<p class="hint clips-none">No clips here.</p>'
-            pieces.append(f"<div>{part('title', side.title)}{grid if side.rows else none}</div>")
-        return f'<div class="side">{"".join(pieces)}</div>', full
 
     # --- saved decisions ---
 
@@ -351,6 +346,7 @@ class DecidePage:
                 ui.notify(str(error), type="negative", multi_line=True)
                 self.saved.set_value(self.view.saved)
                 return
+            self._rearrange = True
             await self.refresh()
 
     async def _look_elsewhere(self) -> None:
@@ -374,6 +370,7 @@ class DecidePage:
             ui.notify(f"left out, because no clip has the score: {', '.join(left_out)}", type="warning")
         staying = filter(None, map(self.view.rule, (BY_HAND.name, BALANCE, SPLIT)))
         self.view = reduce(View.with_rule, staying, View(rules, show=self.view.show))
+        self._rearrange = True
         await self.refresh()
 
     def _ask_name(self) -> None:
@@ -415,9 +412,16 @@ class DecidePage:
         ui.notify(text, type="positive" if good else "warning", multi_line=True, timeout=10000)
 
     async def ask_trainer(self) -> None:
-        """Open the dialog that exports the saved decision for a trainer."""
-        if self.view.saved is not None and may_change() and await self._as_saved():
-            await TrainerDialog(self.data.dataset, self.view.saved).open()
+        """Go to the page that exports for a trainer. It takes a saved decision, so unsaved rules are saved first."""
+        if self.view.saved is None:
+            SaveDialog(self.data.dataset, self.name or "default", self._save_and_export)
+        elif await self._as_saved():
+            ui.navigate.to(f"/d/{self.data.name}/export?{View(self.view.rules, self.view.recorded).query()}")
+
+    async def _save_and_export(self, name: str) -> bool:
+        if is_saved := await self._save(name):
+            await self.ask_trainer()
+        return is_saved
 
     async def _as_saved(self) -> bool:
         """Whether the decision is still what the page shows. If it has been saved anew elsewhere, the page turns to
@@ -430,7 +434,7 @@ class DecidePage:
             return False
         if now.recorded == self.view.recorded:
             return True
-        self.view = now
+        self.view, self._rearrange = now, True
         await self.refresh()
         text = f"{name} was changed elsewhere; the page now shows the saved version"
         ui.notify(text, type="warning", multi_line=True, timeout=10000)

@@ -18,6 +18,7 @@ from curation.decisions.reasons import Bound
 from curation.decisions.rules import Rule, write_share
 from curation.decisions.score_table import ScoreTable
 from pipelines.catalog import formatting
+from pipelines.catalog.reason_words import filter_words
 from pipelines.dashboard.page import figure, html, part
 from pipelines.report import figures
 
@@ -45,9 +46,11 @@ class ScoreCard:
         self.boxes: dict[str, ui.checkbox] = {}
         self.patterns: dict[str, ui.input] = {}
         self.edge: Any = None  # the bounds next to which the clips lie that are shown
+        self._span: tuple[float, float] | None = None  # of the axis
+        self._is_dragged = False  # since the last typed number: the axis then does not shrink under the handle
         self._quiet = False  # while the page, not the person, moves the controls
         with ui.element("section").classes("panel card").props(f'aria-label="{score.name}"') as self.panel:
-            html(part("title", score.name) + part("about", score.doc)).classes("about")
+            html(part("card_head", filter_words(score.name, [score]), score)).classes("about")
             self.words = ui.label().classes("rule")
             self.plot = html().classes("histogram")
             if score.kind == "label":
@@ -133,6 +136,7 @@ class ScoreCard:
 
     async def _typed(self, key: str, event: Any) -> None:
         value: float | None = event.value
+        self._is_dragged = False
         if key in ("min", "max"):
             side = {"min": "drop_lowest", "max": "drop_highest"}[key]
             await self._set(replace(self.rule, **{key: value, side: None}))  # type: ignore[arg-type]
@@ -148,31 +152,31 @@ class ScoreCard:
         await self._set(replace(self.rule, **{f"drop_{key}": share, side: None}))  # type: ignore[arg-type]
 
     async def _dragged(self, _: Any) -> None:
-        if self.summary is None or self.slider is None:
+        if self._span is None or self.slider is None:
             return
-        axis, place = self.summary["histogram"], self.slider.value
+        (low, high), place = self._span, self.slider.value
         rule = self.rule
         for handle, end, side in (("min", 0, "drop_lowest"), ("max", _STEPS, "drop_highest")):
             if place[handle] == self._places()[handle]:
                 continue
             value = None
             if place[handle] != end:
-                exact = axis["low"] + (axis["high"] - axis["low"]) * place[handle] / _STEPS
+                exact = low + (high - low) * place[handle] / _STEPS
                 value = float(f"{exact:.4g}")
             rule = replace(rule, **{handle: value, side: None})  # type: ignore[arg-type]
+        self._is_dragged = True
         await self._set(rule)
 
     def _places(self) -> dict[str, float]:
         """Where the handles stand for the bounds that hold."""
-        if self.summary is None or "histogram" not in self.summary:
+        if self._span is None:
             return {"min": 0, "max": _STEPS}
-        axis = self.summary["histogram"]
-        span = axis["high"] - axis["low"]
+        start, end = self._span
 
         def place(bound: float | None, free: int) -> int:
             if bound is None:
                 return free
-            return round(min(max(_STEPS * (bound - axis["low"]) / span, 0), _STEPS))  # a bound may be infinite
+            return round(min(max(_STEPS * (bound - start) / (end - start), 0), _STEPS))  # a bound may be infinite
 
         low, high = (self.bound.low, self.bound.high) if self.bound else (None, None)
         return {"min": place(low, 0), "max": place(high, _STEPS)}
@@ -193,7 +197,7 @@ class ScoreCard:
         self.summary, self.shares = summary or self.summary, shares
         self._quiet = True
         try:
-            self.words.text = formatting.rule_words(self.rule.as_data()) if bound else "no rule: drops nothing"
+            self.words.text = formatting.rule_words(self.rule.as_data()) if bound else "no filter"
             measured = self.scores.measured[self.score.name]
             counted = {"drops": drops, "scored": measured.scored, "unscored": measured.unscored}
             self.counts.content = part("drops", counted)
@@ -230,9 +234,12 @@ class ScoreCard:
             self.plot.content = '<p class="hint">No clip could be scored.</p>'
         else:
             resolved = self.bound.resolved() if self.bound else None
-            drawn = figures.histogram(self.summary["histogram"], resolved)
+            bounds = [at for key, at in (resolved or {}).items() if key in ("min", "max")]
+            if not (self._is_dragged and self._span and all(self._span[0] <= at <= self._span[1] for at in bounds)):
+                self._span = figures.axis_span(self.summary["histogram"], resolved)
+            drawn = figures.histogram(self.summary["histogram"], resolved, self._span)
             self.plot.content = figure("plot", drawn)
-            self.axis.content = figure("axis", drawn, self.score.unit)
+            self.axis.content = figure("axis", drawn, "" if self.score.words.about else self.score.unit)
             if self.slider is not None:
                 self.slider.set_visibility(True)
                 self.slider.value = self._places()

@@ -1,7 +1,8 @@
 """The dashboard as an application: `serve` runs it on this machine, `attach` puts it into another FastAPI service."""
 
+import socket
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from fastapi import FastAPI, Request
@@ -15,6 +16,7 @@ from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError
 from pipelines.dashboard._balance_page import BalancePage
 from pipelines.dashboard._browse_routes import browse_routes
+from pipelines.dashboard._job_notice import JobNotice, read_job
 from pipelines.dashboard.clip_page import read_clip, show_clip
 from pipelines.dashboard.compare_page import ComparePage
 from pipelines.dashboard.datasets import OpenDataset, Registry
@@ -60,10 +62,23 @@ def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", 
     )
 
 
-def serve(roots: Sequence[str], *, host: str = "127.0.0.1", port: int = 8080, all_clips: bool = False) -> None:
+def serve(
+    roots: Sequence[str],
+    *,
+    host: str = "127.0.0.1",
+    port: int = 8080,
+    all_clips: bool = False,
+    on_listening: Callable[[], None] = lambda: None,
+) -> None:
     """Serve the dashboard until interrupted. On a loopback address only requests that name this machine are answered,
-    so that no page elsewhere can reach it through a name of its own."""
+    so that no page elsewhere can reach it through a name of its own. `on_listening` is called once it answers."""
     import uvicorn
+
+    class Server(uvicorn.Server):
+        async def startup(self, sockets: list[socket.socket] | None = None) -> None:
+            await super().startup(sockets)
+            if self.started:
+                on_listening()
 
     app = FastAPI(title="Clipmill", docs_url=None, redoc_url=None, openapi_url=None)
     if host in ("127.0.0.1", "localhost", "::1"):
@@ -71,7 +86,8 @@ def serve(roots: Sequence[str], *, host: str = "127.0.0.1", port: int = 8080, al
     registry = Registry(roots, all_clips=all_clips)
     attach(app, registry, runs_jobs=True)
     threading.Thread(target=_open_all, args=(registry,), daemon=True).start()
-    uvicorn.run(app, host=host, port=port, log_level="warning")
+    with suppress(KeyboardInterrupt):  # uvicorn raises it again once it has shut down
+        Server(uvicorn.Config(app, host=host, port=port, log_level="warning")).run()
 
 
 def _broken(error: Exception) -> None:
@@ -100,6 +116,10 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
         if dataset is None:
             notice(f"There is no dataset called {name} here.", bad=True)
             return None
+        if here != "/live":
+            JobNotice(
+                dataset.dataset, await background(read_job, dataset.dataset), name, "" if here == "/clip" else here
+            )
         waiting = None
         if not dataset.is_open:
             waiting = notice("Opening the dataset. With millions of clips this takes a minute.")

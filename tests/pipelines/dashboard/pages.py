@@ -36,14 +36,7 @@ def serving(*roots: Path, probe: str = "download.csv?rules=%7B%7D") -> Iterator[
     try:
         assert server.stdout is not None
         address = server.stdout.readline().split()[0].rstrip("/")
-        for _ in range(600):
-            try:
-                urllib.request.urlopen(f"{address}/d/{roots[0].name}/{probe}", timeout=30).read()
-                break
-            except urllib.error.HTTPError:
-                break
-            except OSError:
-                time.sleep(0.1)
+        fetch(f"{address}/d/{roots[0].name}/{probe}")  # at once: it prints its address only when it listens
         yield address
     finally:
         assert server.stdout is not None
@@ -153,6 +146,11 @@ def opened(page: Page, address: str, query: str = "") -> None:
     page.goto(f"{address}/d/films{query}")
     page.locator('[data-test="kept-clips"]').wait_for(timeout=WAIT_MS)  # `expect` describes the page at each try
     settled(page)
+
+
+def unfold(page: Page) -> None:
+    """Show every card of the page Decide."""
+    page.locator("details.fold").evaluate_all("folds => folds.forEach(fold => { fold.open = true; })")
 
 
 def fetch(address: str, **headers: str) -> tuple[int, dict[str, str], bytes]:

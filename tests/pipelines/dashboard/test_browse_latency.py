@@ -48,7 +48,7 @@ def out(folder: Path, tmp_path: Path) -> Path:
 def page(one_browser: Browser, address: str, out: Path) -> Iterator[Page]:
     with watched(one_browser.new_page(viewport={"width": 1366, "height": 768}), address) as tab:
         tab.set_default_timeout(WAIT_MS)
-        tab.goto(f"{address}/d/{out.name}/browse?size=420")
+        tab.goto(f"{address}/d/{out.name}/browse?size=420&sort=as stored")
         tab.locator(".tile .caption:not(:empty)").first.wait_for()
         tab.locator(".tile").first.focus()
         yield tab

@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import duckdb
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from fastapi import FastAPI
 from playwright.sync_api import Browser, Page, expect
@@ -56,7 +58,7 @@ def copy(site: Site, tmp_path: Path) -> Path:
 
 @pytest.fixture
 def tab(one_browser: Browser, site: Site, copy: Path) -> Iterator[Callable[..., Page]]:
-    """Opens a view in a new tab."""
+    """Opens a view in a new tab; in the order of the files, unless it names another."""
     context = one_browser.new_context(viewport={"width": 1366, "height": 768})
     context.set_default_timeout(WAIT_MS)
     faults: list[str] = []
@@ -65,7 +67,8 @@ def tab(one_browser: Browser, site: Site, copy: Path) -> Iterator[Callable[..., 
     def open_view(query: str = "", role: str = "submit") -> Page:
         page = context.new_page()
         page.set_extra_http_headers({"Authorization": f"Bearer {site.tokens[role]}"})
-        page.goto(f"{site.address}/d/{copy.name}/browse?{query}")
+        order = "" if "sort=" in query else "&sort=as stored"
+        page.goto(f"{site.address}/d/{copy.name}/browse?{query}{order}")
         page.locator(".tile .caption:not(:empty), .empty.bad").first.wait_for()
         return page
 
@@ -119,7 +122,7 @@ def test_the_controls_sort_and_filter_and_the_url_holds_the_view(tab: Callable[.
     page.get_by_label("Reverse the order").click()
     page.get_by_label("Verdict").select_option("text_area above")
     page.get_by_role("button", name="+ Filter").click()
-    page.get_by_label("Column").select_option("motion.coarse")
+    page.keyboard.type("coarse flow")
     page.get_by_label("Value").fill("0.2")
     page.keyboard.press("Enter")
     condition = "list_max(text_area) > 0.07 AND motion_coarse >= 0.2"
@@ -147,6 +150,38 @@ def test_doubtful_captions_come_first(tab: Callable[..., Page]) -> None:
     page.get_by_label("Sort by").select_option(label="Sort: doubtful captions first")
     expect(page.locator(".caption").first).to_contain_text("number 7.")
     expect(page.get_by_label("Sort by")).to_have_value("doubtful captions")
+
+
+def test_sort_offers_a_dozen_orders_and_searches_the_other_columns(tab: Callable[..., Page], copy: Path) -> None:
+    page = tab("sort=")
+    assert shown(page) == ids(copy, order="source_uri, start_s")[:48]
+    assert 5 < page.locator("#sort option").count() <= 13
+    expect(page.locator("#sort")).not_to_contain_text("thumbnail")
+    page.get_by_label("Sort by").select_option(label="Another column …")
+    page.keyboard.type("thumbnail off\n")
+    page.wait_for_url("**sort=thumbnail_offset")
+    expect(page.get_by_label("Sort by")).to_have_value("thumbnail_offset")
+
+
+def test_sources_match_by_a_part_of_their_name_and_sort_by_it(tab: Callable[..., Page], copy: Path) -> None:
+    names = ["/z/Take 10.mp4", "/take/b-roll.mp4", "zip://take 9.mov::/z/all.zip", "/a/Zoo.mp4"]
+    renamed = {f"/films/film {i}.mp4": name for i, name in enumerate(names)}
+    for path in (*copy.glob("clips/*.parquet"), *copy.glob("sources/*.parquet")):
+        table = pq.read_table(path)
+        uris = pa.array([renamed.get(uri, uri) for uri in table["source_uri"].to_pylist()], pa.string())
+        place = table.schema.get_field_index("source_uri")
+        pq.write_table(table.set_column(place, table.schema.field(place), uris), path)
+    page = tab("sort=&where=shot<1")
+    origins = page.locator(".tile .origin a")
+    expect(origins).to_have_text(["b-roll.mp4", "take 9.mov", "Take 10.mp4", "Zoo.mp4"])
+    page.get_by_label("Reverse the order").click()
+    expect(origins).to_have_text(["Zoo.mp4", "Take 10.mp4", "take 9.mov", "b-roll.mp4"])
+    for part, found in (("TAKE", ["Take 10.mp4", "take 9.mov"]), ("zo", ["Zoo.mp4"]), ("/take/", ["b-roll.mp4"])):
+        page.get_by_label("Source", exact=True).fill(part)
+        page.keyboard.press("Enter")
+        expect(origins).to_have_text(found)
+        expect(page.locator("#timeline")).to_be_visible(visible=len(found) == 1)
+    expect(tab("source=zebra").locator("#empty")).to_contain_text("no video has 'zebra' in its name")
 
 
 def test_a_source_shows_its_timeline(tab: Callable[..., Page], copy: Path) -> None:
@@ -314,7 +349,7 @@ def test_a_read_only_token_changes_nothing(tab: Callable[..., Page], site: Site,
 
 def test_decide_shows_clips_without_scrolling_and_leads_to_browse(page: Page, server: str) -> None:
     page.set_viewport_size({"width": 1366, "height": 650})  # a laptop's screen without the browser's bars
-    opened(page, server, "?decision=strict")
+    opened(page, server, "?decision=strict&show=near:motion.coarse")
     for side in page.locator(".choosing .clips").all():
         expect(side.locator(".picture").nth(2)).to_be_in_viewport(ratio=1)
     page.get_by_role("link", name="Browse", exact=True).click()

@@ -87,7 +87,7 @@ def test_a_nan_is_no_score(page: Page, server: str) -> None:
 
 def test_clips_of_which_a_frame_has_no_value_are_shown(page: Page, server: str) -> None:
     page.goto(f"{server}/d/nan?rules=" + '{"text_area":{"max":0.5}}&show=reason:text_area%20unscored')
-    expect(page.locator("a.clip")).to_have_count(9, timeout=WAIT_MS)
+    expect(page.locator(".choosing a.clip")).to_have_count(9, timeout=WAIT_MS)
 
 
 def test_a_broken_decision_is_said_in_a_sentence(page: Page, server: str, root: Path) -> None:

@@ -23,6 +23,7 @@ from tests.pipelines.dashboard.pages import (
     low_in_link,
     opened,
     settled,
+    unfold,
     watched,
 )
 
@@ -60,6 +61,7 @@ def any_rules(window: BrowserContext, server: str) -> Iterator[Page]:
     """An open page, for tests that do not mind which thresholds those before them have left on it."""
     with window.new_page() as page, watched(page, server):
         opened(page, server, '?rules={"text_area":{"max":0.3}}')
+        unfold(page)
         yield page
 
 
@@ -93,6 +95,7 @@ def test_rules_that_keep_nothing_are_said_and_a_reload_shows_the_last_that_could
     page: Page, server: str
 ) -> None:
     opened(page, server, '?rules={"text_area":{"max":0.3},"camera":{"in":["zooming"]}}')
+    unfold(page)
     page.get_by_label("text_area at least").fill("0.4")
     expect(page.get_by_text("cannot be saved: rules.text_area: the lower bound 0.4 lies above")).to_be_visible()
     expect(page.locator('[data-test="kept-clips"]')).to_have_text("0")
@@ -136,6 +139,7 @@ def test_what_a_decision_replaces_is_said_before_it_does(page: Page, server: str
     before = (root / "decisions/old.parquet").read_bytes()
     try:
         opened(page, server, "?decision=old")
+        unfold(page)
         page.get_by_label("text_area at most").fill("0.3")
         expect(page.get_by_text("unsaved changes")).to_be_visible()
         page.get_by_role("button", name="Save as").click()

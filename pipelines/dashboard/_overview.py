@@ -1,0 +1,77 @@
+"""The first screen of the page Decide: why clips were dropped, with examples, and what to do next."""
+
+import math
+from typing import Any
+from urllib.parse import quote
+
+import numpy as np
+
+from curation.decisions import decide as decisions
+from curation.decisions.reasons import Reason
+from curation.decisions.score_columns import spread
+from pipelines.catalog.listing import ANY_OF
+from pipelines.catalog.reason_words import drops, videos_without_clips
+from pipelines.dashboard._browser import Browser
+from pipelines.dashboard._scoring import outstanding
+from pipelines.dashboard.datasets import OpenDataset, WhatIf
+from pipelines.dashboard.page import dressed
+from pipelines.dashboard.view import View
+from pipelines.report import figures
+
+_WITH_EXAMPLES = 6  # reasons; the less frequent ones are only named
+_EXAMPLES = 3  # clips of a reason
+_ACROSS = 2  # reasons in a row
+
+
+def _macro(name: str, *args: Any) -> str:
+    module: Any = figures.environment().get_template("dashboard/overview.html.j2").module
+    return str(getattr(module, name)(*args))
+
+
+def reason_rows(data: OpenDataset, what: WhatIf) -> int:
+    """How many rows of examples the reasons fill."""
+    return math.ceil(min(len(drops(what.outcome, data.scores.known)), _WITH_EXAMPLES) / _ACROSS)
+
+
+def reasons_html(data: OpenDataset, view: View, what: WhatIf, link: str) -> str:
+    """The reasons, the most frequent first, each with a link to its clips in Browse. Raises DatasetError."""
+    found = drops(what.outcome, data.scores.known)
+    with data.lock, decisions.marked(data.scores, what.bounds) as marks:
+        examples = [spread(_has_any(marks, drop.reasons), _EXAMPLES) for drop in found[:_WITH_EXAMPLES]]
+    rows = data.rows(sorted({place for places in examples for place in places}))
+    by_place = {row["place"]: row for row in dressed(data, what.bounds, rows, view.query())}
+    shown = [
+        {
+            "words": drop.words,
+            "clips": drop.clips,
+            "verdict": quote(ANY_OF.join(reason.text for reason in drop.reasons)),
+            "examples": [by_place[place] for place in examples[rank]] if rank < len(examples) else [],
+        }
+        for rank, drop in enumerate(found)
+    ]
+    return _macro("reasons", shown, link)
+
+
+def _has_any(marks: decisions.Marked, reasons: list[Reason]) -> np.ndarray:
+    return np.asarray(np.logical_or.reduce([marks.has(reason) for reason in reasons]))
+
+
+def losses_html(data: OpenDataset, what: WhatIf, link: str) -> str:
+    """The footage that is in no clip, so that no filter can bring it back."""
+    seconds = {step["step"]: step["seconds"] for step in what.funnel["steps"]}
+    sql = """SELECT source_id FROM sources WHERE status = 'ok' AND lost_short_s > 0
+        ORDER BY lost_short_s DESC, source_id LIMIT 1"""
+    with data.lock:
+        most_short = data.scores.once(sql, lambda: data.ask(sql))
+        without_clips = videos_without_clips(data.scores)
+    return _macro("losses", seconds, most_short[0][0] if most_short else None, without_clips, link)
+
+
+def uncaptioned(data: OpenDataset, view: View) -> int:
+    """How many kept clips have no caption; 0 where Browse does not count them either."""
+    with data.lock:
+        return outstanding(Browser(data, view)).get("uncaptioned", 0)
+
+
+def next_step_html(view: View, kept: int, without_caption: int) -> str:
+    return _macro("next_step", kept, without_caption, view.saved is not None)

@@ -1,0 +1,90 @@
+"""Source videos in Browse: finding them by a part of their name, their order by name, and their timelines."""
+
+import shlex
+from contextlib import suppress
+from typing import Any
+
+import numpy as np
+
+from curation.decisions.score_table import ScoreTable
+from pipelines.catalog import formatting, listing
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.timeline import Totals
+from pipelines.report import figures
+
+BY_NAME, AS_STORED = "source name", "as stored"
+"""Orders that are no column."""
+_SORTED_CLIPS = 100_000  # up to here the default is by name; beyond, a page's rows would lie all over the files
+_NAME = "lower(regexp_extract(split_part(source_uri, '::', 1), '[^/]*$'))"
+_MATCHES = f"status = 'ok' AND contains(CASE WHEN contains($1, '/') THEN lower(source_uri) ELSE {_NAME} END, lower($1))"
+_LOSSES = ("lost_transition", "lost_short", "lost_keyframe", "lost_error")
+
+
+def suggested_uris(scores: ScoreTable, part: str) -> list[str]:
+    sql = f"SELECT source_uri FROM sources WHERE {_MATCHES} ORDER BY {_NAME}, 1 LIMIT 20"
+    return [uri for (uri,) in scores.con.execute(sql, [part]).fetchall()]
+
+
+def matching_ids(scores: ScoreTable, text: str) -> list[str]:
+    """The source with this id, URI or file name; else all whose file name contains it, or with a `/`, whose URI does.
+
+    Raises:
+        DatasetError: there is none.
+    """
+    with suppress(DatasetError):
+        return [listing.source_id(scores, text)]
+    found = scores.con.execute(f"SELECT DISTINCT source_id FROM sources WHERE {_MATCHES}", [text]).fetchall()
+    if not found:
+        raise DatasetError(f"no video has {text!r} in its name")
+    return [source_id for (source_id,) in found]
+
+
+def of_sources(scores: ScoreTable, source_ids: list[str]) -> np.ndarray:
+    """Which clips are from these sources: bool (clips,)."""
+    numbers = scores.con.execute("SELECT hash(unnest(?::VARCHAR[])) AS number", [source_ids]).fetchnumpy()["number"]
+    return np.isin(scores.source, numbers)
+
+
+def default_order(scores: ScoreTable) -> str:
+    return BY_NAME if scores.clips <= _SORTED_CLIPS else AS_STORED
+
+
+def by_name(scores: ScoreTable, places: np.ndarray, descending: bool) -> np.ndarray:
+    """The places by their video's file name, with `2.mp4` before `10.mp4`. A video's clips keep their order."""
+    ranks = scores.once("ranks by source name", lambda: _ranks(scores))[places]
+    return np.asarray(places[np.argsort(-ranks if descending else ranks, kind="stable")])
+
+
+def _ranks(scores: ScoreTable) -> np.ndarray:
+    padded = rf"regexp_replace(regexp_replace({_NAME}, '(\d+)', '{'0' * 20}\1', 'g'), '0*(\d{{20}})', '\1', 'g')"
+    sql = f"""SELECT hash(source_id) AS number, row_number() OVER (ORDER BY min({padded}), min(source_uri)) AS rank
+        FROM sources WHERE status = 'ok' GROUP BY source_id ORDER BY number"""
+    found = scores.con.execute(sql).fetchnumpy()
+    ranks = np.append(found["rank"], len(found["rank"]) + 1)
+    return np.asarray(ranks[np.searchsorted(found["number"], scores.source)])
+
+
+def source_facts(scores: ScoreTable, source_id: str) -> tuple[str, float, Totals]:
+    """A source's URI and duration, and what its row records of cuts and lost footage."""
+    columns = ("duration_s", "hard_cuts", "gradual_cuts", *(f"{each}_s" for each in _LOSSES))
+    sql = f"SELECT source_uri, {', '.join(f'coalesce({each}, 0)' for each in columns)} FROM sources WHERE source_id = ?"
+    uri, duration_s, *totals = scores.con.execute(f"{sql} ORDER BY status = 'ok' DESC", [source_id]).fetchall()[0]
+    return uri, duration_s, Totals(*totals)
+
+
+def totals_words(duration_s: float, totals: Totals) -> list[str]:
+    lost = {step: getattr(totals, f"{step}_s") for step in _LOSSES}
+    return [
+        formatting.clock(duration_s),
+        f"cuts: {totals.hard_cuts} hard, {totals.gradual_cuts} gradual",
+        *(f"{formatting.clock(s)} lost: {figures.WORDS[step].lower()}" for step, s in lost.items() if s),
+    ]
+
+
+def rescue(dataset: Dataset, totals: Totals) -> dict[str, Any] | None:
+    """How much of a source is in short shots, and the command that adds those of all sources."""
+    if not totals.lost_short_s:
+        return None
+    command = shlex.join(["clipmill", "curate", "-o", str(dataset), "--add", "--set", "clips.min=1s"])
+    return {"duration": formatting.clock(totals.lost_short_s), "command": command}
