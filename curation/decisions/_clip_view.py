@@ -1,4 +1,4 @@
-"""The rows of `clips/` in DuckDB: a connection, the relation `clips`, and the check of their version."""
+"""The rows of `clips/` in DuckDB: a connection, and the relation `clips`."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import schema
+from curation.dataset.column_reader import check_version
 from curation.dataset.extra_columns import merged_schema
 
 _SQL_TYPES = {
@@ -27,10 +28,6 @@ _SQL_TYPES = {
     schema.CLIPS.field("speech_times").type: "STRUCT(start_s DOUBLE, end_s DOUBLE)[]",
     schema.CLIPS.field("transcript_words").type: "STRUCT(word VARCHAR, start_s DOUBLE, end_s DOUBLE)[]",
 }
-
-
-class SchemaError(ValueError):
-    """Rows that are not this version's. The message says which version they are and the way out."""
 
 
 def quote(name: str) -> str:
@@ -55,22 +52,6 @@ def connect(*, memory_limit: str = "500MB", threads: int | None = None) -> duckd
     if threads is not None:
         con.execute(f"SET threads = {int(threads)}")
     return con
-
-
-def check_version(metadata: dict[bytes, bytes] | None, where: str) -> None:
-    """Raises SchemaError unless the Parquet metadata is of this schema version."""
-    found = (metadata or {}).get(b"clipmill_schema")
-    if found is None:
-        raise SchemaError(f"{where} is not a table of a Clipmill dataset (no clipmill_schema in its metadata)")
-    if int(found) > schema.VERSION:
-        raise SchemaError(
-            f"{where} has schema version {int(found)}; this clipmill reads up to {schema.VERSION}: install a newer one"
-        )
-    if int(found) < schema.VERSION:
-        raise SchemaError(
-            f"{where} has the older schema version {int(found)} (this clipmill writes {schema.VERSION}): run "
-            "`clipmill curate` on the same job into a new folder, or read it with the clipmill that wrote it"
-        )
 
 
 def _without_halves(table: pa.Table) -> pa.Table:

@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset import schema
+from curation.dataset.column_reader import ColumnReader
 from curation.dataset.extra_columns import merged_schema
 from curation.errors import NO_AUDIO
 from curation.machine import cpu_count
@@ -91,12 +92,14 @@ def read_files(files: Sequence[str], known: Sequence[schema.Score]) -> Columns:
 
 def read_table(path: str, columns: Sequence[str], whole: pa.Schema = schema.CLIPS) -> pa.Table:
     """Columns of one Parquet file, those that it lacks as null, in the types of the schema."""
-    metadata = pq.read_metadata(path)
-    present = set(metadata.schema.to_arrow_schema().names)
-    texts = [name for name in columns if name in present and name.endswith(("_error", "_model", "gate"))]
-    with pq.ParquetFile(path, metadata=metadata, read_dictionary=texts) as file:
-        table = file.read([name for name in columns if name in present], use_threads=False)
-    return _padded(table, columns, whole)
+    with pa.OSFile(path) as file:
+        reader = ColumnReader(file)
+        return reader.read(columns, merged_schema([reader.stored, whole]), repetitive(columns))
+
+
+def repetitive(columns: Iterable[str]) -> list[str]:
+    """Those of these columns that have few different texts."""
+    return [name for name in columns if name.endswith(("_error", "_model", "gate"))]
 
 
 def _padded(table: pa.Table, names: Sequence[str], whole: pa.Schema) -> pa.Table:

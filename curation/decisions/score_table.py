@@ -30,9 +30,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset import schema
-from curation.decisions._clip_view import SchemaError as SchemaError
+from curation.dataset.column_reader import SchemaError as SchemaError
+from curation.dataset.column_reader import check_version as check_version
 from curation.decisions._clip_view import _clip_schema, _columns, _select, _starts
-from curation.decisions._clip_view import check_version as check_version
 from curation.decisions._clip_view import connect as connect
 from curation.decisions._clip_view import quote as quote
 from curation.decisions._clip_view import text as text

@@ -16,12 +16,12 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
 from curation.clips.delivery import plan_delivery
+from curation.dataset.column_reader import open_columns
 from curation.dataset.extra_columns import conformed
 from curation.dataset.segment import PRUNED
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import SCORED_ON
 from curation.scoring.dependencies import columns_of
-from pipelines.catalog._column_reader import read_columns
 from pipelines.catalog._corrected_speech import retimed_speech
 from pipelines.catalog.corrected_columns import fitting, read_column_values
 from pipelines.catalog.corrected_scores import read_scores
@@ -141,7 +141,8 @@ def _stored_rows(dataset: Dataset, schema: pa.Schema, clip_ids: Iterable[str]) -
 def _rows_in(root: str, names: list[str], schema: pa.Schema, wanted: pa.Array) -> list[Row]:
     dataset, rows = Dataset(root), []
     for name in names:
-        ids = read_columns(dataset.storage, name, pa.schema([schema.field("clip_id")]))["clip_id"]
+        with open_columns(dataset.storage, f"clips/{name}") as file:
+            ids = file.read(["clip_id"], schema)["clip_id"]
         if pc.any(pc.is_in(ids, wanted)).as_py():
             part = dataset.clip_part(name, schema=schema)
             rows += part.filter(pc.is_in(part["clip_id"], wanted)).to_pylist()

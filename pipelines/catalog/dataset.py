@@ -11,16 +11,18 @@ While a job runs, `sources/` grows by small files (`part-live-*.parquet`), `clip
 
 import json
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
+from curation.dataset.column_reader import open_columns
+from curation.dataset.extra_columns import merged_schema, with_free_names
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.storage import Storage
@@ -59,13 +61,7 @@ class Dataset:
         if uris is not None:
             wanted = pc.field("source_uri").isin(pa.array(uris, pa.string()))
             tables = (table.filter(wanted) for table in tables)
-        table = pa.concat_tables([SOURCES.empty_table(), *tables])
-        written = pa.array(range(table.num_rows), pa.int64())
-        order = [("source_uri", "ascending"), ("written", "ascending")]
-        table = table.append_column("written", written).sort_by(order).drop_columns("written")
-        have = table["source_uri"]
-        last = pc.not_equal(have.slice(1), have.slice(0, max(0, len(have) - 1))).to_pylist() + [True] * bool(len(have))
-        return table.filter(pa.array(last, pa.bool_()))
+        return latest_sources(tables)
 
     def source_parts(self, columns: list[str]) -> Iterator[pa.Table]:
         """These columns of the files of `sources/`, one after the other as they were written: where there are two rows
@@ -139,15 +135,16 @@ class Dataset:
 
     def _read(self, name: str, whole: pa.Schema | None, columns: list[str] | None) -> pa.Table:
         """Columns of `whole` from a Parquet file, which may be older than some of them."""
-        file = pq.ParquetFile(arrow_file(self.storage.read(name)))
-        written = file.schema_arrow  # once: every call converts the whole schema
-        stored = with_free_names(written)
-        whole, there = whole or merged_schema([stored]), dict(zip(stored.names, written.names, strict=True))
-        schema = pa.schema([whole.field(name) for name in dict.fromkeys(columns)], whole.metadata) if columns else whole
-        many = file.metadata.num_rows > 1000  # for a few, handing a hundred columns to threads doubles the time
-        table = file.read([there[name] for name in schema.names if name in there], use_threads=many)
-        renamed = {old: new for new, old in there.items() if old != new and old in table.column_names}
-        return conformed(table.rename_columns(renamed) if renamed else table, schema)
+        with open_columns(self.storage, name, download=True) as file:
+            return file.read(columns, whole)
+
+
+def latest_sources(tables: Iterable[pa.Table]) -> pa.Table:
+    """Of rows of `sources/` in the order in which they were written, the last one of each uri, sorted by uri."""
+    table = pa.concat_tables([SOURCES.empty_table(), *tables])
+    uris = pa.table({"source_uri": table["source_uri"], "row": np.arange(len(table))})
+    last = uris.group_by("source_uri", use_threads=False).aggregate([("row", "max")])
+    return table.take(last.sort_by("source_uri")["row_max"])
 
 
 def _schema_of(root: str, names: list[str]) -> pa.Schema:

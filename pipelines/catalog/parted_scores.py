@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import cached_property, partial
 from itertools import accumulate, chain
-from pathlib import Path
 from typing import Any, TypeVar
 
 import duckdb
@@ -27,12 +26,13 @@ from curation.decisions.score_columns import Provenance, columns_of
 from curation.decisions.score_table import Measured, ScoreTable, connect, frequent_values, text
 from curation.decisions.statistics import open_sources
 from pipelines.catalog import _part_cache
+from pipelines.catalog._local_files import current_source_files
 from pipelines.catalog._part_scores import Task, count_clips, run, survey
 from pipelines.catalog.cache import Catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Edits
-from pipelines.catalog.parts import ClipPart, clip_parts, is_large, over_parts
+from pipelines.catalog.parts import ClipPart, clip_parts, is_large, joined_parts, over_parts
 from pipelines.catalog.sets import read_set
 from pipelines.catalog.snapshot import Stamps, current_files, readable
 
@@ -71,8 +71,7 @@ class PartedScores:
         _part_cache.sweep(dataset.storage, set(self._states))
         self.known, self.filterable = scores_of(self._schema), filterable(self._schema)
         self.sets: Callable[[str], pa.Array] = partial(read_set, dataset, edits=edits)
-        joined = (each.corrections.joined_parts for each in self._files if each.corrections)
-        self.joined_parts: Sequence[tuple[str, dict[str, Any]]] = next(joined, [])
+        self.joined_parts = joined_parts(self._files)
         self.gates: list[str] = []
         self.labels: dict[str, list[str]] = {}
         self._provenance: dict[str, Provenance] = {}
@@ -89,8 +88,8 @@ class PartedScores:
 
     def _state(self, file: ClipPart) -> str:
         corrections = _corrections(self._stamps) if file.corrections else None
-        stamp = self._stamps.get(f"clips/{file.name}")
-        return _part_cache.state_of(file.name, stamp, self._extra_columns, corrections)
+        stamps = [(name, self._stamps.get(f"clips/{name}")) for name in file.names]
+        return _part_cache.state_of(stamps, file.uncommitted, self._extra_columns, corrections)
 
     def map(
         self,
@@ -119,9 +118,10 @@ class PartedScores:
         self._check_files()
 
     def _check_files(self) -> None:
-        """Files that a job has added since do no harm."""
+        """Files that a job has added since do no harm, nor do its files of `sources/`, which it merges."""
         now = current_files(self._dataset, self._edits)
-        if not self._stamps.items() <= now.items() or _corrections(now) != _corrections(self._stamps):
+        read = {name: stamp for name, stamp in self._stamps.items() if not name.startswith("sources/part-live-")}
+        if not read.items() <= now.items() or _corrections(now) != _corrections(self._stamps):
             raise DatasetError(f"{self._dataset} changed while its clips were being read; try again")
 
     @cached_property
@@ -132,17 +132,8 @@ class PartedScores:
     def con(self) -> duckdb.DuckDBPyConnection:
         con = connect(memory_limit=_MEMORY_LIMIT)
         with readable(self._dataset):
-            open_sources(con, [self._local(name) for name in self._stamps if name.startswith("sources/")])
+            open_sources(con, current_source_files(self._dataset, self._folder.name))
         return con
-
-    def _local(self, name: str) -> str:
-        """DuckDB reads no object store."""
-        storage = self._dataset.storage
-        if storage.is_local:
-            return storage.path(name)
-        copy = Path(self._folder.name, name.replace("/", "-"))
-        copy.write_bytes(storage.read(name))
-        return str(copy)
 
     @contextmanager
     def gathered(

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import duckdb
 import numpy as np
@@ -25,16 +25,18 @@ from curation.dataset.extra_columns import with_free_names
 from curation.dataset.schema import SCORES
 from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
 from curation.decisions.statistics import open_sources
-from pipelines.catalog.corrected_rows import CorrectedRows, Row
-from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset, is_compacted
+from pipelines.catalog._local_files import current_source_files, local_file
+from pipelines.catalog.corrected_rows import Row
+from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
 from pipelines.catalog.decide import DatasetError, check_is_dataset
 from pipelines.catalog.edits import Edits
+from pipelines.catalog.parts import ClipPart, clip_parts, joined_parts
 from pipelines.catalog.sample import Sample
 from pipelines.catalog.sets import read_set
 
 _T = TypeVar("_T")
 _CORRECTIONS = "edits"
-_CORRECTED_PARTS: dict[tuple[int, str], deque[tempfile.TemporaryDirectory[str]]] = {}
+_COPIES: dict[tuple[int, str], deque[tempfile.TemporaryDirectory[str]]] = {}
 """By process and dataset, the folders of its latest snapshots. They outlast these, because a connection can."""
 _SNAPSHOTS_KEPT = 4
 _BYTES_AT_ONCE = 1 << 28  # on average: an eighth of what an Arrow array holds, as rows differ in size
@@ -56,6 +58,16 @@ class ClipTable:
     con: duckdb.DuckDBPyConnection
     files: list[str]
     starts: np.ndarray
+
+
+class _Tables(NamedTuple):
+    """What a snapshot reads. `identities`: by path, what is different once a file is replaced."""
+
+    clips: list[str]
+    sources: list[str] | pa.Table
+    joined_parts: Sequence[tuple[str, Row]]
+    identities: dict[str, tuple[int, ...]]
+    copies: tempfile.TemporaryDirectory[str]
 
 
 def table_files(dataset: Dataset) -> Stamps:
@@ -88,22 +100,13 @@ class Snapshot:
         lock: threading.RLock | None = None,
         sample: Sample | None = None,
     ) -> None:
-        """With `sample`, only its rows. Raises DatasetError if there is no such dataset, SchemaError if its tables
-        cannot be read."""
+        """With `sample`, only its rows. Raises DatasetError if there is no such dataset; each view raises SchemaError
+        if the tables cannot be read."""
         self.dataset, self.sample = dataset, sample
         self.edits = edits or Edits(dataset)
         self.lock = lock or threading.RLock()
         self.files = current_files(dataset, self.edits)
-        tables = sample or dataset
-        self._clips, self._sources = _tables(tables)
-        self._joined_parts: list[tuple[str, Row]] = []
-        if _CORRECTIONS in self.files:
-            self._folder = _temporary_folder(dataset)
-            with readable(dataset):
-                corrections = CorrectedRows(tables, self.edits)
-                self._clips = _corrected(tables, self._clips, corrections, self._folder.name)
-                self._joined_parts = corrections.joined_parts
-        self._identities = [] if isinstance(self._clips, pa.Table) else list(map(_identity, self._clips))
+        check_is_dataset(dataset)
         self._kept: dict[str, Any] = {}
         weakref.finalize(self, self._kept.clear)  # also at exit, where DuckDB reports a live connection as leaked
 
@@ -115,6 +118,11 @@ class Snapshot:
                     self._kept[key] = make()
         kept: _T = self._kept[key]
         return kept
+
+    @property
+    def _tables(self) -> _Tables:
+        """Made on first use: a large dataset is decided and exported without them."""
+        return self.once("tables", partial(_local_tables, self.sample or self.dataset, self.edits))
 
     @property
     def scores(self) -> ScoreTable:
@@ -135,19 +143,20 @@ class Snapshot:
     def read_scores(self, only: Collection[str] | None = None) -> ScoreTable:
         """A table that is not kept, with the built-in scores named in `only` read, by default with all scores."""
         with readable(self.dataset):
-            table = ScoreTable(self._clips, scores=None if only is None else [s for s in SCORES if s.name in only])
+            tables = self._tables
+            table = ScoreTable(tables.clips, scores=None if only is None else [s for s in SCORES if s.name in only])
             table.sets = partial(read_set, self.dataset, edits=self.edits)
-            table.joined_parts = self._joined_parts
-            open_sources(table.con, self._sources)
+            table.joined_parts = tables.joined_parts
+            open_sources(table.con, tables.sources)
         return table
 
     def read_table(self) -> ClipTable:
         """A table with a connection of its own."""
         con = connect()
         with readable(self.dataset):
-            view_clips(con, self._clips)
-            files = [] if isinstance(self._clips, pa.Table) else self._clips
-            rows = [pq.read_metadata(path).num_rows for path in files] if files else [len(self._clips)]
+            files = self._tables.clips
+            view_clips(con, files)
+            rows = [pq.read_metadata(path).num_rows for path in files] or [0]
         return ClipTable(con, files, np.cumsum([0, *rows]))
 
     def connect(self, places: np.ndarray | None = None) -> duckdb.DuckDBPyConnection:
@@ -175,23 +184,18 @@ class Snapshot:
         return table if np.array_equal(places, ordered) else _reordered(table, np.searchsorted(ordered, places))
 
     def _check_part(self, number: int) -> None:
-        if self._identities and self._identities[number] != _identity(self._clips[number]):
+        path = self._tables.clips[number]
+        if self._tables.identities[path] != _identity(path):
             raise DatasetError(f"{self.dataset} changed while its clips were being read; try again")
 
     def is_replaced(self) -> bool:
-        """Whether a file that it reads clips from has been replaced or deleted."""
-        return bool(self._identities) and self._identities != list(map(_identity, self._clips))
+        """Whether a file that it reads has been replaced or deleted."""
+        return any(_identity(path) != before for path, before in self._tables.identities.items())
 
     def is_readable(self) -> bool:
-        """Whether its rows can still be read: they are in memory, or no file of them was replaced or deleted.
-        After a correction they are never those of now."""
-        if self.sample:  # every thumbnail asks, and listing thousands of files takes long
-            is_corrected = self.edits.refresh().corrections_stamp != self.files.get(_CORRECTIONS, ())
-            return not is_corrected and not self.is_replaced()
-        now = current_files(self.dataset, self.edits)
-        if now.get(_CORRECTIONS) != self.files.get(_CORRECTIONS):
-            return False
-        return not self._identities or self.files.items() <= now.items()
+        """Whether its rows can still be read. After a correction they are never those of now."""
+        is_corrected = self.edits.refresh().corrections_stamp != self.files.get(_CORRECTIONS, ())
+        return not is_corrected and not self.is_replaced()
 
 
 def join_edits(con: duckdb.DuckDBPyConnection, edited: Sequence[pa.Table], places: np.ndarray | None = None) -> None:
@@ -235,19 +239,23 @@ def _identity(path: str) -> tuple[int, ...]:
     return found.st_ino, found.st_size, found.st_mtime_ns
 
 
-def _tables(dataset: Dataset) -> tuple[list[str] | pa.Table, list[str] | pa.Table]:
-    """The clips and the sources: as files where nobody is going to change those, else as they are now."""
-    check_is_dataset(dataset)
-    parts, source_parts = dataset.part_files("clips"), dataset.part_files("sources")
-    if dataset.storage.is_local and all(map(is_compacted, [*parts, *source_parts])):
-        clips = [dataset.storage.path(f"clips/{name}") for name in parts]
-        if not any(map(_has_renamed_column, clips)):
-            if isinstance(dataset, Sample):
-                with readable(dataset):
-                    return clips, dataset.sources()
-            return clips, [dataset.storage.path(f"sources/{name}") for name in source_parts]
+def _local_tables(dataset: Dataset, edits: Edits) -> _Tables:
+    """A local file that is read as it is stored stays where it is. All others are copied, one part at a time."""
+    folder = _temporary_folder(dataset)
     with readable(dataset):
-        return dataset.clips(), dataset.sources()
+        parts = clip_parts(dataset, edits)
+        clips = [_local_clips(dataset, part, folder.name) for part in parts]
+        sources = dataset.sources() if isinstance(dataset, Sample) else current_source_files(dataset, folder.name)
+    paths = clips if isinstance(sources, pa.Table) else [*clips, *sources]
+    return _Tables(clips, sources, joined_parts(parts), {path: _identity(path) for path in paths}, folder)
+
+
+def _local_clips(dataset: Dataset, part: ClipPart, folder: str) -> str:
+    if part.is_as_stored and not _has_renamed_column(path := local_file(dataset, f"clips/{part.name}", folder)):
+        return path
+    path = os.path.join(folder, part.name.removeprefix(NEXT))
+    pq.write_table(part.read(part.schema.names), path)
+    return path
 
 
 def _has_renamed_column(path: str) -> bool:
@@ -260,24 +268,8 @@ def _has_renamed_column(path: str) -> bool:
 
 def _temporary_folder(dataset: Dataset) -> tempfile.TemporaryDirectory[str]:
     folder = tempfile.TemporaryDirectory(prefix="clipmill-")
-    _CORRECTED_PARTS.setdefault((os.getpid(), dataset.storage.uri), deque(maxlen=_SNAPSHOTS_KEPT)).append(folder)
+    _COPIES.setdefault((os.getpid(), dataset.storage.uri), deque(maxlen=_SNAPSHOTS_KEPT)).append(folder)
     return folder
-
-
-def _corrected(
-    dataset: Dataset, clips: list[str] | pa.Table, corrections: CorrectedRows, folder: str
-) -> list[str] | pa.Table:
-    """Only the files that hold a corrected clip are written again, into `folder`."""
-    if isinstance(clips, pa.Table):
-        return corrections.applied(clips)
-    schema, found = dataset.clip_schema(), []
-    for path in clips:
-        name = os.path.basename(path)
-        is_changed = corrections.changes(pq.read_table(path, columns=["clip_id"])["clip_id"])
-        found.append(os.path.join(folder, name) if is_changed else path)
-        if is_changed:
-            pq.write_table(corrections.applied(dataset.clip_part(name, schema=schema)), found[-1])
-    return found
 
 
 @contextmanager

@@ -5,9 +5,8 @@ from itertools import count
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.parquet as pq
 
-from curation.dataset.extra_columns import conformed
+from curation.dataset.column_reader import open_columns
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import is_compacted as is_compacted
@@ -46,9 +45,5 @@ def source_of(name: str) -> str:
 
 def read_columns(storage: Storage, name: str, columns: Sequence[str]) -> Iterator[pa.Table]:
     """Columns of a file of `clips/`, without fetching the others. Those that it lacks are null."""
-    schema = pa.schema([CLIPS.field(column) for column in columns])
-    with storage.fs.open(storage.path(f"clips/{name}"), "rb") as stream:
-        file = pq.ParquetFile(stream, pre_buffer=False)
-        there = set(file.schema_arrow.names)
-        for batch in file.iter_batches(_ROWS, columns=[each for each in columns if each in there], use_threads=False):
-            yield conformed(pa.table(batch), schema)
+    with open_columns(storage, f"clips/{name}") as file:
+        yield from file.batches(columns, CLIPS, _ROWS)

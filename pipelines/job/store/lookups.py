@@ -28,7 +28,7 @@ class RowsByFile:
     def __init__(self, dataset: Dataset, tables: Iterable[pa.Table]) -> None:
         """`tables`: at least one. Raises OSError."""
         self.parts, self._con = clip_parts(dataset), spilling()
-        self._numbers = {part.name: number for number, part in enumerate(self.parts)}
+        self._numbers = {name: number for number, part in enumerate(self.parts) for name in part.names}
         with enough_room():
             for table in tables:
                 insert(self._con, "given", table)
@@ -39,6 +39,6 @@ class RowsByFile:
         self._con.execute("DROP TABLE given; DROP TABLE placed")
 
     def of(self, name: str) -> pa.Table:
-        """Those of one file."""
+        """Those of the part that has this file."""
         sql = f"SELECT * EXCLUDE (file) FROM divided WHERE file = {self._numbers[name]}"
         return self._con.sql(sql).to_arrow_table()

@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from curation.dataset.column_reader import ColumnReader
 from curation.dataset.schema import SOURCES
 from curation.decisions import distributions, other_columns
 from curation.decisions.by_part import ClipSet
@@ -38,6 +39,7 @@ from pipelines.job.removal.remove import remove_videos
 from pipelines.report.page import write_report
 from tests.pipelines.catalog.awkward import RULES, awkward_dataset
 from tests.pipelines.job.kill_points import before_each_change
+from tests.pipelines.many_files import table_sizes
 from tests.synthetic import exchange_scores
 
 FIXED = {"motion.coarse": {"min": 0.2}, "camera": {"not_in": ["zooming"]}}
@@ -45,7 +47,7 @@ FIXED = {"motion.coarse": {"min": 0.2}, "camera": {"not_in": ["zooming"]}}
 
 @contextmanager
 def in_parts() -> Iterator[None]:
-    with patch.object(parts, "SMALL_FILES", 1):
+    with table_sizes(small_files=1):
         yield
 
 
@@ -270,6 +272,30 @@ def test_files_that_change_during_a_decision_are_refused(large: Path) -> None:
     exchange_scores(large)
     with pytest.raises(DatasetError, match="changed while its clips were being read"):
         resolve(scores, parse_rules(FIXED))
+
+
+def interrupt_an_add(root: Path) -> None:
+    """One new video is committed and one is not, and a stored video has failed since."""
+    for _ in range(2):
+        add_a_file(root)
+    for number in (15, 16):
+        (root / f"clips/part-000{number}.parquet").rename(root / f"clips/part-{f'{number}' * 16}-0000.parquet")
+    (root / "sources/part-00015.parquet").rename(root / "sources/part-live-000000.parquet")
+    (root / "sources/part-00016.parquet").unlink()
+    failed = {"source_uri": "/films/film 4.mp4", "status": "failed", "reason": "corrupt"}
+    pq.write_table(pa.Table.from_pylist([failed], SOURCES), root / "sources/part-live-000001.parquet")
+
+
+def test_an_interrupted_add_leaves_a_dataset_large(tmp_path: Path) -> None:
+    awkward_dataset(root := tmp_path / "whole", 1)
+    interrupt_an_add(root)
+    committed = sorted(Dataset(root).clips(["clip_id"])["clip_id"].to_pylist())
+    assert len(committed) == 120 + 3 - 6
+    assert_same_both_ways(root, lambda path: open_clips(path).decide(FIXED))
+    with in_parts(), patch.object(ColumnReader, "read", autospec=True, side_effect=ColumnReader.read) as read:
+        open_clips(root).decide(FIXED)
+    assert all(call.args[1] and "embedding" not in call.args[1] for call in read.call_args_list)
+    assert read_rows(Dataset(root), "default")["clip_id"].to_pylist() == committed
 
 
 def test_a_correction_during_a_compaction_reaches_the_decision_later(tmp_path: Path) -> None:

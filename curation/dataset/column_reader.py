@@ -1,0 +1,124 @@
+"""Columns of a Parquet file of `clips/` or `sources/`, as today's schema has them, whichever release wrote the file."""
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
+from curation.dataset.schema import VERSION
+from curation.dataset.storage import Storage
+
+_THREADED_ABOVE = 1000  # rows; for fewer, handing a hundred columns to threads doubles the time
+
+
+class SchemaError(ValueError):
+    """Rows that are not this version's. The message says which version they are and the way out."""
+
+
+def check_version(metadata: dict[bytes, bytes] | None, where: str) -> None:
+    """Raises SchemaError unless the Parquet metadata is of this schema version."""
+    found = (metadata or {}).get(b"clipmill_schema")
+    if found is None:
+        raise SchemaError(f"{where} is not a table of a Clipmill dataset (no clipmill_schema in its metadata)")
+    if int(found) > VERSION:
+        raise SchemaError(
+            f"{where} has schema version {int(found)}; this clipmill reads up to {VERSION}: install a newer one"
+        )
+    if int(found) < VERSION:
+        raise SchemaError(
+            f"{where} has the older schema version {int(found)} (this clipmill writes {VERSION}): run "
+            "`clipmill curate` on the same job into a new folder, or read it with the clipmill that wrote it"
+        )
+
+
+@contextmanager
+def open_columns(storage: Storage, name: str, *, download: bool = False) -> Iterator["ColumnReader"]:
+    """A file of a dataset. Only the columns that are read are fetched: the embeddings are most of the bytes.
+
+    With `download` it is fetched in one request, which is faster for a small file or for most of its columns.
+    Raises SchemaError, also in the block, if the file is damaged.
+    """
+    if download:
+        source = arrow_file(storage.read(name))
+    elif storage.is_local:
+        source = pa.OSFile(storage.path(name))
+    else:
+        source = storage.fs.open(storage.path(name), "rb", cache_type="none")
+    with source:
+        try:
+            yield ColumnReader(source, threads=download)
+        except pa.ArrowInvalid as error:
+            raise SchemaError(f"{storage.url(name)} cannot be read ({error})") from None
+
+
+class ColumnReader:
+    """An open Parquet file. A column that it lacks is null.
+
+    Attributes:
+        stored: the file's schema, with today's names.
+    """
+
+    def __init__(self, source: Any, *, threads: bool = False) -> None:
+        self._source, self._file = source, pq.ParquetFile(source, pre_buffer=False)
+        self._threads = threads and self._file.metadata.num_rows > _THREADED_ABOVE
+        written = self._file.schema_arrow  # once: every call converts the whole schema
+        self.stored = with_free_names(written)
+        self._written_name = dict(zip(self.stored.names, written.names, strict=True))
+
+    def read(
+        self, columns: Sequence[str] | None = None, schema: pa.Schema | None = None, encoded: Collection[str] = ()
+    ) -> pa.Table:
+        """These columns of the schema, by default all.
+
+        Args:
+            schema: by default `CLIPS` and the file's own extra columns.
+            encoded: text columns with few values, which may be given as dictionaries. That is several times as fast.
+        """
+        wanted = _selected(schema or merged_schema([self.stored]), columns)
+        file, there = self._file, self._with_values(wanted)
+        texts = [name for name in there if name in encoded and self.stored.field(name).type == pa.string()]
+        if texts:
+            file = pq.ParquetFile(
+                self._source, metadata=file.metadata, read_dictionary=self._written(texts), pre_buffer=False
+            )
+        table = _renamed(file.read(self._written(there), use_threads=self._threads), there)
+        for name in texts:
+            wanted = wanted.set(wanted.get_field_index(name), wanted.field(name).with_type(table[name].type))
+        return conformed(table, wanted)
+
+    def batches(self, columns: Sequence[str], schema: pa.Schema, rows: int) -> Iterator[pa.Table]:
+        """The same, so many rows at a time."""
+        wanted = _selected(schema, columns)
+        there = self._with_values(wanted)
+        for batch in self._file.iter_batches(rows, columns=self._written(there), use_threads=False):
+            yield conformed(_renamed(pa.Table.from_batches([batch]), there), wanted)
+
+    def _written(self, names: Sequence[str]) -> list[str]:
+        return [self._written_name[name] for name in names]
+
+    def _with_values(self, wanted: pa.Schema) -> list[str]:
+        return [each.name for each in wanted if each.name in self._written_name and not self._is_null(each)]
+
+    def _is_null(self, field: pa.Field) -> bool:
+        """Whether the footer says that a flat column has no value. Most of a dataset's columns are such."""
+        if pa.types.is_nested(field.type):  # the statistics of a list count its elements
+            return False
+        if self.stored.field(field.name).type != field.type:  # `conformed` must see that
+            return False
+        number, footer = self._file.reader.column_name_idx(self._written_name[field.name]), self._file.metadata
+        groups = map(footer.row_group, range(footer.num_row_groups))
+        counted = ((group.column(number).statistics, group.num_rows) for group in groups)
+        return all(statistics is not None and statistics.null_count == rows for statistics, rows in counted)
+
+
+def _selected(schema: pa.Schema, columns: Sequence[str] | None) -> pa.Schema:
+    return pa.schema(map(schema.field, dict.fromkeys(columns)), schema.metadata) if columns else schema
+
+
+def _renamed(table: pa.Table, names: list[str]) -> pa.Table:
+    """A table without columns would lose its number of rows."""
+    return table if table.column_names == names else table.rename_columns(names)
