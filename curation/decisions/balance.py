@@ -18,9 +18,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.decisions.by_part import ClipSet, Scores, clip_numbers, most_first, reusable, value_counts
+from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance
-from curation.decisions.score_table import ScoreTable, low_column
+from curation.decisions.score_table import low_column
 from curation.decisions.videos import run_videos, runs_of
 from curation.scorers.duplicates import clusters as _clusters
 from curation.scorers.duplicates.groups import clip_vectors
@@ -67,11 +68,11 @@ def _best_column(scores: Scores, balance: Balance) -> tuple[str | None, int]:
     return low_column(scores.score(name), "mean") if name else None, -1 if end == "high" else 1
 
 
-def _values(part: ScoreTable, column: str | None, sign: int) -> np.ndarray:
+def _values(part: PartScores, column: str | None, sign: int) -> np.ndarray:
     return np.zeros(part.clips, np.float32) if column is None else sign * part.column(column) + 0.0
 
 
-def best_first(scores: ScoreTable, balance: Balance) -> np.ndarray:
+def best_first(scores: PartScores, balance: Balance) -> np.ndarray:
     """All places, the best clip first; clips without the score come last. Ids break ties, as a shuffle would."""
     best = _best_column(scores, balance)
     return np.asarray(
@@ -93,20 +94,20 @@ def _embedded(scores: Scores) -> tuple[str, int]:
 
 
 @reusable
-def _count_models(part: ScoreTable) -> dict[str, int]:
+def _count_models(part: PartScores) -> dict[str, int]:
     return value_counts(_models(part))
 
 
-def _models(part: ScoreTable) -> pa.ChunkedArray:
+def _models(part: PartScores) -> pa.ChunkedArray:
     clips = part.stored(["embedding_model", "embedding_error"])
     return pc.if_else(clips["embedding_error"].is_null(), clips["embedding_model"], None)
 
 
-def _has_model(part: ScoreTable, model: str) -> np.ndarray:
+def _has_model(part: PartScores, model: str) -> np.ndarray:
     return np.asarray(pc.equal(_models(part), model).fill_null(False), bool)
 
 
-def _vectors(scores: ScoreTable, wanted: np.ndarray) -> Iterator[tuple[np.ndarray, np.ndarray]]:
+def _vectors(scores: PartScores, wanted: np.ndarray) -> Iterator[tuple[np.ndarray, np.ndarray]]:
     """Places and unit vectors of the wanted clips, a few thousand at a time."""
     for rows, table in scores.stream(["embedding"]):
         places = np.flatnonzero(wanted[rows] & np.asarray(table["embedding"].is_valid(), bool))
@@ -135,22 +136,22 @@ def _fitted(scores: Scores, balance: Balance) -> Fitted | None:
     return found
 
 
-def _smallest_numbers(part: ScoreTable, model: str, size: int) -> np.ndarray:
+def _smallest_numbers(part: PartScores, model: str, size: int) -> np.ndarray:
     return np.sort(clip_numbers(part)[_has_model(part, model)])[:size]
 
 
-def _sample(part: ScoreTable, model: str, last: np.uint64) -> list[tuple[np.ndarray, np.ndarray]]:
+def _sample(part: PartScores, model: str, last: np.uint64) -> list[tuple[np.ndarray, np.ndarray]]:
     numbers = clip_numbers(part)
     wanted = _has_model(part, model) & (numbers <= last)
     return [(numbers[places], vectors) for places, vectors in _vectors(part, wanted)]
 
 
-def clusters_of(scores: ScoreTable, balance: Balance) -> np.ndarray:
+def clusters_of(scores: PartScores, balance: Balance) -> np.ndarray:
     """The cluster of every clip, or NO_EMBEDDING: (clips,)."""
     return _clusters_in(scores, _fitted(scores, balance))
 
 
-def _clusters_in(part: ScoreTable, fitted: Fitted | None) -> np.ndarray:
+def _clusters_in(part: PartScores, fitted: Fitted | None) -> np.ndarray:
     def assign() -> np.ndarray:
         found = np.full(part.clips, NO_EMBEDDING, np.int32)
         if fitted is not None:
@@ -184,7 +185,7 @@ def dropped(scores: Scores, balance: Balance, passing: ClipSet, manual: ClipSet,
 
 
 def _drawn(
-    part: ScoreTable, passing: ClipSet, manual: ClipSet, pruned: ClipSet, column: str | None, sign: int
+    part: PartScores, passing: ClipSet, manual: ClipSet, pruned: ClipSet, column: str | None, sign: int
 ) -> dict[str, np.ndarray]:
     """The columns of `_BEST_FIRST`, and `us`, for the passing clips. DuckDB sorts NaN last."""
     rows = np.flatnonzero(passing.where)
@@ -197,13 +198,13 @@ def _drawn(
     }
 
 
-def _with_source(part: ScoreTable, passing: ClipSet, *others: Any) -> pa.Table:
+def _with_source(part: PartScores, passing: ClipSet, *others: Any) -> pa.Table:
     ids, edges = runs_of(part)
     videos = run_videos(part).take(np.repeat(np.arange(len(ids)), np.diff(edges))[passing.where])
     return pa.table(_drawn(part, passing, *others) | {"video": videos})
 
 
-def _with_cluster(part: ScoreTable, fitted: Fitted | None, passing: ClipSet, *others: Any) -> pa.Table:
+def _with_cluster(part: PartScores, fitted: Fitted | None, passing: ClipSet, *others: Any) -> pa.Table:
     return pa.table(_drawn(part, passing, *others) | {"cluster": _clusters_in(part, fitted)[passing.where]})
 
 

@@ -17,7 +17,8 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.decisions.by_part import ClipSet, Scores, most_first, reusable, stored_rows, tallies
-from curation.decisions.score_table import ScoreTable, quote
+from curation.decisions.part_scores import PartScores
+from curation.decisions.score_table import quote
 
 READ = 30_000
 
@@ -108,7 +109,7 @@ def caption_statistics(scores: Scores) -> dict[str, Any]:
 
 
 @reusable
-def _captioned(part: ScoreTable) -> dict[str, np.ndarray]:
+def _captioned(part: PartScores) -> dict[str, np.ndarray]:
     columns = caption_columns()
     pieces = [[np.asarray(each.is_valid(), bool) for each in table.columns] for _, table in part.stream(columns)]
     return {column: np.packbits(np.concatenate(some)) for column, *some in zip(columns, *pieces, strict=True)}

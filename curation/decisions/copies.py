@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from curation.decisions.by_part import ClipSet, Scores, clips_where, stored_rows, with_ids
 from curation.decisions.links import links
-from curation.decisions.score_table import ScoreTable
+from curation.decisions.part_scores import PartScores
 from curation.scorers.duplicates.fingerprint_format import COPY, SIZE, STILL
 
 _SAME_IMAGE = 0.98
@@ -55,7 +55,7 @@ def _quality(scores: Scores, places: np.ndarray, crop: bool) -> np.ndarray:
     return np.concatenate(list(scores.map(_quality_in, wanted, crop, step="comparing copies", only=wanted)), axis=1)
 
 
-def _quality_in(part: ScoreTable, wanted: ClipSet, crop: bool) -> np.ndarray:
+def _quality_in(part: PartScores, wanted: ClipSet, crop: bool) -> np.ndarray:
     sides = ("width.cropped", "height.cropped") if crop else ("width", "height")
     width, height, size = (part.column(part.score(name).name)[wanted.where] for name in (*sides, "media_size"))
     is_plain = part.once("uncorrected", lambda: np.asarray(part.stored(["correction"])["correction"].is_null(), bool))
@@ -100,7 +100,7 @@ def _copies_of_joined_parts(scores: Scores) -> np.ndarray:
     return np.array(pairs, np.int64).reshape(-1, 2).T
 
 
-def _is_nearest_to(part: ScoreTable, clip_ids: list[str]) -> np.ndarray:
+def _is_nearest_to(part: PartScores, clip_ids: list[str]) -> np.ndarray:
     return np.asarray(pc.is_in(part.stored(["nearest_clip"])["nearest_clip"], pa.array(clip_ids)), bool)
 
 
@@ -142,7 +142,7 @@ def _candidates(scores: Scores) -> np.ndarray:
     return pairs[:, is_comparable & is_as_long]
 
 
-def _may_be_copy(part: ScoreTable) -> np.ndarray:
+def _may_be_copy(part: PartScores) -> np.ndarray:
     clips = part.stored(["near_duplicate", "nearest_clip"])
     is_near = np.asarray(clips["near_duplicate"]) >= np.float32(COPY)
     return np.asarray(is_near & np.asarray(clips["nearest_clip"].is_valid(), bool))

@@ -28,6 +28,7 @@ from curation.decisions import split as _split
 from curation.decisions.by_part import ODD, ClipSet, Scores, Sorted, clip_numbers, reusable
 from curation.decisions.columns import Column, precision
 from curation.decisions.copies import was_compared
+from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import (
     Bound,
     Reason,
@@ -220,7 +221,7 @@ def outcome(scores: ScoreTable, bounds: Sequence[Bound]) -> Outcome:
     return outcome_of(scores, found, masks(scores, found))
 
 
-def outcome_of(scores: ScoreTable, found: Sequence[Reason], made: np.ndarray) -> Outcome:
+def outcome_of(scores: PartScores, found: Sequence[Reason], made: np.ndarray) -> Outcome:
     """The outcome of reasons whose masks are known."""
     if len(found) <= _DENSE_BITS:
         places = 1 << len(found)
@@ -274,7 +275,7 @@ def _judged(scores: Scores, found: list[Reason]) -> Judged:
 
 
 @reusable
-def judge_part(part: ScoreTable, found: Sequence[Reason]) -> dict[str, Any]:
+def judge_part(part: PartScores, found: Sequence[Reason]) -> dict[str, Any]:
     """One part's contribution to `judge`."""
     made = masks(part, found)
     result = outcome_of(part, found, made)
@@ -359,7 +360,7 @@ def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
     return record
 
 
-def repairs(scores: ScoreTable) -> dict[str, np.ndarray]:
+def repairs(scores: PartScores) -> dict[str, np.ndarray]:
     """Which clips `crop: auto` crops, and which lose repeated frames: bool (clips,)."""
 
     def shrinks(name: str) -> np.ndarray:
@@ -376,7 +377,7 @@ def repaired(scores: Scores, kept: ClipSet) -> dict[str, ClipSet]:
 
 
 @reusable
-def _repair_bits(part: ScoreTable) -> dict[str, np.ndarray]:
+def _repair_bits(part: PartScores) -> dict[str, np.ndarray]:
     return {kind: np.packbits(where) for kind, where in repairs(part).items()}
 
 

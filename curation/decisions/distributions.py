@@ -12,6 +12,7 @@ from curation.dataset import schema
 from curation.decisions.by_part import ClipSet, Scores, Sorted, Spaced, reusable
 from curation.decisions.columns import WITHOUT_COLUMN
 from curation.decisions.decide import Marked
+from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.score_columns import over_blocks
 from curation.decisions.score_table import QUANTILES, TOP, ScoreTable, high_column, low_column
@@ -146,11 +147,11 @@ def _counts(scores: Scores, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
 
 
 @reusable
-def _count_part(part: ScoreTable, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
+def _count_part(part: PartScores, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
     return [_count_axis(part, kept.where, axis) for axis in axes]
 
 
-def _count_axis(part: ScoreTable, keeps: np.ndarray, axis: _Axis) -> _Counts:
+def _count_axis(part: PartScores, keeps: np.ndarray, axis: _Axis) -> _Counts:
     values, bins = part.column(axis.column), axis.bins
 
     def count(block: slice) -> tuple[np.ndarray, np.ndarray, int]:
@@ -232,7 +233,7 @@ def correlations(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
 
 
 @reusable
-def _sampled(part: ScoreTable, sample: Spaced, columns: list[str]) -> pa.Table:
+def _sampled(part: PartScores, sample: Spaced, columns: list[str]) -> pa.Table:
     return pa.table({column: part.column(column)[sample.first :: sample.stride] for column in columns})
 
 

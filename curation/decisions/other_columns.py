@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from curation.dataset import schema
 from curation.decisions.by_part import Scores, Spaced, most_first, reusable, tallies
-from curation.decisions.score_table import ScoreTable
+from curation.decisions.part_scores import PartScores
 
 FLOW = ("flow_dx", "flow_dy", "flow_divergence", "flow_curl", "flow_residual")
 CROP = ("crop_left", "crop_top", "crop_right", "crop_bottom")
@@ -34,7 +34,7 @@ def other_columns(scores: Scores) -> dict[str, Any]:
 
 
 @reusable
-def _sampled(part: ScoreTable, sample: Spaced) -> pa.Table:
+def _sampled(part: PartScores, sample: Spaced) -> pa.Table:
     return part.every(sample, (*FLOW, *CROP))
 
 

@@ -5,15 +5,19 @@ begin like a wanted one, and the counts add up. So a float32 takes two passes, h
 keys are stored in order, so a later search looks only at those near the wanted ranks.
 """
 
+from __future__ import annotations
+
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import Scores
-from curation.decisions.score_table import ScoreTable
+from curation.decisions.part_scores import PartScores
+
+if TYPE_CHECKING:
+    from curation.decisions.by_part import Scores
 
 _BITS = 16
 _DIGITS = 1 << _BITS
@@ -73,7 +77,7 @@ def _narrowed(prefix: int, place: int, counts: np.ndarray) -> tuple[int, int]:
 
 
 def _next_digits(
-    part: ScoreTable, prefixes: Mapping[str, set[int]], known: int
+    part: PartScores, prefixes: Mapping[str, set[int]], known: int
 ) -> dict[tuple[str, int], tuple[np.ndarray, np.ndarray]]:
     found = {}
     for column, wanted in prefixes.items():
@@ -86,7 +90,7 @@ def _next_digits(
     return found
 
 
-def _sorted_keys(part: ScoreTable, column: str) -> pa.Table:
+def _sorted_keys(part: PartScores, column: str) -> pa.Table:
     return pa.table({"key": np.sort(_keys(part.column(column)))})
 
 

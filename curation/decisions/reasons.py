@@ -25,6 +25,7 @@ from curation.decisions.by_part import ClipSet, Scores, clips_where, with_ids
 from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, precision
 from curation.decisions.copies import worse_copies
 from curation.decisions.matching import refused
+from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import Rule
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.decisions.score_columns import _absent, over_blocks
@@ -130,7 +131,7 @@ def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
         name, score = bound.rule.score, judged_score(scores, bound.rule.score, bound.crop)
         if score is FOUND:
             listed = listed_ids(scores, bound.rule.labels), listed_ids(scores, bound.rule.not_labels)
-            outside = clips_where(scores, ScoreTable.outside_of, *listed, step="reading sets")
+            outside = clips_where(scores, PartScores.outside_of, *listed, step="reading sets")
             add(f"{name} label", name, "place", outside)
         if name in WITHOUT_COLUMN:
             continue
@@ -220,7 +221,7 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
     return last
 
 
-def _is_pruned(part: ScoreTable) -> np.ndarray:
+def _is_pruned(part: PartScores) -> np.ndarray:
     return np.asarray(pc.equal(part.stored(["media_file"])["media_file"], PRUNED).fill_null(False), bool)
 
 
@@ -228,7 +229,7 @@ def _passing(scores: Scores, found: Sequence[Reason]) -> ClipSet:
     return clips_where(scores, _passes, list(found), step="filtering", columns=columns_read(found))
 
 
-def _passes(part: ScoreTable, found: Sequence[Reason]) -> np.ndarray:
+def _passes(part: PartScores, found: Sequence[Reason]) -> np.ndarray:
     return keeps_of(found, masks(part, found))
 
 
@@ -242,7 +243,7 @@ def _is_among(codes: list[int], values: np.ndarray) -> np.ndarray:
     return np.asarray(reduce(np.logical_or, (values == code for code in codes)))
 
 
-def _refused(part: ScoreTable, name: str, rule: Rule) -> np.ndarray:
+def _refused(part: PartScores, name: str, rule: Rule) -> np.ndarray:
     return np.concatenate([refused(rule, table[name]) for _, table in part.stream([name])])
 
 
@@ -251,7 +252,7 @@ def _rank(reason: Reason) -> int:
     return 0 if reason.filter == BY_HAND.name else 1 if reason.filter.startswith("gate:") else 2
 
 
-def masks(scores: ScoreTable, found: Sequence[Reason]) -> np.ndarray:
+def masks(scores: PartScores, found: Sequence[Reason]) -> np.ndarray:
     """Per clip a whole number whose bits are those of the reasons that hold: unsigned (clips,).
 
     A clip that a person has chosen has the choice's bit only, and of the others one that a gate stopped the gate's.

@@ -79,15 +79,8 @@ def needed(known: Sequence[schema.Score]) -> list[str]:
 
 def read_files(files: Sequence[str], known: Sequence[schema.Score]) -> Columns:
     """The score columns of local Parquet files. A column that a file lacks is null."""
-    counts = [pq.read_metadata(path).num_rows for path in files]
-    starts = np.cumsum([0, *counts])
-
-    def read(number: int) -> pa.Table:
-        return read_table(files[number], needed(known), _schema_of(known))
-
-    found = _gather(known, int(starts[-1]), [int(start) for start in starts[:-1]], read)
-    pa.default_memory_pool().release_unused()  # what the files were decoded into
-    return found
+    starts = np.cumsum([0, *(pq.read_metadata(path).num_rows for path in files)])
+    return gather(known, starts, lambda number: read_table(files[number], needed(known), _schema_of(known)))
 
 
 def read_table(path: str, columns: Sequence[str], whole: pa.Schema = schema.CLIPS) -> pa.Table:
@@ -115,7 +108,7 @@ def _schema_of(known: Sequence[schema.Score]) -> pa.Schema:
 
 def from_table(table: pa.Table, known: Sequence[schema.Score]) -> Columns:
     """The score columns of a table of clips."""
-    return _gather(known, table.num_rows, [0], lambda _: _padded(table, needed(known), _schema_of(known)))
+    return gather(known, np.array([0, len(table)]), lambda _: table)
 
 
 def _absent(values: np.ndarray) -> np.ndarray:
@@ -123,9 +116,10 @@ def _absent(values: np.ndarray) -> np.ndarray:
     return np.asarray(values == 0 if values.dtype.kind == "u" else np.isnan(values))
 
 
-def _gather(
-    known: Sequence[schema.Score], rows: int, starts: Sequence[int], read: Callable[[int], pa.Table]
-) -> Columns:
+def gather(known: Sequence[schema.Score], edges: np.ndarray, read: Callable[[int], pa.Table]) -> Columns:
+    """The score columns of the tables that `read` gives by number. `edges`: their first rows, and the number of all."""
+    *starts, rows = edges.tolist()
+    whole = _schema_of(known)
     names = {score.name: columns_of(score) for score in known}
     found = Columns(
         us=np.zeros(rows),
@@ -142,7 +136,7 @@ def _gather(
     )
 
     def take(number: int) -> tuple[int, int, list[str], dict[str, list[str]], dict[str, Provenance]]:
-        table, start = read(number), starts[number]
+        table, start = _padded(read(number), needed(known), whole), starts[number]
         part = slice(start, start + table.num_rows)
         seconds = np.nan_to_num(_floats(table["duration_s"], np.float64))
         found.us[part] = np.floor(seconds * 1e6 + 0.5)
@@ -176,6 +170,7 @@ def _gather(
     else:
         with ThreadPoolExecutor(THREADS) as pool:
             parts = list(pool.map(take, range(len(starts))))
+        pa.default_memory_pool().release_unused()  # what the files were decoded into
     found.gates = sorted({name for part in parts for name in part[2]})
     for label in found.labels:
         found.labels[label] = sorted({name for part in parts for name in part[3][label]})

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from curation.decisions.by_part import ClipSet, Scores, clips_where
 from curation.decisions.links import links
-from curation.decisions.score_table import ScoreTable
+from curation.decisions.part_scores import PartScores
 from curation.decisions.videos import counted_runs, draws_of, run_draws, runs_of
 
 TRAIN, VALIDATION = SPLITS = ("train", "validation")
@@ -26,7 +26,7 @@ def sides(source_ids: pa.Array, fraction: Fraction) -> pa.Array:
     return pc.if_else(pa.array(draws_of(source_ids) < float(fraction)), VALIDATION, TRAIN)
 
 
-def held_out(scores: ScoreTable, fraction: Fraction) -> np.ndarray:
+def held_out(scores: PartScores, fraction: Fraction) -> np.ndarray:
     """Which clips are of validation videos: bool (clips,)."""
     return np.repeat(run_draws(scores) < float(fraction), np.diff(runs_of(scores)[1]))
 
@@ -77,7 +77,7 @@ def _leaks(scores: Scores, fraction: Fraction) -> ClipSet:
     return ClipSet.at(scores.clips, [places[is_validation & np.isin(groups, groups[~is_validation])]])
 
 
-def _is_duplicate(part: ScoreTable) -> np.ndarray:
+def _is_duplicate(part: PartScores) -> np.ndarray:
     return np.asarray(part.stored(["duplicate_of"])["duplicate_of"].is_valid(), bool)
 
 

@@ -25,6 +25,7 @@ from curation.decisions.caption_words import caption_origins, caption_statistics
 from curation.decisions.decide import Marked, Outcome, judge
 from curation.decisions.distributions import correlations, described_scores, score_summaries
 from curation.decisions.other_columns import other_columns
+from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import KEPT_BY_HAND, Bound
 from curation.decisions.score_table import (
     SchemaError,
@@ -172,7 +173,7 @@ def _trimmed_in_parts(scores: Scores) -> float:
 
 
 @reusable
-def _corrected_videos(part: ScoreTable) -> list[str]:
+def _corrected_videos(part: PartScores) -> list[str]:
     is_corrected = part.stored(["correction"])["correction"].is_valid()
     if not pc.any(is_corrected).as_py():
         return []
@@ -180,7 +181,7 @@ def _corrected_videos(part: ScoreTable) -> list[str]:
     return found
 
 
-def _is_of_videos(part: ScoreTable, source_ids: list[str]) -> np.ndarray:
+def _is_of_videos(part: PartScores, source_ids: list[str]) -> np.ndarray:
     return np.asarray(pc.is_in(part.stored(["source_id"])["source_id"], pa.array(source_ids)), bool)
 
 

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.decisions.by_part import ClipSet, Scores
-from curation.decisions.score_table import ScoreTable
+from curation.decisions.part_scores import PartScores
 
 PER_VIDEO = (
     "(SELECT hash(source_id) AS source, sum(clips)::BIGINT AS n, sum(us)::BIGINT AS all_us, "
@@ -27,7 +27,7 @@ def counted_runs(scores: Scores, chosen: ClipSet, *, draws: bool = False) -> Ite
         yield
 
 
-def _counted(part: ScoreTable, chosen: ClipSet, draws: bool) -> pa.Table:
+def _counted(part: PartScores, chosen: ClipSet, draws: bool) -> pa.Table:
     ids, edges = runs_of(part)
 
     def sums(values: np.ndarray) -> np.ndarray:
@@ -40,7 +40,7 @@ def _counted(part: ScoreTable, chosen: ClipSet, draws: bool) -> pa.Table:
     return pa.table(columns | ({"draw": run_draws(part)} if draws else {}))
 
 
-def runs_of(part: ScoreTable) -> tuple[pa.Array, np.ndarray]:
+def runs_of(part: PartScores) -> tuple[pa.Array, np.ndarray]:
     """The `source_id` of each run of clips of one video; and the row where each begins, and the number of rows."""
 
     def find() -> tuple[pa.Array, np.ndarray]:
@@ -51,24 +51,24 @@ def runs_of(part: ScoreTable) -> tuple[pa.Array, np.ndarray]:
     return found
 
 
-def _runs(part: ScoreTable) -> pa.Table:
+def _runs(part: PartScores) -> pa.Table:
     clips = part.stored(VIDEO_COLUMNS)
     runs = pc.run_end_encode(clips["source_id"].combine_chunks())
     videos = video_ids(clips).take(pc.subtract(runs.run_ends, 1))
     return pa.table({"source_id": runs.values, "video": videos, "end": runs.run_ends})
 
 
-def run_videos(part: ScoreTable) -> pa.Array:
+def run_videos(part: PartScores) -> pa.Array:
     """Return the video of each run. Sources that are different time spans of one file have the same."""
     return part.once("videos", lambda: part.shared(_runs)["video"].combine_chunks())
 
 
-def _durations(part: ScoreTable) -> pa.Table:
+def _durations(part: PartScores) -> pa.Table:
     """Stored instead of the sums of `_counted`, of which every decision would leave its own."""
     return pa.table({"us": part.columns.us})
 
 
-def run_draws(part: ScoreTable) -> np.ndarray:
+def run_draws(part: PartScores) -> np.ndarray:
     """`draws_of` each run."""
     return np.asarray(part.once("draws", lambda: draws_of(run_videos(part))))
 

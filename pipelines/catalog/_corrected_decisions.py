@@ -8,9 +8,9 @@ import pyarrow as pa
 from curation.decisions.by_part import Scores
 from curation.decisions.copies import copies_of
 from curation.decisions.decide import TABLE
+from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import COPIES
-from curation.decisions.score_table import ScoreTable
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, names, read_decision, rows_in_sql, save
 from pipelines.catalog.saved_rows import change_choices, current_rows, is_current, replace_rows, saved_rows
@@ -63,5 +63,5 @@ def _totals(
     }
 
 
-def _durations(part: ScoreTable) -> pa.Table:
+def _durations(part: PartScores) -> pa.Table:
     return part.stored(["clip_id", "duration_s"])

@@ -19,10 +19,11 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
 from curation.decisions.by_part import Scores
 from curation.decisions.decide import TABLE, judge_part, reason_columns
+from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, Reason, columns_read, masks, reasons
-from curation.decisions.score_table import ScoreTable, connect
+from curation.decisions.score_table import connect
 from curation.decisions.split import COLUMN, SPLITS, held_out
-from pipelines.catalog._part_scores import PartScores
+from pipelines.catalog.parts import ClipPart
 
 FOLDER = "decisions/parts"
 VERSION = 2
@@ -90,7 +91,7 @@ def fraction_of(bounds: Sequence[Bound]) -> Fraction | None:
     return next((bound.rule.fraction for bound in bounds if bound.rule.fraction is not None), None)
 
 
-def part_rows(part: ScoreTable, found: Sequence[Reason], fraction: Fraction | None) -> pa.Table:
+def part_rows(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> pa.Table:
     """The rows for a part's clips, in their order."""
     rows = pa.table([part.stored(["clip_id"])["clip_id"], *reason_columns(found, masks(part, found))], TABLE)
     if fraction is None:
@@ -107,11 +108,18 @@ def write_parts(scores: Scores, bounds: Sequence[Bound]) -> list[Entry]:
 def _write_part(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> Entry:
     judge_part(part, found)  # stored for the record and the report, while the scores are in memory
     entry = part.reused(_new_part, found, fraction)
-    return entry if part.storage.exists(entry["file"]) else _new_part(part, found, fraction)
+    return entry if Storage(_file_of(part).root).exists(entry["file"]) else _new_part(part, found, fraction)
 
 
 def _new_part(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> Entry:
-    return write_rows(part.storage, part_rows(part, found, fraction), part.task.file.name)
+    file = _file_of(part)
+    return write_rows(Storage(file.root), part_rows(part, found, fraction), file.name)
+
+
+def _file_of(part: PartScores) -> ClipPart:
+    (file,) = part.pieces
+    assert isinstance(file, ClipPart)
+    return file
 
 
 def write_rows(storage: Storage, rows: pa.Table, clips_file: str | None) -> Entry:

@@ -1,16 +1,13 @@
-"""All scores of a dataset for a decision or a report: in memory if it is small, else part by part.
-
-`PartedScores` is a `curation.decisions.by_part.Scores` that holds sums, and never a value of every clip.
-"""
+"""All scores of a dataset for a decision or a report. A small one is one part in memory, a large one many in tasks."""
 
 from __future__ import annotations
 
 import tempfile
-from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import cached_property, partial
-from itertools import accumulate, chain
+from itertools import chain
 from typing import Any, TypeVar
 
 import duckdb
@@ -18,16 +15,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.schema import CLIPS, Score, scores_of
+from curation.dataset.schema import CLIPS, Score
+from curation.dataset.storage import Storage
 from curation.decisions.by_part import ClipSet, Scores, stored_rows
-from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, filterable, precision
-from curation.decisions.ranks import CountedRanks, select
-from curation.decisions.score_columns import Provenance, columns_of
-from curation.decisions.score_table import Measured, ScoreTable, connect, frequent_values, text
+from curation.decisions.part_scores import PartScores
+from curation.decisions.score_table import ScoreTable, connect, text
 from curation.decisions.statistics import open_sources
 from pipelines.catalog import _part_cache
 from pipelines.catalog._local_files import current_source_files
-from pipelines.catalog._part_scores import Task, count_clips, run, survey
 from pipelines.catalog.cache import Catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
@@ -38,6 +33,7 @@ from pipelines.catalog.snapshot import Stamps, current_files, readable
 
 _T = TypeVar("_T")
 _MEMORY_LIMIT = "1500MB"  # of DuckDB; what it sorts beyond that goes to a temporary folder
+_LIVE_SOURCES = "sources/part-live-"
 
 
 def whole_scores(catalog: Catalog, *, every_score: bool = False) -> Scores:
@@ -58,33 +54,56 @@ def forget_parts(dataset: Dataset) -> None:
         _part_cache.sweep(dataset.storage)
 
 
-class PartedScores:
-    """The clips of a large dataset as of its creation. Its members are those of `ScoreTable`."""
+@dataclass(frozen=True)
+class _Task:
+    """What a part is told of the whole dataset (see `PartScores`), and the arguments of the call on it.
+
+    Attributes:
+        state: is another one once the part's files or its corrections change.
+        rows: its places among all clips.
+    """
+
+    file: ClipPart
+    state: str
+    rows: slice
+    wanted: tuple[Score, ...]
+    gates: list[str]
+    labels: dict[str, list[str]]
+    arguments: tuple[Any, ...]
+
+
+def run(task: _Task, function: Callable[..., _T]) -> _T:
+    """Call the function on the task's part."""
+    part = PartScores(
+        [task.file],
+        [0, task.rows.stop - task.rows.start],
+        task.file.schema,
+        start=task.rows.start,
+        wanted=task.wanted,
+        gates=task.gates,
+        labels=task.labels,
+        cache=partial(_part_cache.reused, Storage(task.file.root), task.state),
+    )
+    return function(part, *task.arguments)
+
+
+class PartedScores(Scores):
+    """The clips of a large dataset as of its creation. Each call on a part is a task, and no clip stays in memory."""
 
     def __init__(self, dataset: Dataset, edits: Edits) -> None:
+        super().__init__()
         self._dataset, self._edits, self._stamps = dataset, edits, current_files(dataset, edits)
         with readable(dataset):
             self._files = clip_parts(dataset, edits)
+        if any(name.startswith(_LIVE_SOURCES) for name in self._stamps):
+            _ = self.con  # later, it would have the videos that the job commits meanwhile
         self._schema = self._files[0].schema
         self._extra_columns = pa.schema(list(self._schema)[len(CLIPS) :]).serialize().to_pybytes()
         self._states = [self._state(each) for each in self._files]
         _part_cache.sweep(dataset.storage, set(self._states))
-        self.known, self.filterable = scores_of(self._schema), filterable(self._schema)
-        self.sets: Callable[[str], pa.Array] = partial(read_set, dataset, edits=edits)
-        self.joined_parts = joined_parts(self._files)
-        self.gates: list[str] = []
-        self.labels: dict[str, list[str]] = {}
-        self._provenance: dict[str, Provenance] = {}
-        self._ranks: dict[str, CountedRanks] = {}
-        self._score_of: dict[str, Score] = {}  # by value column
-        self._answers: dict[Hashable, Any] = {}
+        self.sets, self.joined_parts = partial(read_set, dataset, edits=edits), joined_parts(self._files)
         self._gathered: dict[str, str] = {}  # by relation, the call whose tables its file holds
-        self.part_starts = [0] * (len(self._files) + 1)
-        counted = list(self.map(count_clips, step="counting clips"))
-        self.part_starts = [0, *accumulate(each["clips"] for each in counted)]
-        self.clips, self.ungated = self.part_starts[-1], sum(each["ungated"] for each in counted)
-        self.gates = sorted({gate for each in counted for gate in each["gates"]})
-        self.measured = dict.fromkeys(WITHOUT_COLUMN, Measured(self.clips, 0, 0, 0))
+        self._count(self._schema, len(self._files))
 
     def _state(self, file: ClipPart) -> str:
         corrections = _corrections(self._stamps) if file.corrections else None
@@ -105,10 +124,10 @@ class PartedScores:
         rows = list(map(slice, self.part_starts, self.part_starts[1:]))
         numbers = [number for number, its in enumerate(rows) if only is None or only.of_part(its)]
 
-        def tasks() -> Iterator[Task]:
+        def tasks() -> Iterator[_Task]:
             for number in numbers:
                 own = tuple(_of_part(each, rows[number]) for each in arguments)
-                yield Task(self._files[number], self._states[number], rows[number], wanted, self.gates, labels, own)
+                yield _Task(self._files[number], self._states[number], rows[number], wanted, self.gates, labels, own)
 
         try:
             yield from over_parts(run, tasks(), function, step=step, number=len(numbers))
@@ -120,7 +139,7 @@ class PartedScores:
     def _check_files(self) -> None:
         """Files that a job has added since do no harm, nor do its files of `sources/`, which it merges."""
         now = current_files(self._dataset, self._edits)
-        read = {name: stamp for name, stamp in self._stamps.items() if not name.startswith("sources/part-live-")}
+        read = {name: stamp for name, stamp in self._stamps.items() if not name.startswith(_LIVE_SOURCES)}
         if not read.items() <= now.items() or _corrections(now) != _corrections(self._stamps):
             raise DatasetError(f"{self._dataset} changed while its clips were being read; try again")
 
@@ -150,57 +169,6 @@ class PartedScores:
         self._gathered[relation] = call
         self.con.execute(f"CREATE OR REPLACE VIEW {relation} AS FROM read_parquet({text(path)})")
         yield
-
-    def read(self, names: Iterable[str]) -> None:
-        asked = set(names) - self.measured.keys()
-        if not (scores := [score for score in self.filterable if score.name in asked]):
-            return
-        for score in scores:
-            self._prepare(score)
-        unscored, labels = Counter[str](), {score.name: set[str]() for score in scores}
-        for found in self.map(survey, step="reading scores", columns=[columns_of(score)[0] for score in scores]):
-            for score in scores:
-                told = found[score.name]
-                counters = {key: Counter(told["provenance"][key]) for key in ("models", "errors")}
-                self._provenance[score.name].add(Provenance(**told["provenance"] | counters))
-                unscored[score.name] += told["unscored"]
-                labels[score.name].update(told["labels"])
-                for column, digits in zip(columns_of(score), told["digits"], strict=False):
-                    self._ranks[column].add(*digits)
-        for score in scores:
-            if score.kind == "label":
-                last = labels[score.name] & {OTHER} if isinstance(score, Column) else set()
-                self.labels[score.name] = [*sorted(labels[score.name] - last), *last]
-            scored, failed = self._provenance[score.name].scored, self._provenance[score.name].failed
-            self.measured[score.name] = Measured(scored, failed, self.clips - scored - failed, unscored[score.name])
-
-    def _prepare(self, score: Score) -> None:
-        self._provenance[score.name] = Provenance()
-        for column in columns_of(score):
-            self._score_of[column], self._ranks[column] = score, CountedRanks(self, column, precision(score))
-        if isinstance(score, Column) and score.kind == "label":
-            self.labels[score.name] = frequent_values(self, score.name)
-
-    def score(self, name: str) -> Score:
-        for candidate in (*self.filterable, *WITHOUT_COLUMN.values()):
-            if candidate.name == name:
-                self.read([name])
-                return candidate
-        raise KeyError(f"no score is called {name!r}; known: {', '.join(score.name for score in self.known)}")
-
-    def provenance(self, score: Score) -> Provenance:
-        return self._provenance[score.name]
-
-    def ranked(self, column: str) -> CountedRanks:
-        return self._ranks[column]
-
-    def find_ranks(self, places: Iterable[tuple[str, int]]) -> None:
-        select(self, [(self._ranks[column], place) for column, place in places])
-
-    def once(self, key: Hashable, answer: Callable[[], Any]) -> Any:
-        if key not in self._answers:
-            self._answers[key] = answer()
-        return self._answers[key]
 
     def rows(self, places: Iterable[int], *, embeddings: bool = True) -> list[dict[str, Any]]:
         wanted = [place for place in places if 0 <= place < self.clips]

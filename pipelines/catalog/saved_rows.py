@@ -16,8 +16,8 @@ from curation.dataset.schema import BY_HAND
 from curation.dataset.storage import Storage
 from curation.decisions.by_part import Scores, id_numbers, with_ids
 from curation.decisions.decide import checksum
+from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, Reason, columns_read, reasons
-from curation.decisions.score_table import ScoreTable
 from pipelines.catalog._decision_parts import FOLDER, MANIFEST, DecisionPart, Entry, fraction_of, part_rows, write_rows
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import decision_parts, store
@@ -40,7 +40,7 @@ def current_rows(scores: Scores, bounds: Sequence[Bound], clip_ids: pa.Array) ->
     return list(scores.map(_current, *given, step="deciding", columns=columns_read(found), only=only))
 
 
-def _current(part: ScoreTable, found: Sequence[Reason], fraction: Any, clip_ids: pa.Array) -> pa.Table:
+def _current(part: PartScores, found: Sequence[Reason], fraction: Any, clip_ids: pa.Array) -> pa.Table:
     return _with(part_rows(part, found, fraction), clip_ids)
 
 
@@ -56,7 +56,7 @@ def _saved_sum(part: DecisionPart, ignored: pa.Array) -> int:
     return _checksum(_without(part.read(["clip_id", "reasons"]), ignored))
 
 
-def _current_sum(part: ScoreTable, found: Sequence[Reason], ignored: pa.Array) -> int:
+def _current_sum(part: PartScores, found: Sequence[Reason], ignored: pa.Array) -> int:
     return _checksum(_without(part_rows(part, found, None), ignored))
 
 

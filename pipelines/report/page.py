@@ -21,9 +21,9 @@ from curation.clips.delivery import plan_delivery
 from curation.dataset.parts import partial_notice
 from curation.decisions.by_part import ClipSet, Scores, reusable
 from curation.decisions.decide import Judged, judge, repaired
+from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, Reason, columns_read, crop_limit, masks
 from curation.decisions.score_columns import scattered, spread
-from curation.decisions.score_table import ScoreTable
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
 from curation.decisions.videos import counted_runs
 from curation.errors import CannotDecode
@@ -162,7 +162,7 @@ def _dropped(scores: Scores, judged: Judged) -> list[dict[str, Any]]:
 
 
 @reusable
-def _examples(part: ScoreTable, reasons: Sequence[Reason], bits: Sequence[int], most: int) -> list[list[int]]:
+def _examples(part: PartScores, reasons: Sequence[Reason], bits: Sequence[int], most: int) -> list[list[int]]:
     made = masks(part, reasons)
     return [spread(made & made.dtype.type(each) != 0, most) for each in bits]
 

@@ -121,7 +121,9 @@ def test_joined_columns_filter_update_and_survive_added_videos(root: Path, tmp_p
     other = make_dataset(tmp_path / "other", clips=1, sources=1, seed=1, media=False)
     sources = Dataset(other).sources()
     uris = pa.array([f"/new{uri}" for uri in sources["source_uri"].to_pylist()])
-    pq.write_table(sources.set_column(1, "source_uri", uris), root / "sources/part-live-000000.parquet")
+    pq.write_table(
+        sources.drop_columns("source_uri").append_column("source_uri", uris), root / "sources/part-live-000000.parquet"
+    )
     (other / "clips/part-00001.parquet").rename(root / "clips/part-new-0000.parquet")
     for _ in ("while the job runs", "after it"):
         assert len(clips) == 25

@@ -12,10 +12,10 @@ import pytest
 import yaml
 from click.testing import CliRunner, Result
 
-import curation.decisions.score_table
 from curation.dataset.storage import Storage
 from curation.decisions import decide as decisions
 from curation.decisions.rules import Rule, Rules, RulesError
+from curation.decisions.score_columns import gather
 from pipelines.catalog import decide as decide_module
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import open_scores
@@ -273,10 +273,10 @@ def test_an_export_of_a_decision_on_other_scores_warns(
 ) -> None:
     made = make_dataset(tmp_path / "data", clips=12)
     run("decide", made, "--rules", rules)
-    read, read_files = set[str](), curation.decisions.score_table.read_files
+    read = set[str]()
     monkeypatch.setattr(
-        "curation.decisions.score_table.read_files",
-        lambda files, known: (read.update(score.name for score in known), read_files(files, known))[1],
+        "curation.decisions.part_scores.gather",
+        lambda known, *more: (read.update(score.name for score in known), gather(known, *more))[1],
     )
     assert run("export", made).stderr == ""
     assert read == {"motion.coarse", "text_area"}  # to read all scores takes a minute with ten million clips
