@@ -171,12 +171,18 @@ def over_parts(
     `step` names the work for `showing`. `number`: of the parts, if they are made one by one.
     """
     show, number = _show.get(), length_hint(parts) if number is None else number
-    if number == 1:  # it is over at once
-        show = _quiet
+    threads = THREADS
+    if number == 1:  # there is no progress to show, and Ctrl-C would wait for a thread
+        show, threads = _quiet, 1
     show(step, 0, number)
-    for done, result in enumerate(each(function, ((part, *arguments) for part in parts), local_threads=THREADS), 1):
+    for done, result in enumerate(each(function, ((part, *arguments) for part in parts), local_threads=threads), 1):
         show(step, done, number)
         yield result
+
+
+def show_step(step: str, done: int, files: int) -> None:
+    """Progress inside a call of `over_parts`. It is shown only for a single part, which has no other progress."""
+    _show.get()(step, done, files)
 
 
 @contextmanager

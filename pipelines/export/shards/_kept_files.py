@@ -1,8 +1,9 @@
-"""The kept clips of a large dataset, one file of `clips/` at a time. All of this runs in tasks."""
+"""The kept clips of a dataset, one part at a time. Tasks read them."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,7 +17,7 @@ from curation.decisions.score_table import connect, view_clips
 from curation.decisions.split import COLUMN
 from curation.decisions.stale import count_stale
 from pipelines.catalog.decide import DecisionPart
-from pipelines.catalog.parts import ClipPart
+from pipelines.catalog.parts import ClipPart, over_parts
 from pipelines.catalog.snapshot import join_edits
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._samples import RELATIVE
@@ -28,19 +29,62 @@ _NOT_IN_SAMPLES = (*_UNREAD, *RELATIVE, "place", "media_file", "media_offset", "
 
 
 @dataclass(frozen=True)
-class KeptFile:
-    """A file of `clips/`, the parts of the decision that can name its clips, and the dataset's edited texts."""
+class KeptPart:
+    """Files of `clips/`, the files of the decision that can name their clips, and the dataset's edited texts."""
 
-    part: ClipPart
+    files: Sequence[ClipPart]
     decided: Sequence[DecisionPart]
     edited: Sequence[pa.Table]
+
+    @property
+    def name(self) -> str:
+        return self.files[0].name
+
+    @property
+    def schema(self) -> pa.Schema:
+        return self.files[0].schema
+
+    @property
+    def storage(self) -> Storage:
+        return Storage(self.files[0].root)
 
     def read(self, split: str) -> pa.Table:
         """The kept rows of a split; all of them for the split "", that of a decision without splits."""
         is_kept = pc.field("keep") & (pc.field(COLUMN.name) == split) if split else pc.field("keep")
         columns = ["clip_id", "keep", *([COLUMN.name] if split else [])]
         ids = [chunk for each in self.decided for chunk in each.read(columns).filter(is_kept)["clip_id"].chunks]
-        return rows_of(self.part, pa.chunked_array(ids, pa.string()))
+        return pa.concat_tables(rows_of(file, pa.chunked_array(ids, pa.string())) for file in self.files)
+
+
+def matched_by_name(
+    files: Sequence[ClipPart], decided: Sequence[DecisionPart], edited: Sequence[pa.Table]
+) -> list[KeptPart]:
+    """Each file with the decision's rows that were made from it, and with those that can be of any."""
+    by_file = defaultdict[str | None, list[DecisionPart]](list)
+    for each in decided:
+        by_file[each.clips_file].append(each)
+    return [KeptPart([file], by_file[file.name] + by_file[None], edited) for file in files]
+
+
+def matched_by_clips(
+    files: Sequence[ClipPart], decided: Sequence[DecisionPart], edited: Sequence[pa.Table]
+) -> list[KeptPart]:
+    """The same after a compaction or a merge has moved clips to other files. It reads all ids."""
+    with connect() as con:
+        _insert_ids(con, "stored", over_parts(ClipPart.read, files, ["clip_id"], step="finding moved clips"))
+        _insert_ids(con, "decided", over_parts(DecisionPart.read, decided, ["clip_id"], step="reading the decision"))
+        pairs = "SELECT DISTINCT stored.file, decided.file FROM stored JOIN decided USING (clip) ORDER BY ALL"
+        matched = defaultdict[int, list[DecisionPart]](list)
+        for file, its_rows in con.execute(pairs).fetchall():
+            matched[file].append(decided[its_rows])
+    return [KeptPart([file], matched[number], edited) for number, file in enumerate(files)]
+
+
+def _insert_ids(con: duckdb.DuckDBPyConnection, table: str, files: Iterable[pa.Table]) -> None:
+    con.execute(f"CREATE TABLE {table} (clip UBIGINT, file INTEGER)")
+    for number, ids in enumerate(files):
+        con.register("ids", ids)
+        con.execute(f"INSERT INTO {table} SELECT hash(clip_id), {number} FROM ids")
 
 
 def rows_of(part: ClipPart, clip_ids: pa.ChunkedArray) -> pa.Table:
@@ -58,24 +102,30 @@ def connected(rows: pa.Table, edited: Sequence[pa.Table]) -> duckdb.DuckDBPyConn
     return con
 
 
-def surveyed(file: KeptFile, split: str, crop_limit: float | None) -> dict[str, Any]:
-    """All that an export needs of a file but its samples, as plain data. `digest` is of appended samples."""
-    rows = file.read(split)
-    with connected(rows, file.edited) as con:
+def exported_schema(stored: pa.Schema, edited: Sequence[pa.Table]) -> pa.Schema:
+    """Of the relation `clips` of `connected`."""
+    with connected(stored.empty_table(), edited) as con:
+        return con.table("clips").limit(0).to_arrow_table().schema
+
+
+def surveyed(part: KeptPart, split: str, crop_limit: float | None) -> dict[str, Any]:
+    """All that an export needs of a part but its samples, as plain data. `digest` is of appended samples."""
+    rows = part.read(split)
+    with connected(rows, part.edited) as con:
         hashed = f"SELECT * EXCLUDE ({', '.join(_NOT_IN_SAMPLES)}) FROM clips"
         ((digest,),) = con.execute(f"SELECT sum(hash(sample)) FROM ({hashed}) sample").fetchall()
         found = {"clips": len(rows), "digest": str(digest), "survey": vars(Survey.of(con))}
         found["contents"] = vars(Contents.of(con))
-    affected, scores = count_stale([rows] if len(rows) else [], file.part.schema, crop_limit)
+    affected, scores = count_stale([rows] if len(rows) else [], part.schema, crop_limit)
     return found | {"stale_clips": affected, "stale_scores": dict(scores)}
 
 
-def contents_without_errors(file: KeptFile, split: str, errors: str) -> Mapping[str, Any]:
-    """`Contents` of a file's kept clips but those that the dataset's file `errors` lists."""
-    rows, storage = file.read(split), Storage(file.part.root)
+def contents_without_errors(part: KeptPart, split: str, errors: str) -> Mapping[str, Any]:
+    """`Contents` of a part's kept clips but those that the dataset's file `errors` lists."""
+    rows, storage = part.read(split), part.storage
     with storage.fs.open(storage.path(errors), "rb") as stream:
         for batch in pq.ParquetFile(stream).iter_batches(columns=["clip_id"]):
             if pc.any(pc.is_in(rows["clip_id"], batch["clip_id"])).as_py():
                 rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], batch["clip_id"])))
-    with connected(rows, file.edited) as con:
+    with connected(rows, part.edited) as con:
         return vars(Contents.of(con))

@@ -1,8 +1,9 @@
-"""The shards that one split of a decision gives. A small dataset is planned in this process, a large one by tasks.
+"""The shards that each split of a decision gives, planned by tasks.
 
-Of a large dataset, consecutive files of `clips/` form groups. Each group is sorted by clip_id and cut into shards by
-itself; its videos are a random sample of the dataset, as their ids are hashes. `groups.json` records which shards each
-group gave, so that an export with the layout `append` passes over the groups that have not changed.
+Consecutive parts of the dataset form groups. Each group is sorted by clip_id and cut into shards by itself; its videos
+are a random sample of the dataset, as their ids are hashes. A small dataset is one part, and so one group. Of several
+parts, `groups.json` records which shards each group gave, so that an export with the layout `append` passes over the
+groups that have not changed.
 """
 
 from __future__ import annotations
@@ -12,12 +13,10 @@ import json
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import count
-from typing import Any, Protocol
+from itertools import count, islice
+from typing import Any
 
-import duckdb
 import numpy as np
-import pyarrow as pa
 
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.decisions.crop import limit_of
@@ -25,16 +24,24 @@ from curation.decisions.stale import stale_words
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.correcting import finish_correction
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, DecisionPart, check_name, decision_parts, read_decision
+from pipelines.catalog.decide import DatasetError, check_name, decision_parts, read_decision
 from pipelines.catalog.parts import clip_parts, is_large, over_parts
+from pipelines.catalog.snapshot import readable
 from pipelines.catalog.splits import splits_of
-from pipelines.export.kept import check_none_gone, open_kept
+from pipelines.export.kept import check_none_gone
 from pipelines.export.shards._contents import Contents
-from pipelines.export.shards._kept_files import KeptFile, connected, contents_without_errors, surveyed
-from pipelines.export.shards._samples import Sample, SampleFormat, samples
+from pipelines.export.shards._kept_files import (
+    KeptPart,
+    contents_without_errors,
+    exported_schema,
+    matched_by_clips,
+    matched_by_name,
+    surveyed,
+)
+from pipelines.export.shards._samples import SampleFormat
 from pipelines.export.shards._spilled import Group, Piece, Spilled, spill
 from pipelines.export.shards._survey import Survey
-from pipelines.export.shards.layout import GROUPS, ShardLimits, placed, plan, shard_numbers, source_ranges
+from pipelines.export.shards.layout import GROUPS, ShardLimits, shard_numbers, source_ranges
 
 GROUP_CLIPS = 100_000
 """Kept clips from which a group is complete. Its last shard is short, and a task holds all its rows."""
@@ -42,118 +49,71 @@ Entry = dict[str, Any]
 """A shard in index.json."""
 
 
-class Plan(Protocol):
-    """The shards of one split.
-
-    Attributes:
-        unchanged: the shards that `shards` has passed over.
-        codecs: the clips of all shards by codec, once `shards` has ended.
-    """
-
-    survey: Survey
-    unchanged: list[Entry]
-    codecs: Counter[str]
-
-    def shards(self, format: SampleFormat, limits: ShardLimits, verify: bool) -> Iterator[tuple[int, Any]]:
-        """Number and samples of each shard to write, as `write_shard` takes them."""
-
-    def finish(self, shards: Sequence[Entry], errors: str | None) -> list[Contents]:
-        """After all `shards` are there. `errors`: the file of the clips that are in none."""
-
-
-class Plans(Protocol):
-    """A decision's record as it was opened, the schema of its clips, and by split ("" without splits) its plan."""
-
-    record: dict[str, Any]
-    schema: pa.Schema
-    splits: Mapping[str, Plan]
-    warnings: list[str]
-
-
-def open_plans(dataset: Dataset, name: str) -> Plans:
-    """Raises DatasetError if there is no such dataset or decision, or if some of its clips are gone."""
-    return _LargePlans(dataset, name) if is_large(dataset) else _SmallPlans(dataset, name)
-
-
 def folder_of(name: str, split: str) -> str:
     return f"shards/{name}/{split}".rstrip("/")
 
 
-def _schema(con: duckdb.DuckDBPyConnection) -> pa.Schema:
-    return con.table("clips").limit(0).to_arrow_table().schema
-
-
-class _SmallPlans:
-    def __init__(self, dataset: Dataset, name: str) -> None:
-        kept = open_kept(dataset, name)
-        self.record, self.warnings = kept.record, kept.warnings()
-        connections = {split: clips.connect() for split, clips in (kept.splits() or {"": kept.clips}).items()}
-        self.schema = _schema(next(iter(connections.values())))
-        self.splits: Mapping[str, Plan] = {
-            split: _Whole(dataset.storage, folder_of(name, split), con) for split, con in connections.items()
-        }
-
-
-class _Whole:
-    """All clips are one group, and their samples go straight into the shards."""
-
-    def __init__(self, storage: Storage, folder: str, con: duckdb.DuckDBPyConnection) -> None:
-        self._storage, self._folder, self._con = storage, folder, con
-        self.survey, self.unchanged, self.codecs = Survey.of(con), list[Entry](), Counter[str]()
-
-    def shards(self, format: SampleFormat, limits: ShardLimits, verify: bool) -> Iterator[tuple[int, list[Sample]]]:
-        there = placed(self._storage, self._folder, format.append)
-        self._con.register("placed", there)
-        first = int(there["shard"].to_numpy().max(initial=-1)) + 1
-        for number, some in plan(samples(self._con, format), *limits, first):
-            self.codecs.update(each.row["codec"] for each in some)
-            yield number, some
-
-    def finish(self, shards: Sequence[Entry], errors: str | None) -> list[Contents]:
-        self._storage.remove(f"{self._folder}/{GROUPS}")
-        with self._con as con:
-            if errors is None:
-                return [Contents.of(con)]
-            con.register("failed", Dataset(self._storage.uri).read_table(errors, ["clip_id"]))
-            return [Contents.of(con, "clip_id NOT IN (FROM failed)")]
-
-
-class _LargePlans:
-    def __init__(self, dataset: Dataset, name: str) -> None:
-        catalog = open_catalog(dataset)
-        finish_correction(catalog)
-        self.record = read_decision(dataset, check_name(name))
-        decided: dict[str | None, list[DecisionPart]] = {}
-        for each in decision_parts(dataset, name):
-            decided.setdefault(each.clips_file, []).append(each)
-        if read_decision(dataset, name) != self.record:
-            raise DatasetError(f"{dataset}: decision {name!r} was saved again while it was opened; export again")
-        stamps, edits = dataset.storage.stamps("clips"), dataset.storage.stamps("edits")
-        edited = catalog.edits.refresh().captions(), catalog.edits.transcripts()
-        parts = clip_parts(dataset, catalog.edits)
-        of_any = decided.get(None, [])
-        files = {part.name: KeptFile(part, [*decided.get(part.name, []), *of_any], edited) for part in parts}
-        limit, in_one_file = limit_of(self.record), None in decided and dataset.storage.stamps("decisions")
-        common = _digest(parts[0].schema.to_string(), edits, limit, in_one_file)
-        keys = {name: _digest(common, stamps.get(name), file.decided) for name, file in files.items()}
-        plans = {
-            split: _Grouped(dataset.storage, folder_of(name, split), split, files, keys, limit)
-            for split in splits_of(self.record) or [""]
-        }
-        self.splits: Mapping[str, Plan] = plans
-        facts = [each for plan in plans.values() for each in plan.facts.values()]
-        check_none_gone(dataset, self.record, sum(each["clips"] for each in facts))
-        scores = sum((Counter(each["stale_scores"]) for each in facts), Counter[str]())
-        self.warnings = stale_words(sum(each["stale_clips"] for each in facts), scores, str(dataset), name)
-        with connected(parts[0].schema.empty_table(), edited) as con:
-            self.schema = _schema(con)
-
-
-class _Grouped:
-    """The shards of one split of a large dataset.
+class Plans:
+    """What a decision exports.
 
     Attributes:
-        facts: by file of `clips/`, what `surveyed` gives, and the `key` of what that was made from.
+        record: the decision's, as it was opened.
+        schema: of the exported clips.
+        splits: the plan of each split, or of "" for a decision without splits.
+    """
+
+    def __init__(self, dataset: Dataset, name: str) -> None:
+        """Raises DatasetError if there is no such dataset or decision, or if some of its clips are gone."""
+        catalog = open_catalog(dataset)
+        finish_correction(catalog)
+        self._dataset, self.record = dataset, read_decision(dataset, check_name(name))
+        decided = decision_parts(dataset, name)
+        if read_decision(dataset, name) != self.record:
+            raise DatasetError(f"{dataset}: decision {name!r} was saved again while it was opened; export again")
+        self._stamps = {folder: dataset.storage.stamps(folder) for folder in ("clips", "edits", "decisions")}
+        edited = catalog.edits.refresh().captions(), catalog.edits.transcripts()
+        with readable(dataset):
+            files = clip_parts(dataset, catalog.edits)
+        self.schema = exported_schema(files[0].schema if files else dataset.clip_schema(), edited)
+        if is_large(dataset):
+            self.splits = self._planned(matched_by_name(files, decided, edited))
+            if self._total("clips") < self.record["clips"]["kept"]:
+                self.splits = self._planned(matched_by_clips(files, decided, edited))
+        else:
+            self.splits = self._planned([KeptPart(files, decided, edited)] if files else [])
+        check_none_gone(dataset, self.record, self._total("clips"))
+        scores = sum((Counter(each["stale_scores"]) for each in self._facts()), Counter[str]())
+        self.warnings = stale_words(self._total("stale_clips"), scores, str(dataset), name)
+
+    def _planned(self, parts: Sequence[KeptPart]) -> dict[str, Plan]:
+        by_name, limit = {part.name: part for part in parts}, limit_of(self.record)
+        common = _digest(self.schema.to_string(), self._stamps["edits"], limit)
+        keys = {part.name: _digest(common, self._state(part)) for part in parts}
+        return {
+            split: Plan(self._dataset.storage, folder_of(self.record["name"], split), split, by_name, keys, limit)
+            for split in splits_of(self.record) or [""]
+        }
+
+    def _state(self, part: KeptPart) -> list[Any]:
+        """Of the files that it reads. Those of `decisions/parts/` are named after their content."""
+        clips = [(self._stamps["clips"].get(name), file.uncommitted) for file in part.files for name in file.names]
+        decided = [(each, self._stamps["decisions"].get(each.file.removeprefix("decisions/"))) for each in part.decided]
+        return [*clips, *decided]
+
+    def _facts(self) -> list[dict[str, Any]]:
+        return [each for plan in self.splits.values() for each in plan.facts.values()]
+
+    def _total(self, key: str) -> int:
+        return sum(each[key] for each in self._facts())
+
+
+class Plan:
+    """The shards of one split.
+
+    Attributes:
+        facts: by part, what `surveyed` gives, and the `key` of what that was made from.
+        unchanged: the shards that `shards` has passed over.
+        codecs: the clips of all shards by codec, after `shards`.
     """
 
     def __init__(
@@ -161,7 +121,7 @@ class _Grouped:
         storage: Storage,
         folder: str,
         split: str,
-        files: Mapping[str, KeptFile],
+        files: Mapping[str, KeptPart],
         keys: Mapping[str, str],
         crop_limit: float | None,
     ) -> None:
@@ -180,7 +140,8 @@ class _Grouped:
         self._groups: list[dict[str, Any]] = []
 
     def shards(self, format: SampleFormat, limits: ShardLimits, verify: bool) -> Iterator[tuple[int, Spilled]]:
-        self._format = _digest(format, next(iter(self._files.values())).part.schema.names)
+        """Number and samples of each shard to write, as `write_shard` takes them."""
+        self._format = _digest(format, *(part.schema.names for part in islice(self._files.values(), 1)))
         if format.append and not verify and self._format == self._before["format"]:
             self._groups = self._unchanged_groups()
         entries = {entry["url"]: entry for group in self._groups for entry in group["entries"]}
@@ -199,7 +160,7 @@ class _Grouped:
             own = [next(numbers) if piece.shard is None else piece.shard for piece in pieces]
             for number, piece in zip(own, pieces, strict=True):
                 shards.setdefault(number, []).append(piece)
-            digests = {each.part.name: self.facts[each.part.name]["digest"] for each in group.files}
+            digests = {each.name: self.facts[each.name]["digest"] for each in group.parts}
             codecs = sum((piece.codecs for piece in pieces), Counter[str]())
             if codecs.total() != sum(self.facts[name]["clips"] for name in digests):
                 raise DatasetError(f"{self._storage.root} changed while its shards were planned; export again")
@@ -250,6 +211,7 @@ class _Grouped:
         return list(ranges["shard"][found].tolist())
 
     def finish(self, shards: Sequence[Entry], errors: str | None) -> list[Contents]:
+        """After all `shards` are there. `errors`: the file of the clips that are in none."""
         self._storage.remove_leftovers(self._folder)
         contents = [each["contents"] for each in self.facts.values()]
         if errors is None:
@@ -261,8 +223,11 @@ class _Grouped:
             self._groups = []  # the next export tries these clips again
             files = [self._files[name] for name, facts in self.facts.items() if facts["clips"]]
             contents = list(over_parts(contents_without_errors, files, self._split, errors, step="writing the card"))
-        recorded = {"format": self._format, "files": self.facts, "groups": self._groups}
-        self._storage.write(f"{self._folder}/{GROUPS}", json.dumps(recorded).encode())
+        if len(self._files) > 1:
+            recorded = {"format": self._format, "files": self.facts, "groups": self._groups}
+            self._storage.write(f"{self._folder}/{GROUPS}", json.dumps(recorded).encode())
+        else:  # the file has time stamps, and the export of a small dataset is the same bytes every time
+            self._storage.remove(f"{self._folder}/{GROUPS}")
         return [Contents(**each) for each in contents]
 
 

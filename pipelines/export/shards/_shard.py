@@ -52,7 +52,7 @@ Errors = list[dict[str, Any]]
 def write_shard(
     root: str,
     stem: str,
-    samples: list[Sample] | Spilled,
+    spilled: Spilled,
     verify: bool,
     written: Callable[[int], None] = lambda clips: None,
 ) -> tuple[dict[str, Any], Errors]:
@@ -60,8 +60,7 @@ def write_shard(
     dataset = Dataset(root)
     if dataset.storage.is_local and not dataset.storage.exists("decisions"):
         raise OSError(f"{root} is not shared by all nodes of the cluster; use shared storage or a URL")
-    if isinstance(samples, Spilled):
-        samples = samples.read(dataset.storage)
+    samples = spilled.read(dataset.storage)
     errors: Errors = []
     digest, older = hashlib.sha256(), hashlib.sha256()
     for sample in samples:

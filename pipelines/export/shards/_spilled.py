@@ -1,4 +1,4 @@
-"""Samples on their way from the task that plans a group of files to the tasks that write its shards.
+"""Samples on their way from the task that plans a group of parts to the tasks that write its shards.
 
 They wait in a temporary Parquet file beside the shards, a row group for each shard, so none passes through the driver.
 """
@@ -6,6 +6,7 @@ They wait in a temporary Parquet file beside the shards, a row group for each sh
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import ceil
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -14,7 +15,8 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import COLUMNS
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
-from pipelines.export.shards._kept_files import KeptFile, connected
+from pipelines.catalog.parts import show_step
+from pipelines.export.shards._kept_files import KeptPart, connected
 from pipelines.export.shards._samples import POINTERS, Sample, SampleFormat, delivered, samples
 from pipelines.export.shards.layout import ShardLimits, placed_among, plan
 
@@ -32,19 +34,19 @@ class Piece(NamedTuple):
 
 
 class Group(NamedTuple):
-    """Files that are sorted together, the shards that may have some of their clips, and where their samples go."""
+    """Parts that are sorted together, the shards that may have some of their clips, and where their samples go."""
 
-    files: Sequence[KeptFile]
+    parts: Sequence[KeptPart]
     shards: Sequence[int]
     spill: str
 
 
 def spill(group: Group, split: str, folder: str, format: SampleFormat, limits: ShardLimits) -> list[Piece]:
     """Plan the shards of a group, and write their samples."""
-    storage, pieces = Storage(group.files[0].part.root), list[Piece]()
-    rows = pa.concat_tables(each.read(split) for each in group.files)
+    storage, pieces = group.parts[0].storage, list[Piece]()
+    rows = pa.concat_tables(each.read(split) for each in group.parts)
     with (
-        connected(rows, group.files[0].edited) as con,
+        connected(rows, group.parts[0].edited) as con,
         storage.new_file(group.spill) as file,
         pq.ParquetWriter(file, _SPILLED, compression="zstd", write_statistics=False) as writer,
     ):
@@ -53,6 +55,7 @@ def spill(group: Group, split: str, folder: str, format: SampleFormat, limits: S
             stored = [each.row | each.stored | {"meta": each.meta, "caption": each.caption} for each in some]
             writer.write_table(pa.Table.from_pylist(stored, _SPILLED), row_group_size=len(some))
             pieces.append(Piece(group.spill, len(pieces), some[0].shard, Counter(each.row["codec"] for each in some)))
+            show_step("planning shards", len(pieces), max(len(pieces), ceil(len(rows) / limits.clips)))
     return pieces
 
 

@@ -25,7 +25,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import Edits
 from pipelines.catalog.parts import ClipPart
 from pipelines.export.shards._contents import Contents, by_license, by_model, totals
-from pipelines.export.shards._kept_files import connected, rows_of
+from pipelines.export.shards._kept_files import connected, exported_schema, rows_of
 from pipelines.export.shards._loader_config import OVERRIDE, loader_config, override_of
 from pipelines.export.shards.layout import placed_among, shard_numbers
 
@@ -56,8 +56,7 @@ def renew_card(dataset: Dataset, name: str, exported: Iterable[tuple[ClipPart, p
         for split in pc.unique(rows["split"]).to_pylist():
             with connected(rows_of(part, rows.filter(pc.field("split") == split)["clip_id"]), edited) as con:
                 contents.setdefault(split, []).append(Contents.of(con))
-    with connected(dataset.clip_schema().empty_table(), edited) as con:
-        write_card_of(dataset.storage, name, con.table("clips").limit(0).to_arrow_table().schema, contents, None)
+    write_card_of(dataset.storage, name, exported_schema(dataset.clip_schema(), edited), contents, None)
 
 
 def write_card_of(

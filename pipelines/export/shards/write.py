@@ -55,7 +55,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.media import MediaChanged as MediaChanged
 from pipelines.catalog.media import clip_media as clip_media
 from pipelines.export.shards._loader_config import OVERRIDE
-from pipelines.export.shards._plans import folder_of, open_plans
+from pipelines.export.shards._plans import Plans, folder_of
 from pipelines.export.shards._samples import RELATIVE, SampleFormat
 from pipelines.export.shards._shard import INDEX as INDEX
 from pipelines.export.shards._shard import write_shard
@@ -123,7 +123,7 @@ def export(
     """
     where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
     rows = where.storage.stamps("clips")
-    plans = open_plans(where, name)
+    plans = Plans(where, name)
     decision, total = plans.record, plans.record["clips"]["kept"]
     splits = [split for split in plans.splits if split]
     by_hand = decision["rules"].get(schema.BY_HAND.name, {}).get("clips", {})
@@ -156,15 +156,16 @@ def export(
     copies = limit_of(decision) is None and video == AS_STORED and not survey.is_any_rendered
     # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
     texts = tuple(column for column in survey.texts if not (append and column in RELATIVE))
-    for split, folder in folders.items():
-        plan = plans.splits[split]
+    planned = {}
+    for split, plan in plans.splits.items():  # all before any is written: the decision may be saved again meanwhile
         format = SampleFormat(decision["name"], limit_of(decision), video, texts, plan.survey.is_any_cropped, append)
-        planned = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify)
-        calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned)
+        planned[split] = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify)
+    for split, folder in folders.items():
+        calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned[split])
         about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
         made = each(write_shard, calls, local=partial(write_shard, written=written), number=about)
         with _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):
-            for shard, failed in chain(((entry, []) for entry in plan.unchanged), made):
+            for shard, failed in chain(((entry, []) for entry in plans.splits[split].unchanged), made):
                 for error in failed:
                     errors.append(error)
                 if shard["nsamples"]:

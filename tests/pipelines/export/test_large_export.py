@@ -83,10 +83,8 @@ def test_appending_passes_over_the_groups_that_are_unchanged(root: Path, monkeyp
     later.rename(root / "clips/part-00009.parquet")
     decide(str(root), RULES, "default")
     read: list[str] = []
-    original = _plans.KeptFile.read
-    monkeypatch.setattr(
-        _plans.KeptFile, "read", lambda file, split: read.append(file.part.name) or original(file, split)
-    )
+    original = _plans.KeptPart.read
+    monkeypatch.setattr(_plans.KeptPart, "read", lambda file, split: read.append(file.name) or original(file, split))
     assert exported(root) == {f"{len(old):06d}.tar"}
     assert set(read) == {"part-00009.parquet"}
     (root / "shards/default/000001.tar").unlink()
@@ -135,6 +133,11 @@ def test_a_clip_that_is_corrected_in_an_outdated_decision_is_exported(root: Path
     clipmill.open(root).crop_clip(best.clip_id, (0, 0, 0.5, 1))
     exported(root)
     assert {each["__key__"] for each in samples(root)} == before
+
+
+def test_a_decision_is_exported_after_its_clips_have_moved_to_other_files(root: Path) -> None:
+    decide(str(root), RULES, "default")
+    exported(in_files(root, 3))
 
 
 def test_a_decision_whose_clips_are_gone_is_refused(root: Path) -> None:
