@@ -62,7 +62,7 @@ def _quality_in(part: PartScores, wanted: ClipSet, crop: bool) -> np.ndarray:
     return np.array([width * height, size, is_plain[wanted.where], _is_mute(part)[wanted.where]], np.float64)
 
 
-def _is_mute(part: ScoreTable) -> np.ndarray:
+def _is_mute(part: PartScores) -> np.ndarray:
     """A track whose silence was not measured counts as audible."""
     clips = part.stored(["has_audio", "silence"])
     has_audio = np.asarray(clips["has_audio"].fill_null(False), bool)

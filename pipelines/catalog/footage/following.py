@@ -74,8 +74,8 @@ class Following:
         changed = [clip for clip in clips if record.clips.get(clip.clip_id) != clip.span]
         for clip in changed:
             if clip.clip_id not in record.clips and clip.stored[0]["clip_id"] == clip.clip_id:
-                for name, value in self._now.of(clip.clip_id).items():  # an earlier release may have left some
-                    chosen.take_in(name, {clip: value})
+                for name, own in self._now.of(clip.clip_id).items():  # an earlier release may have left some
+                    chosen.take_in(name, {clip: own})
         for name in sorted(chosen.fields().union(*now.values(), (name for name, _ in fixed))):
             values = {clip: fixed.get((name, clip.clip_id), chosen.value(name, clip)) for clip in clips}
             if not name.startswith((TAG, SET, TRANSCRIPT)):

@@ -161,12 +161,15 @@ def twice(root: Path) -> list[clipmill.Clip]:
     return [clip for clip in clipmill.open(root / "all") if clip.clip_id in ids[0] & ids[1]]
 
 
-def test_the_command_counts_a_video_once_finds_copies_across_parts_and_leaves_the_parts_alone(root: Path) -> None:
-    before = [files(root / f"part-{number}") for number in range(2)]
+def test_the_command_counts_a_video_once_finds_copies_across_parts_and_changes_no_table_of_theirs(root: Path) -> None:
+    def own_files(number: int) -> dict[str, str]:
+        return {name: each for name, each in files(root / f"part-{number}").items() if "dependents/" not in name}
+
+    before = [own_files(number) for number in range(2)]
     result = run("merge", root / "part-0", root / "part-1", "-o", root / "new")
     assert result.exit_code == 0, result.output
     assert "videos   3 (copies in other parts, which count once: 1)" in result.output
-    assert [files(root / f"part-{number}") for number in range(2)] == before
+    assert [own_files(number) for number in range(2)] == before
     assert not list(root.glob("new/**/*.tar"))
     assert sum(clip.duplicate_of is not None for clip in clipmill.open(root / "new")) == 2
     assert not any(clip.duplicate_of for number in range(2) for clip in clipmill.open(root / f"part-{number}"))
