@@ -21,7 +21,7 @@ from curation.decisions.by_part import ClipSet, Scores, clip_numbers, most_first
 from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance
-from curation.decisions.score_table import low_column
+from curation.decisions.score_table import ScoreTable, low_column
 from curation.decisions.videos import run_videos, runs_of
 from curation.scorers.duplicates import clusters as _clusters
 from curation.scorers.duplicates.groups import clip_vectors
@@ -72,7 +72,7 @@ def _values(part: PartScores, column: str | None, sign: int) -> np.ndarray:
     return np.zeros(part.clips, np.float32) if column is None else sign * part.column(column) + 0.0
 
 
-def best_first(scores: PartScores, balance: Balance) -> np.ndarray:
+def best_first(scores: ScoreTable, balance: Balance) -> np.ndarray:
     """All places, the best clip first; clips without the score come last. Ids break ties, as a shuffle would."""
     best = _best_column(scores, balance)
     return np.asarray(
@@ -146,7 +146,7 @@ def _sample(part: PartScores, model: str, last: np.uint64) -> list[tuple[np.ndar
     return [(numbers[places], vectors) for places, vectors in _vectors(part, wanted)]
 
 
-def clusters_of(scores: PartScores, balance: Balance) -> np.ndarray:
+def clusters_of(scores: ScoreTable, balance: Balance) -> np.ndarray:
     """The cluster of every clip, or NO_EMBEDDING: (clips,)."""
     return _clusters_in(scores, _fitted(scores, balance))
 

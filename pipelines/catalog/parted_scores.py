@@ -148,7 +148,7 @@ class PartedScores(Scores):
         return tempfile.TemporaryDirectory(prefix="clipmill-")
 
     @cached_property
-    def con(self) -> duckdb.DuckDBPyConnection:
+    def con(self) -> duckdb.DuckDBPyConnection:  # type: ignore[override]  # a cached property can be set
         con = connect(memory_limit=_MEMORY_LIMIT)
         with readable(self._dataset):
             open_sources(con, current_source_files(self._dataset, self._folder.name))

@@ -16,7 +16,7 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import scores_of
 from curation.decisions.statistics import COSTS, LOSSES
 from curation.errors import NO_AUDIO
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
 
 
 @dataclass
@@ -60,7 +60,8 @@ class Tallies:
         known = self._parts.get(str(dataset), {})
         parts: dict[str, Tally] = {}
         for name in names:
-            kept = known.get(name) if "part-000" not in name else None  # merged parts are written anew at every end
+            is_rewritten = is_compacted(name.partition("/")[2].removeprefix(NEXT))  # at the end of every job
+            kept = None if is_rewritten else known.get(name)
             try:
                 parts[name] = kept or (_sources if name.startswith("sources") else _clips)(dataset, name)
             except (OSError, pa.ArrowInvalid):
