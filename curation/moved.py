@@ -161,6 +161,7 @@ MOVED = {
     "pipelines.cuts_cli": "pipelines.commands.cuts",
     "pipelines.cuts_lines": "pipelines.commands.cuts_lines",
     "pipelines.dashboard.find_page": "pipelines._released.find_page",
+    "pipelines.dashboard.trainer_dialog": "pipelines._released.trainer_dialog",
     "pipelines.dashboard_cli": "pipelines.commands.dashboard",
     "pipelines.dataset": "pipelines.catalog.dataset",
     "pipelines.decide": "pipelines.catalog.decide",
