@@ -223,7 +223,7 @@ class Browser:
             "cuts": drawn.cuts_s,
             "lost": [gap for gap in drawn.lost if gap.start_s not in short],
             "short": list(short.values()),
-            "rescue": _sources.rescue(self.data.dataset, totals),
+            "short_s": totals.lost_short_s,
         }
 
 

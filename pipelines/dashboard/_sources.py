@@ -1,14 +1,11 @@
 """Source videos in Browse: finding them by a part of their name, their order by name, and their timelines."""
 
-import shlex
 from contextlib import suppress
-from typing import Any
 
 import numpy as np
 
 from curation.decisions.score_table import ScoreTable
 from pipelines.catalog import formatting, listing
-from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.timeline import Totals
 from pipelines.report import figures
@@ -80,11 +77,3 @@ def totals_words(duration_s: float, totals: Totals) -> list[str]:
         f"cuts: {totals.hard_cuts} hard, {totals.gradual_cuts} gradual",
         *(f"{formatting.clock(s)} lost: {figures.WORDS[step].lower()}" for step, s in lost.items() if s),
     ]
-
-
-def rescue(dataset: Dataset, totals: Totals) -> dict[str, Any] | None:
-    """How much of a source is in short shots, and the command that adds those of all sources."""
-    if not totals.lost_short_s:
-        return None
-    command = shlex.join(["clipmill", "curate", "-o", str(dataset), "--add", "--set", "clips.min=1s"])
-    return {"duration": formatting.clock(totals.lost_short_s), "command": command}
