@@ -1,6 +1,5 @@
 """All columns of a list, with nested values as they are. `curation.dataset.lists` reads chosen columns as text."""
 
-import io
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -51,22 +50,24 @@ def read_records(
         elif kind == "json":
             yield from _json(lists._items(opened, name), name, known[0])
         else:
-            header, parts, separator = _text(opened, wanted) if kind == "text" else lists._TABLES[kind](opened, wanted)
+            header, parts, separator = _table(kind, opened, wanted)
             yield Records(tuple(header), [], [[] for _ in header])  # a list without rows has its header checked too
             for lines, columns in lists._pick(parts, range(len(header))):
                 yield Records(tuple(header), lines, columns, separator)
 
 
-def _text(text: io.TextIOWrapper, wanted: lists._Wanted) -> lists._Table:
+def _table(kind: str, opened: IO[Any], wanted: lists._Wanted) -> lists._Table:
     """A table, or lines without a header, each a video and perhaps its label, which stay whole for `split_line`."""
     try:
-        return lists._text(text, wanted)
+        return lists._TABLES[kind](opened, wanted)
     except NoColumn:
-        text.seek(0)
-        if not is_path_line(next(filter(str.strip, text), "")):
+        if kind != "text":
             raise
-    text.seek(0)
-    return lists._Table(wanted.columns, lists.in_parts((number, [line]) for number, line in enumerate(text, 1)))
+        opened.seek(0)
+        if not is_path_line(next(filter(str.strip, opened), "")):
+            raise
+    opened.seek(0)
+    return lists._Table(wanted.columns, lists.in_parts((number, [line]) for number, line in enumerate(opened, 1)))
 
 
 def file_columns(stored: pq.ParquetFile) -> list[str]:

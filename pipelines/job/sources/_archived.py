@@ -60,7 +60,7 @@ class Listing:
                 continue
             files = self._sidecars_of(name)
             used.update(files)
-            apart = _sidecars.files_apart(tree.path(name), top, metadata)
+            apart = metadata.files_apart(tree.path(name), top)
             sidecar = _sidecars.values_of(apart | files, reading, top)
             place = None if stored.offset is None else {"offset": stored.offset, "size": stored.size}
             source = Found(self.asked._replace(name=name).uri, stored.size, version=self.version).having(place=place)

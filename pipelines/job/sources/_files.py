@@ -20,11 +20,12 @@ from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.version import combined
 from pipelines.job.sources._archived import listings
 from pipelines.job.sources._caption_tables import has_captions
-from pipelines.job.sources._metadata import may_be_metadata
+from pipelines.job.sources._metadata import Metadata, may_be_metadata, with_sidecars
 from pipelines.job.sources._not_footage import NotFootage
 from pipelines.job.sources._rows import embedded
-from pipelines.job.sources._sidecars import names_beside, names_in, with_sidecars
+from pipelines.job.sources._sidecars import files_beside, names_beside, names_in, values_of
 from pipelines.job.sources._trash import is_trash
+from pipelines.job.sources._tree import Stored
 from pipelines.job.sources._unfinished import has_unfinished_name
 from pipelines.job.sources.folder import Others, _contents, _has_videos_name
 from pipelines.job.sources.found import Found, Reading, found_at, is_web, local_file
@@ -46,15 +47,15 @@ def top_of(pattern: str) -> str:
     return _uri(fs, re.split(r"[*?[]", path)[0].rpartition("/")[0] or "/")
 
 
-def of_files(pattern: str, files: Sequence[Found], reading: Reading) -> Iterator[Found]:
+def of_files(pattern: str, files: Sequence[Found], reading: Reading, metadata: Metadata) -> Iterator[Found]:
     """The sources among the files that a glob matches. Whatever is not known to be something else is tried."""
     asks_for_trash = is_trash(pattern.removeprefix(top_of(pattern)))
     unwanted = NotFootage(top_of(pattern), keep_unfinished=has_unfinished_name(pattern), keep_trash=asks_for_trash)
-    yield from unwanted.without_split_clips(_matched(files, reading, unwanted))
+    yield from unwanted.without_split_clips(_matched(files, reading, metadata, unwanted))
     unwanted.report(reading.say)
 
 
-def _matched(files: Sequence[Found], reading: Reading, unwanted: NotFootage) -> Iterator[Found]:
+def _matched(files: Sequence[Found], reading: Reading, metadata: Metadata, unwanted: NotFootage) -> Iterator[Found]:
     folders: dict[str, dict[str, Found]] = defaultdict(dict)
     for each in files:
         folder, _, name = each.uri.rpartition("/")
@@ -69,13 +70,13 @@ def _matched(files: Sequence[Found], reading: Reading, unwanted: NotFootage) -> 
         rest = [name for name in named if not _has_videos_name(name)]
         others: list[str] = []
         videos = [named[name] for name in named if _has_videos_name(name)]
-        yield from _among(folder, videos, rest, reading, unwanted, others)
+        yield from _among(folder, videos, rest, reading, metadata, unwanted, others)
         unknown = [named[name] for name in others if not may_be_metadata(named[name].uri)]
-        yield from with_sidecars(_owned(unknown, reading, unwanted), reading, top=unwanted.top)
+        yield from with_sidecars(_owned(unknown, reading, unwanted), reading, metadata, top=unwanted.top)
 
 
 def in_folder(
-    fs: fsspec.AbstractFileSystem, path: str, uri: str, reading: Reading, skip: str | None
+    fs: fsspec.AbstractFileSystem, path: str, uri: str, reading: Reading, metadata: Metadata, skip: str | None
 ) -> Iterator[Found]:
     """The sources in a folder and below it, and the folders that cannot be read, which become rows that say so."""
     is_local = isinstance(fs, LocalFileSystem)
@@ -91,7 +92,8 @@ def in_folder(
             unwanted.count_trash(each.uri for each in videos if _name(each.uri) in left_out)
             videos = [each for each in videos if _name(each.uri) not in left_out]
             left: list[str] = []
-            yield from _among(folder, videos, [name for name in rest if name not in left_out], reading, unwanted, left)
+            rest = [name for name in rest if name not in left_out]
+            yield from _among(folder, videos, rest, reading, metadata, unwanted, left)
             for file in (f"{local_path(folder) or folder}/{name}" for name in left):
                 if may_be_metadata(file) or file.lower().endswith(_TABLES):
                     perhaps_used.append(file)
@@ -105,7 +107,7 @@ def in_folder(
         found_any = True
         yield source
     unwanted.report(reading.say)
-    unused = [file for file in perhaps_used if not reading.metadata.has_used(file) and file not in reading.inputs]
+    unused = [file for file in perhaps_used if not metadata.has_used(file) and file not in reading.inputs]
     for file in unused:
         others.add(file)
     _point_out_captions(unused, reading)
@@ -123,7 +125,7 @@ def _point_out_captions(unused: list[str], reading: Reading) -> None:
         return
     tables = [file for file in unused if file.lower().endswith(_TABLES) and not may_be_metadata(file)]
     for file in tables[:_TABLES_OPENED]:
-        if has_captions(file, reading.metadata.tree):
+        if has_captions(file, Stored(reading)):
             reading.say(f"{file}: has captions, which are not used; to use them, name it as the input")
 
 
@@ -191,14 +193,20 @@ def _owned(videos: list[Found], reading: Reading, search: NotFootage) -> Iterato
 
 
 def _among(
-    folder: str, videos: list[Found], rest: list[str], reading: Reading, search: NotFootage, left: list[str]
+    folder: str,
+    videos: list[Found],
+    rest: list[str],
+    reading: Reading,
+    metadata: Metadata,
+    search: NotFootage,
+    left: list[str],
 ) -> Iterator[Found]:
     """The sources of one folder, given its videos and the names of its other files. `left` takes the unused names."""
 
     def owns(name: str) -> bool:
         return reading.owner.owns_file(_joined(folder, name), search.top)
 
-    yield from with_sidecars(list(_owned(videos, reading, search)), reading, top=search.top)
+    yield from with_sidecars(list(_owned(videos, reading, search)), reading, metadata, top=search.top)
     used = set[str]()
     if reading.options.sidecars:
         used.update(name for video in videos for name in names_beside(_name(video.uri)))
@@ -229,15 +237,16 @@ def _frames(folder: str, names: list[str] | None, reading: Reading) -> Iterator[
         return
     fs, path = file_system(folder)
     entries = {os.path.basename(each["name"]): each for each in fs.ls(path, detail=True)}
-    found = []
-    for pattern, frames in sequences(entries if names is None else names).items():
+    numbered = sequences(entries if names is None else names)
+    sidecars = files_beside(folder, reading, names_in) if numbered and reading.options.sidecars else {}
+    sidecar = values_of(sidecars, reading) if sidecars else {}
+    for pattern, frames in numbered.items():
         files = [found_at(fs, entries[name]) for _, name in frames]
         sizes = [each.size for each in files if each.size is not None]
         size = sum(sizes) if len(sizes) == len(files) else None
         part = {"place": {"fps": reading.options.fps}}
         version = combined(*(each.version for each in files))
-        found.append(Found(Member("frames", pattern, folder).uri, size, part, version))
-    yield from with_sidecars(found, reading)
+        yield Found(Member("frames", pattern, folder).uri, size, part, version).having(sidecar=sidecar)
 
 
 def _local(path: str, skip: str | None) -> Iterator[tuple[str, list[Found], list[str] | None]]:

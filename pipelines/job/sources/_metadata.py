@@ -1,22 +1,26 @@
 """What the folders above a video say about it: a trainer's captions, and the episodes of a LeRobot dataset."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
+from itertools import islice
 from typing import Any
 
 from curation.dataset.entries import CAPTION
 from curation.dataset.list_layout import Clip
 from curation.fetch.location import local_path
+from curation.fetch.member import member_of
 from pipelines.job.sources._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable
 from pipelines.job.sources._lerobot import LeRobot
-from pipelines.job.sources._sidecars import names_beside
+from pipelines.job.sources._sidecars import Files, files_beside, names_beside, names_in, values_of
 from pipelines.job.sources._tree import Tree
 from pipelines.job.sources.found import Found, Reading, is_web
 
 _CAPTION_FOLDERS = ("metas", "captions", "prompts")  # with a file for each video; `metas` is Cosmos'
 _OF_LEROBOT = re.compile(r"(.*)/(meta(/episodes/chunk-\d+)?|data/chunk-\d+)")
 _OPEN_TABLES, _KNOWN_FOLDERS = 64, 1 << 16
+_THREADS = 16
 
 
 def may_be_metadata(path: str) -> bool:
@@ -39,7 +43,7 @@ class Metadata:
     """
 
     def __init__(self, reading: Reading, tree: Tree) -> None:
-        self._reading, self.tree = reading, tree
+        self._reading, self._tree = reading, tree
         self._used: set[str] = set()
         self._told: set[tuple[str, str]] = set()
         self._marks = lru_cache(_KNOWN_FOLDERS)(self._find_marks)
@@ -47,8 +51,17 @@ class Metadata:
         self._table = lru_cache(_OPEN_TABLES)(self._read_table)
         self._lerobot = lru_cache(_OPEN_TABLES)(self._read_lerobot)
 
-    def caption_files(self, video: str, top: str | None) -> list[str]:
+    def files_apart(self, video: str, top: str | None) -> dict[str, bytes | str]:
         """The sidecars of a video that lie in a folder of their own: `metas/a.txt` for `videos/a.mp4`."""
+        found: dict[str, bytes | str] = {}
+        for path in self._paths_apart(video, top):
+            try:
+                found[path] = self._tree.read(path)
+            except ValueError as error:
+                found[path] = str(error)
+        return found
+
+    def _paths_apart(self, video: str, top: str | None) -> list[str]:
         for folder in _folders_above(video, top):
             below = video.removeprefix(f"{folder}/")
             for name in (each for each in _CAPTION_FOLDERS if each in self._marks(folder)):
@@ -68,9 +81,9 @@ class Metadata:
         if clips is None:
             return None
         table = None if clips else self._table_of(video, top, has_caption=CAPTION in sidecar)
-        values_of, has_semicolons = self._reading.columns.values, bool(table and table.has_semicolons)
+        columns, has_semicolons = self._reading.columns, bool(table and table.has_semicolons)
         clips = table.clips(video) if table else clips
-        entries = [(clip.span, values_of(clip.cells, clip.caption, has_semicolons)) for clip in clips]
+        entries = [(clip.span, columns.values(clip.cells, clip.caption, has_semicolons)) for clip in clips]
         if any(span for span, _ in entries):
             return source.having(sidecar=sidecar, entries=entries, former={"entries": None})
         listed = entries[0][1] if entries else {}
@@ -117,21 +130,21 @@ class Metadata:
 
     def _find_marks(self, folder: str) -> list[str]:
         """The names in a folder that matter here; `metadata.*` comes first."""
-        found = (name for name in self.tree.names(folder) if _is_list(name) or name in ("meta", *_CAPTION_FOLDERS))
+        found = (name for name in self._tree.names(folder) if _is_list(name) or name in ("meta", *_CAPTION_FOLDERS))
         return sorted(found, key=lambda name: (not name.startswith("metadata."), name))
 
     def _read_table(self, path: str) -> CaptionTable | None:
         if path.rpartition("/")[2] in CAPTION_LINES or path in self._reading.inputs or path in self._reading.lists:
             return None
         try:
-            return CaptionTable(path, self.tree, self._reading)
+            return CaptionTable(path, self._tree, self._reading)
         except ValueError as error:
             self._reading.say(f"a list of captions is ignored: {error}")
             return None
 
     def _read_lerobot(self, folder: str) -> LeRobot | None:
         try:
-            dataset = LeRobot.at(self.tree, folder)
+            dataset = LeRobot.at(self._tree, folder)
         except ValueError as error:
             self._reading.say(f"{error}; the videos of this LeRobot dataset are read without episodes and tasks")
             return None
@@ -147,6 +160,46 @@ class Metadata:
         if (place, topic) not in self._told:
             self._told.add((place, topic))
             self._reading.say(f"{place}: {sentence}")
+
+
+def with_sidecars(
+    sources: Iterable[Found], reading: Reading, metadata: Metadata, remote: bool = True, top: str | None = None
+) -> Iterator[Found]:
+    """The same sources, with what their sidecars and folders say.
+
+    Args:
+        remote: look in object stores and on web servers too.
+        top: the folder whose search found them.
+    """
+    if not reading.options.sidecars:
+        yield from sources
+        return
+    listing = lru_cache(_OPEN_TABLES)(names_in)
+
+    def path_of(source: Found) -> str | None:
+        """None where the files around a source are not looked at."""
+        if member_of(source.uri):
+            return None
+        return local_path(source.uri) or (source.uri if remote and "?" not in source.uri else None)
+
+    def files(source: Found) -> Files:
+        member = member_of(source.uri)
+        if member and member.kind != "frames":
+            return {}
+        beside = files_beside(member.archive if member else source.uri, reading, listing if remote else None)
+        path = path_of(source)
+        return {**metadata.files_apart(path, top), **beside} if path else beside
+
+    left = iter(sources)
+    with ThreadPoolExecutor(_THREADS) as pool:
+        while some := list(islice(left, 4 * _THREADS)):
+            each = map if not remote or local_path(some[0].uri) else pool.map
+            for source, found in zip(some, each(files, some), strict=True):
+                sidecar = values_of(found, reading) if found else {}
+                if (path := path_of(source)) is None:
+                    yield source.having(sidecar=sidecar)
+                elif described := metadata.described(source, path, top, sidecar):
+                    yield described
 
 
 def _folders_above(video: str, top: str | None) -> Iterator[str]:

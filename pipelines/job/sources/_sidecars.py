@@ -2,27 +2,19 @@
 
 import json
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from functools import lru_cache
-from itertools import islice
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Collection, Mapping
+from typing import Any
 
 from curation.dataset.encodings import code_page, is_text, unicode_encoding
 from curation.dataset.list_layout import flattened, plain_name
 from curation.fetch import web_page as _web_page
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path
-from curation.fetch.member import member_of
-from pipelines.job.sources.found import Found, Reading
-
-if TYPE_CHECKING:
-    from pipelines.job.sources._metadata import Metadata
+from pipelines.job.sources.found import Reading
 
 SIDECAR_BYTES = 16 << 20
 SUFFIXES = (".info.json", ".json", ".caption", ".txt")
 """Of two values for one column, the later file's counts."""
-_THREADS = 16
 _SAMPLE_BYTES = 1 << 16  # by which a code page is recognised
 
 Files = Mapping[str, bytes | str]
@@ -57,58 +49,8 @@ def values_of(files: Files, reading: Reading, archive: str = "") -> dict[str, An
     return reading.columns.values(cells, None if asked == "off" else caption)
 
 
-def with_sidecars(
-    sources: Iterable[Found], reading: Reading, remote: bool = True, top: str | None = None
-) -> Iterator[Found]:
-    """The same sources, with what their sidecars and folders say.
-
-    Args:
-        remote: look in object stores and on web servers too.
-        top: the folder whose search found them.
-    """
-    if not reading.options.sidecars:
-        yield from sources
-        return
-    listing, metadata = lru_cache(64)(names_in), reading.metadata
-
-    def path_of(source: Found) -> str | None:
-        """None where the files around a source are not looked at."""
-        if member_of(source.uri):
-            return None
-        return local_path(source.uri) or (source.uri if remote and "?" not in source.uri else None)
-
-    def files(source: Found) -> Files:
-        member = member_of(source.uri)
-        if member and member.kind != "frames":
-            return {}
-        beside = _read(member.archive if member else source.uri, reading, listing if remote else None)
-        path = path_of(source)
-        return {**files_apart(path, top, metadata), **beside} if path else beside
-
-    left = iter(sources)
-    with ThreadPoolExecutor(_THREADS) as pool:
-        while some := list(islice(left, 4 * _THREADS)):
-            each = map if not remote or local_path(some[0].uri) else pool.map
-            for source, found in zip(some, each(files, some), strict=True):
-                sidecar = values_of(found, reading) if found else {}
-                if (path := path_of(source)) is None:
-                    yield source.having(sidecar=sidecar)
-                elif described := metadata.described(source, path, top, sidecar):
-                    yield described
-
-
-def files_apart(video: str, top: str | None, metadata: "Metadata") -> dict[str, bytes | str]:
-    """The sidecars that a video has in a folder of captions."""
-    found: dict[str, bytes | str] = {}
-    for path in metadata.caption_files(video, top):
-        try:
-            found[path] = metadata.tree.read(path)
-        except ValueError as error:
-            found[path] = str(error)
-    return found
-
-
-def _read(video: str, reading: Reading, listing: Callable[[str], Collection[str]] | None) -> Files:
+def files_beside(video: str, reading: Reading, listing: Callable[[str], Collection[str]] | None) -> Files:
+    """`listing` gives the names in a remote folder; without it, only local videos have sidecars."""
     if (path := local_path(video)) is not None:
         names = [name for name in names_beside(path) if name != path and os.path.isfile(name)]
     elif listing is not None and "?" not in video:

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import cached_property
 from itertools import islice
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import fsspec
 import pyarrow as pa
@@ -20,9 +20,6 @@ from curation.fetch.version import local_version, remote_version
 from pipelines.job.sources.columns import Columns
 from pipelines.job.sources.partition import Owner
 from pipelines.job.spec.sections import Input
-
-if TYPE_CHECKING:
-    from pipelines.job.sources._metadata import Metadata
 
 _AT_ONCE = 10_000
 _MOST_REMARKS = 30
@@ -74,14 +71,6 @@ class Reading:
         """The local paths and URLs that the spec names."""
         paths = {uri: local_path(uri) for uri in self.options.uris}
         return {uri if path is None else os.path.abspath(os.path.expanduser(path)) for uri, path in paths.items()}
-
-    @cached_property
-    def metadata(self) -> "Metadata":
-        """What the folders on disks and servers say about their videos."""
-        from pipelines.job.sources._metadata import Metadata  # it reads lists, which need this class
-        from pipelines.job.sources._tree import Stored
-
-        return Metadata(self, Stored(self))
 
     def say(self, sentence: str) -> None:
         """Tell the user once. A corpus of a million files may have as many flaws."""

@@ -35,8 +35,9 @@ from curation.fetch.web_page import is_known_page
 from pipelines.job.sources._archived import listings, member_ids
 from pipelines.job.sources._caption_tables import VIDEO_LINES, paired_lines
 from pipelines.job.sources._files import Located, globbed, in_folder, members, of_files, top_of
+from pipelines.job.sources._metadata import Metadata, with_sidecars
 from pipelines.job.sources._rows import Rows, embedded
-from pipelines.job.sources._sidecars import with_sidecars
+from pipelines.job.sources._tree import Stored
 from pipelines.job.sources.folder import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from pipelines.job.sources.folder import _has_videos_name, has_films_name
 from pipelines.job.sources.found import Found, Reading, found_at, is_web, tables
@@ -93,10 +94,11 @@ def find_described(reading: Reading, exclude: str | None) -> Iterator[pa.Table]:
     """`find_sources`, with what the inputs say about each source: tables as `DESCRIBED`, or as `FOUND` for nothing."""
     enforce()
     skip = absolute(exclude).rstrip("/") + "/" if exclude else None
+    metadata = Metadata(reading, Stored(reading))
     for uri in map(absolute, reading.options.uris):
         try:
             reading.check(uri)
-            for found in _expand(uri, reading, skip):
+            for found in _expand(uri, reading, metadata, skip):
                 yield found.filter(pc.invert(pc.starts_with(found["uri"], os.fsencode(skip)))) if skip else found
         except NoColumn as error:  # no header was found
             raise InputError(f"input: {error} (set input.{'path' if reading.options.path else 'column'})") from None
@@ -170,7 +172,7 @@ def is_there(uri: str) -> bool:
         return True
 
 
-def _expand(uri: str, reading: Reading, skip: str | None) -> Iterator[pa.Table]:
+def _expand(uri: str, reading: Reading, metadata: Metadata, skip: str | None) -> Iterator[pa.Table]:
     member = member_of(uri)
     whole = member.archive if member else uri
     is_owned = cache(partial(reading.owner.owns_input, whole))
@@ -194,24 +196,24 @@ def _expand(uri: str, reading: Reading, skip: str | None) -> Iterator[pa.Table]:
             elif is_list:
                 for each in matches:
                     reading.check(each.uri)
-                    yield from _expand(each.uri, reading, skip)
+                    yield from _expand(each.uri, reading, metadata, skip)
             else:
-                yield from tables(of_files(whole, matches, reading))
+                yield from tables(of_files(whole, matches, reading, metadata))
         elif member and member.kind in ("zip", "tar") and suffix_of(member.name):  # a list: its rows are divided
-            yield from _inside(member, reading, reading.owner)
+            yield from _inside(member, reading, metadata, reading.owner)
         elif member or (archive_kind(name) and not (isinstance(fs, LocalFileSystem) and fs.isdir(path))):
             if is_owned():
-                yield from _inside(member or Member(str(archive_kind(name)), "", uri), reading, Owner(None))
+                yield from _inside(member or Member(str(archive_kind(name)), "", uri), reading, metadata, Owner(None))
         elif not _is_web_file(name) and fs.isdir(path):
-            yield from tables(in_folder(fs, path, uri, reading, skip))
+            yield from tables(in_folder(fs, path, uri, reading, metadata, skip))
         elif suffix_of(name) == "parquet" and (videos := _embedded(uri, reading)) is not None:
             yield from tables(videos if is_owned() else [])
         elif is_list:
             with fs.open(path, "rb") as file, _seekable(file, fs, path) as opened:
-                yield from _listed(opened, _plain(uri), uri, reading, reading.owner)
+                yield from _listed(opened, _plain(uri), uri, reading, metadata, reading.owner)
         elif not has_films_name(name) or is_owned():  # a folder that is not there stops every partition
             found = found_at(fs, fs.info(path))
-            yield from tables(with_sidecars([found] if is_owned() else [], reading, remote=not is_web(uri)))
+            yield from tables(with_sidecars([found] if is_owned() else [], reading, metadata, remote=not is_web(uri)))
     except (InputError, ListError, Forbidden):
         raise
     except Exception as error:  # HTTP, object stores and archives have their own kinds
@@ -233,7 +235,7 @@ def _embedded(uri: str, reading: Reading) -> Iterator[Found] | None:
         return None
 
 
-def _inside(asked: Member, reading: Reading, owner: Owner) -> Iterator[pa.Table]:
+def _inside(asked: Member, reading: Reading, metadata: Metadata, owner: Owner) -> Iterator[pa.Table]:
     """The videos of one archive; where it has none, those that its lists name and `owner` owns."""
     if asked.kind in ("parquet", "frames"):
         sources = list(members([asked], reading))
@@ -254,7 +256,8 @@ def _inside(asked: Member, reading: Reading, owner: Owner) -> Iterator[pa.Table]
             with tempfile.TemporaryFile() as copy:
                 archive.copy(name, {}, copy)
                 copy.seek(0)
-                yield from _listed(copy, f"{_plain(asked.archive)}/{readable(name)}", asked.archive, reading, owner)
+                shown = f"{_plain(asked.archive)}/{readable(name)}"
+                yield from _listed(copy, shown, asked.archive, reading, metadata, owner)
 
 
 def _plain(uri: str) -> str:
@@ -270,7 +273,9 @@ def _reason(error: Exception) -> str:
     return f"cannot be read ({type(error).__name__}: {error})"
 
 
-def _listed(file: IO[bytes], name: str, uri: str, reading: Reading, owner: Owner) -> Iterator[pa.Table]:
+def _listed(
+    file: IO[bytes], name: str, uri: str, reading: Reading, metadata: Metadata, owner: Owner
+) -> Iterator[pa.Table]:
     """The sources that a list names, relative to the folder of `uri`, as far as `owner` owns them."""
     folder = (local_path(uri) or _plain(uri)).rpartition("/")[0]
     rows, located = Rows(name, reading), Located(reading)
@@ -309,7 +314,7 @@ def _listed(file: IO[bytes], name: str, uri: str, reading: Reading, owner: Owner
                 files = dict.fromkeys(each.uri for each in sources if not member_of(each.uri))
                 seen = dict(zip(files, pool.map(lambda uri: _stat(uri, reading), files), strict=True))
                 sized = (seen[each.uri]._replace(part=each.part) if each.uri in seen else each for each in sources)
-                yield from tables(with_sidecars(sized, reading, remote=False, top=folder))
+                yield from tables(with_sidecars(sized, reading, metadata, remote=False, top=folder))
     rows.end()
 
 
@@ -317,7 +322,7 @@ def _records(file: IO[bytes], name: str, uri: str, reading: Reading) -> Iterable
     """The rows of a list; those of a `videos.txt` with the captions beside it."""
     folder, _, base = (path := local_path(uri) or uri).rpartition("/")
     if base in VIDEO_LINES and reading.options.sidecars:
-        tree = reading.metadata.tree
+        tree = Stored(reading)
         if paired := paired_lines(path, tree.names(folder), tree, reading):
             return [paired]
     return read_records(file, name, header_names(reading.choices), reading.say, reading.options.encoding)
