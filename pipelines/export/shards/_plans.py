@@ -68,8 +68,6 @@ class Plans:
         finish_correction(catalog)
         self._dataset, self.record = dataset, read_decision(dataset, check_name(name))
         decided = decision_parts(dataset, name)
-        if read_decision(dataset, name) != self.record:
-            raise DatasetError(f"{dataset}: decision {name!r} was saved again while it was opened; export again")
         self._stamps = {folder: dataset.storage.stamps(folder) for folder in ("clips", "edits", "decisions")}
         edited = catalog.edits.refresh().captions(), catalog.edits.transcripts()
         with readable(dataset):
@@ -81,6 +79,8 @@ class Plans:
                 self.splits = self._planned(matched_by_clips(files, decided, edited))
         else:
             self.splits = self._planned([KeptPart(files, decided, edited)] if files else [])
+        if read_decision(dataset, name) != self.record:
+            raise DatasetError(f"{dataset}: decision {name!r} was saved again while it was opened; export again")
         check_none_gone(dataset, self.record, self._total("clips"))
         scores = sum((Counter(each["stale_scores"]) for each in self._facts()), Counter[str]())
         self.warnings = stale_words(self._total("stale_clips"), scores, str(dataset), name)
@@ -212,7 +212,6 @@ class Plan:
 
     def finish(self, shards: Sequence[Entry], errors: str | None) -> list[Contents]:
         """After all `shards` are there. `errors`: the file of the clips that are in none."""
-        self._storage.remove_leftovers(self._folder)
         contents = [each["contents"] for each in self.facts.values()]
         if errors is None:
             stamps, entries = self._storage.stamps(self._folder), {each["url"]: each for each in shards}

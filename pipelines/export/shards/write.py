@@ -35,8 +35,8 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
@@ -156,28 +156,32 @@ def export(
     copies = limit_of(decision) is None and video == AS_STORED and not survey.is_any_rendered
     # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
     texts = tuple(column for column in survey.texts if not (append and column in RELATIVE))
-    planned = {}
-    for split, plan in plans.splits.items():  # all before any is written: the decision may be saved again meanwhile
-        format = SampleFormat(decision["name"], limit_of(decision), video, texts, plan.survey.is_any_cropped, append)
-        planned[split] = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify)
-    for split, folder in folders.items():
-        calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned[split])
-        about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
-        made = each(write_shard, calls, local=partial(write_shard, written=written), number=about)
-        with _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):
-            for shard, failed in chain(((entry, []) for entry in plans.splits[split].unchanged), made):
-                for error in failed:
-                    errors.append(error)
-                if shard["nsamples"]:
-                    shards[split].append(shard)
-                done = Exported(
-                    done.clips + shard["nsamples"],
-                    done.errors + len(failed),
-                    done.bytes + bool(shard["nsamples"]) * shard["filesize"],
-                    total,
-                )
-                show(done)
-        lost[split] = errors.count
+    with _removing_leftovers(storage, folders.values()):
+        planned = {}
+        # All are planned before any is written: the decision may be saved again meanwhile.
+        for split, plan in plans.splits.items():
+            format = SampleFormat(
+                decision["name"], limit_of(decision), video, texts, plan.survey.is_any_cropped, append
+            )
+            planned[split] = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify)
+        for split, folder in folders.items():
+            calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned[split])
+            about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
+            made = each(write_shard, calls, local=partial(write_shard, written=written), number=about)
+            with _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):
+                for shard, failed in chain(((entry, []) for entry in plans.splits[split].unchanged), made):
+                    for error in failed:
+                        errors.append(error)
+                    if shard["nsamples"]:
+                        shards[split].append(shard)
+                    done = Exported(
+                        done.clips + shard["nsamples"],
+                        done.errors + len(failed),
+                        done.bytes + bool(shard["nsamples"]) * shard["filesize"],
+                        total,
+                    )
+                    show(done)
+            lost[split] = errors.count
     if done.errors and not rows.items() <= storage.stamps("clips").items():
         # A job has ended meanwhile and moved the clips of small films. The shards that are whole stay.
         return export(where, name, shard_bytes=shard_bytes, shard_clips=shard_clips, verify=verify, show=show)
@@ -217,6 +221,17 @@ def export(
         one | {key: f"{split}/{one[key]}" for key in ("url", "index")} for split in splits for one in shards[split]
     ]
     return summary(listed, done.errors) | {"splits": indexes} | warned
+
+
+@contextmanager
+def _removing_leftovers(storage: Storage, folders: Iterable[str]) -> Iterator[None]:
+    """Delete the planned samples after the block, also if the export is cancelled or fails."""
+    try:
+        yield
+    finally:
+        for folder in folders:
+            with suppress(OSError):  # it must not hide why the export failed
+                storage.remove_leftovers(folder)
 
 
 def _remove_others(storage: Storage, folder: str, wanted: set[str]) -> None:
