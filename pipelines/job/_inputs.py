@@ -132,7 +132,7 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
     duplicates = find_duplicates(work.alike, work.curated) if work.pending else {}
     known = work.stored_duplicates() | duplicates
     named.remarks += named.parts.borrow(known)
-    described_anew, remarks = named.parts.compare()
+    described_anew, remarks = named.parts.compare(dataset)
     hold_described_anew(dataset, [row["source_uri"] for row in described_anew])
     work = after(work, described_anew, remarks)
     if described_anew:  # they are pending only now, and may be copies of each other

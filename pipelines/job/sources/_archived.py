@@ -14,7 +14,7 @@ from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import local_path
 from curation.fetch.member import Member, member_of
 from pipelines.job.sources import _sidecars
-from pipelines.job.sources._metadata import Metadata, may_be_metadata
+from pipelines.job.sources._metadata import Metadata, may_be_metadata, with_former_sidecar
 from pipelines.job.sources._trash import Trash, is_trash
 from pipelines.job.sources._tree import InArchive
 from pipelines.job.sources.folder import Others, _has_videos_name
@@ -61,13 +61,14 @@ class Listing:
             files = self._sidecars_of(name)
             used.update(files)
             apart = metadata.files_apart(tree.path(name), top)
-            sidecar = _sidecars.values_of(apart | files, reading, top)
+            own = _sidecars.values_of(files, reading, top)
+            sidecar = _sidecars.values_of(apart | files, reading, top) if apart else own
             place = None if stored.offset is None else {"offset": stored.offset, "size": stored.size}
             source = Found(self.asked._replace(name=name).uri, stored.size, version=self.version).having(place=place)
             if listed:
-                yield source.having(sidecar=sidecar)
+                yield with_former_sidecar(source.having(sidecar=sidecar), own)
             elif described := metadata.described(source, tree.path(name), top, sidecar):
-                yield described
+                yield with_former_sidecar(described, own)
         for name in self.files:
             if name not in used and self.matches(name) and not metadata.has_used(tree.path(name)):
                 others.add(name)

@@ -13,9 +13,12 @@ from typing import Any
 import duckdb
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.dataset.entries import CAPTION, values_by_span
+from curation.dataset.schema import CONTENT_ID
 from curation.source import failed_row
+from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources.found import Found, former_digest, tables
 
 CHANGED = "input_changed"
@@ -73,7 +76,7 @@ class Parts:
         self._con.unregister("asked")
         return {uri: values_by_span(list(map(json.loads, parts)))[0][1] for uri, parts in found}
 
-    def compare(self) -> tuple[list[dict[str, Any]], list[str]]:
+    def compare(self, dataset: Dataset) -> tuple[list[dict[str, Any]], list[str]]:
         """After `survey`, find the sources of the dataset whose spans, captions or columns are others now.
 
         Returns rows that take them out of the dataset, so that they are curated again, and what to tell the user.
@@ -90,7 +93,8 @@ class Parts:
         if con.execute("SELECT 1 FROM parts UNION ALL SELECT 1 FROM done WHERE hash != 0 LIMIT 1").fetchall():
             changed = con.execute(f"SELECT decode(uri) {differing} AND {again} ORDER BY uri").fetchall()
             ((kept,),) = con.execute(f"SELECT count(*) {differing} AND NOT {again}").fetchall()
-            unchanged = self._only_read_differently(f"SELECT uri, hash {differing} AND {again} AND status = 'ok'")
+            curated = f"SELECT uri, hash {differing} AND {again} AND status = 'ok'"
+            unchanged = self._only_read_differently(curated, dataset)
             changed, kept = [row for row in changed if row[0] not in unchanged], kept + len(unchanged)
         what = "spans, captions or columns"
         said = [f"the {what} of {len(changed)} videos have changed; they are curated again"] * bool(changed)
@@ -103,10 +107,10 @@ class Parts:
             )
         return [failed_row(uri, CHANGED, f"its {what} have changed", input_hash=-1) for (uri,) in changed], said
 
-    def _only_read_differently(self, differing: str) -> set[str]:
-        """The sources whose inputs are as they were when an earlier release missed their spans and curated them whole.
+    def _only_read_differently(self, differing: str, dataset: Dataset) -> set[str]:
+        """The sources that an earlier release curated, and whose inputs differ only in what it did not read.
 
-        Their clips may have edits, which an upgrade must not cost. `differing`: a query of uris and stored hashes.
+        An upgrade must not cut them anew or bring pruned clips back. `differing`: a query of uris and stored hashes.
         """
         found = self._con.cursor().execute(
             f"SELECT decode(uri), hash, list(DISTINCT part) FROM parts JOIN ({differing}) USING (uri) "
@@ -117,7 +121,10 @@ class Parts:
             for uri, stored, parts in some:
                 if reduce(xor, {former_digest(json.loads(part)) for part in parts}) == stored:
                     uris.add(uri)
-        return uris
+        if not uris:
+            return uris
+        # Those releases stored no content hash. A video that has one got its list after it was curated.
+        return set(dataset.sources(list(uris)).filter(pc.field(CONTENT_ID).is_null())["source_uri"].to_pylist())
 
     def of_pending(self) -> Callable[[bytes], tuple[str, int]]:
         """Gives the parts of a source as JSON, and their hash. It must be asked about all pending uris, in order."""

@@ -182,24 +182,34 @@ def with_sidecars(
             return None
         return local_path(source.uri) or (source.uri if remote and "?" not in source.uri else None)
 
-    def files(source: Found) -> Files:
+    def files(source: Found) -> tuple[Files, Files]:
+        """Those in a folder of captions, and those beside the source."""
         member = member_of(source.uri)
         if member and member.kind != "frames":
-            return {}
+            return {}, {}
         beside = files_beside(member.archive if member else source.uri, reading, listing if remote else None)
         path = path_of(source)
-        return {**metadata.files_apart(path, top), **beside} if path else beside
+        return metadata.files_apart(path, top) if path else {}, beside
 
     left = iter(sources)
     with ThreadPoolExecutor(_THREADS) as pool:
         while some := list(islice(left, 4 * _THREADS)):
             each = map if not remote or local_path(some[0].uri) else pool.map
-            for source, found in zip(some, each(files, some), strict=True):
-                sidecar = values_of(found, reading) if found else {}
+            for source, (apart, beside) in zip(some, each(files, some), strict=True):
+                own = values_of(beside, reading) if beside else {}
+                sidecar = values_of({**apart, **beside}, reading) if apart else own
                 if (path := path_of(source)) is None:
                     yield source.having(sidecar=sidecar)
                 elif described := metadata.described(source, path, top, sidecar):
-                    yield described
+                    yield with_former_sidecar(described, own)
+
+
+def with_former_sidecar(source: Found, own: dict[str, Any]) -> Found:
+    """The source with `own` noted as what earlier releases knew of it: the values of the sidecars beside it."""
+    part = source.part or {}
+    if part.get("sidecar", {}) == own:
+        return source
+    return source.having(former=part.get("former", {}) | {"sidecar": own})
 
 
 def _folders_above(video: str, top: str | None) -> Iterator[str]:

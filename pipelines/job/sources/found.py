@@ -41,7 +41,7 @@ class Found(NamedTuple):
     uri: str
     size: int | None = None
     part: dict[str, Any] | None = None
-    """See `curation.dataset.entries.Given.loads`. `former`: what releases had instead that missed its spans."""
+    """See `curation.dataset.entries.Given.loads`. `former`: what earlier releases read instead."""
     version: int | None = None
     """See `curation.fetch.version`."""
 
@@ -155,6 +155,6 @@ def described(part: dict[str, Any] | None) -> tuple[str | None, int, bool]:
 
 
 def former_digest(part: dict[str, Any]) -> int:
-    """The `digest` that this part had in the releases that missed its spans."""
+    """The `digest` that this part had in the releases that missed its spans or its folder's captions."""
     former = part | part.get("former", {})
     return described({key: value for key, value in former.items() if value})[1]

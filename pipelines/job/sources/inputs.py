@@ -282,13 +282,17 @@ def _listed(
     reading.lists.add(local_path(uri) or uri)
 
     def batches() -> Iterator[pa.ChunkedArray | list[Found]]:
-        for records in _records(file, name, uri, reading):
+        paired = _paired(uri, reading)
+        known, encoding = header_names(reading.choices), reading.options.encoding
+        for records in [paired] if paired else read_records(file, name, known, reading.say, encoding):
             if (names := rows.only_names(records)) is not None:
                 if not owner.owns_all:
                     names = names.filter(pa.array(map(owner.owns_row, names.to_pylist()), pa.bool_()))
                 yield _absolute(names, folder)
                 continue
             left = (each for each in rows.sources(records) if owner.owns_row(each.uri))
+            if paired:
+                left = (each.having(former={"entries": None}) for each in left)
             while sources := list(islice(left, _AT_ONCE)):
                 uris = _absolute(pa.chunked_array([[each.uri for each in sources]], pa.string()), folder).to_pylist()
                 yield [each._replace(uri=whole.decode()) for each, whole in zip(sources, uris, strict=True)]
@@ -318,14 +322,13 @@ def _listed(
     rows.end()
 
 
-def _records(file: IO[bytes], name: str, uri: str, reading: Reading) -> Iterable[Records]:
-    """The rows of a list; those of a `videos.txt` with the captions beside it."""
+def _paired(uri: str, reading: Reading) -> Records | None:
+    """The rows of a `videos.txt` with the captions beside it. None for any other list."""
     folder, _, base = (path := local_path(uri) or uri).rpartition("/")
-    if base in VIDEO_LINES and reading.options.sidecars:
-        tree = Stored(reading)
-        if paired := paired_lines(path, tree.names(folder), tree, reading):
-            return [paired]
-    return read_records(file, name, header_names(reading.choices), reading.say, reading.options.encoding)
+    if base not in VIDEO_LINES or not reading.options.sidecars:
+        return None
+    tree = Stored(reading)
+    return paired_lines(path, tree.names(folder), tree, reading)
 
 
 @contextmanager

@@ -6,7 +6,10 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
+import pyarrow.parquet as pq
+
 from curation.dataset.entries import Given
+from curation.dataset.schema import CONTENT_ID
 from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import read_inputs
 from pipelines.job.sources.survey import survey
@@ -26,6 +29,12 @@ def described(uri: Path | str, said: list[str] | None = None, **keys: Any) -> di
             for span, row in Given.loads(source.given).entries
         ]
     return found
+
+
+def as_of_a_release(dataset: Path) -> None:
+    """Take the content hash out of a dataset's sources, as the releases stored none."""
+    for path in (dataset / "sources").glob("*.parquet"):
+        pq.write_table(pq.read_table(path).drop_columns(CONTENT_ID), path)
 
 
 def filled(folder: Path, files: dict[str, bytes]) -> Path:

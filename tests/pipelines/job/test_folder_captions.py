@@ -16,7 +16,7 @@ from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order, export_for
 from pipelines.job.curate import curate
 from tests.media import Shot, make_film
-from tests.pipelines.job.described import described, filled, packed
+from tests.pipelines.job.described import as_of_a_release, described, filled, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.synthetic import Row, make_dataset, mp4
@@ -202,7 +202,25 @@ def test_no_clip_crosses_an_episode_and_a_dataset_of_a_release_keeps_its_clips(t
         with pytest.MonkeyPatch.context() as as_released:
             as_released.setattr("pipelines.job.sources._lerobot.LeRobot.at", lambda *_: None)
             before = curate(job(folder, tmp_path / "old", scores=cheap)).clips()["clip_id"]
+        as_of_a_release(tmp_path / "old")
         assert curate(job(folder, tmp_path / "old", scores=cheap), add=True).clips()["clip_id"] == before
     found = [(clip["start_frame"], clip["frames"], clip["caption_source"]) for clip in clips]
     assert found == [(0, 30, "take it"), (30, 30, "put it back; wait")]
     assert len(before) == 1
+
+
+def test_a_release_keeps_its_clips_beside_a_folders_captions_and_a_new_dataset_takes_them(tmp_path: Path) -> None:
+    folder, warnings = tmp_path / "set", set()
+    (folder / "videos").mkdir(parents=True)
+    for name, frames in (("a.mp4", 40), ("b.mp4", 42)):
+        make_film(folder / "videos" / name, [Shot("bikes.1", frames)], size=(128, 72))
+    old, new = (job(folder, tmp_path / name, scores={"text": "off", "motion": "off"}) for name in ("old", "new"))
+    with in_process():
+        before = curate(old).clips()
+        curate(new)
+        as_of_a_release(tmp_path / "old")
+        filled(folder, {"metadata.csv": b"file_name,caption\nvideos/a.mp4,a dog\n", "metas/b.txt": b"cars"})
+        kept = curate(old, show=lambda progress: warnings.update(progress.warnings)).clips()
+        assert set(curate(new).clips()["caption_source"].to_pylist()) == {"a dog", "cars"}
+    assert kept["caption_source"].null_count == len(kept) == len(before)
+    assert any("2 videos keep the clips of an earlier run" in each for each in warnings)

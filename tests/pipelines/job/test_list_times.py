@@ -10,7 +10,7 @@ from curation.fetch.entry import frame_at
 from pipelines.job.curate import curate
 from pipelines.job.sources.inputs import InputError
 from tests.media import Shot, make_film
-from tests.pipelines.job.described import described
+from tests.pipelines.job.described import as_of_a_release, described
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, rows
 
@@ -168,6 +168,7 @@ def test_a_dataset_whose_times_a_release_missed_keeps_its_clips_until_the_list_c
         with pytest.MonkeyPatch.context() as as_released:
             as_released.setattr("curation.dataset.list_layout.span_columns", lambda *_: [])
             before = curate(spec).clips()
+        as_of_a_release(tmp_path / "out")
         assert before["frames"].to_pylist() == [60]
         assert curate(spec, show=lambda progress: warnings.update(progress.warnings), add=True).clips().equals(before)
         assert any("1 videos keep the clips of an earlier run" in each for each in warnings)
