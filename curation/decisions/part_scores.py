@@ -36,6 +36,9 @@ class PartScores:
         gates, labels: those of all parts, so that a code means the same in each; empty while they are not known.
     """
 
+    starts: np.ndarray
+    start: int
+
     def __init__(
         self,
         pieces: Sequence[Piece],

@@ -14,7 +14,7 @@ def local_file(dataset: Dataset, name: str, folder: str) -> str:
     """The path of a file of the dataset, or of its copy in `folder`."""
     if dataset.storage.is_local:
         return dataset.storage.path(name)
-    copy = os.path.join(folder, name.replace("/", "-"))
+    copy = os.path.join(folder, name.removeprefix("clips/").replace("/", "-"))
     dataset.storage.download(name, copy)
     return copy
 

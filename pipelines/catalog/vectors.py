@@ -24,7 +24,7 @@ import pyarrow.parquet as pq
 
 from curation.decisions.score_table import ScoreTable, connect, view_clips
 from curation.scorers.duplicates.groups import clip_vectors
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.snapshot import ClipTable
 from workers.tasks import each, in_threads, threads
@@ -102,7 +102,7 @@ def nearest(scores: Clips, model: str, name: str, say: Callable[[str], None]) ->
     clips = int(np.diff(scores.starts)[missing].sum())
     if clips > _TAKES_LONG:
         say(f"reading the embeddings of {clips} clips, once until they change")
-    # The files of corrected clips are on this machine only.
+    # Copies, such as the files of corrected clips, are on this machine only.
     shared = [number for number in missing if Path(scores.files[number]).parent.name == "clips"]
     own = sorted(set(missing).difference(shared))
     made = chain(
@@ -223,11 +223,13 @@ def _keep(path: Path, rows: np.ndarray) -> None:
 
 
 def _delete_outdated(prefix: str, current: Sequence[Path]) -> None:
-    """Other vectors of the same files, and the one file that earlier releases kept. A sample leaves the others."""
+    """Delete all other vectors of the dataset, except those of the compacted files that a sample leaves out."""
     names = {path.name for path in current}
-    stems = {prefix, *(name.rpartition("-")[0] for name in names)}
+    stems = {name.rpartition("-")[0] for name in names}
     for path in _cache().glob(f"{prefix}-*"):
-        if path.name.rpartition("-")[0] in stems and path.name.partition(".")[0] + ".npy" not in names:
+        stem = path.name.rpartition("-")[0]
+        is_left_out = stem not in stems and is_compacted(f"{stem.removeprefix(f'{prefix}-')}.parquet")
+        if not is_left_out and path.name.partition(".")[0] + ".npy" not in names:
             path.unlink(missing_ok=True)
 
 
