@@ -238,8 +238,15 @@ class Clips:
         return self._then(selection.Where(listing.Query(conditions, source, verdict), name), name)
 
     def search(self, text: str, min_similarity: float | None = None) -> Self:
-        """The clips of this selection that match the text, as in `clipmill find`; the most similar first."""
-        return self._then(selection.Where(listing.Query(search=text, min_similarity=min_similarity)))
+        """The clips of this selection that match the text, as in `clipmill find`; the most similar first.
+
+        Warns if it can only look in captions, as without embeddings, and says how to get those.
+        """
+        found = self._then(selection.Where(listing.Query(search=text, min_similarity=min_similarity)))
+        with found.current() as (_, selected):
+            for note in selected.answer.notes if selected.answer else ():
+                warnings.warn(note, stacklevel=2)
+        return found
 
     def sort(self, column: str, descending: bool = False) -> Self:
         """This selection in the order of a column. Clips without a value come last."""

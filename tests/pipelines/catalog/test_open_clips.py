@@ -346,3 +346,10 @@ def test_a_sorted_selection_has_more_than_2_gb_of_text(tmp_path):
     found = clipmill.open(root).sort("duration_s").to_arrow(["clip_id", "caption_short"])
     assert found["caption_short"].nbytes > 2**31
     assert pc.binary_slice(found["caption_short"].cast(pa.binary()), 0, 32).cast(pa.string()) == found["clip_id"]
+
+
+def test_a_search_without_embeddings_says_how_to_get_them(tmp_path):
+    clips = clipmill.open(make_dataset(tmp_path / "plain", clips=2, media=False))
+    with pytest.warns(UserWarning, match="no clip has an embedding; `clipmill score .* makes them") as said:
+        assert len(clips.search("a dog")) == 0
+    assert said[0].filename == __file__
