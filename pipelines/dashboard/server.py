@@ -31,6 +31,7 @@ from pipelines.dashboard.view import View, read_view
 
 _LOCAL = ["127.0.0.1", "localhost", "[::1]"]
 _PATIENCE_S = 120.0  # opening ten million clips takes a while; the page waits
+_RECONNECT_S = 20.0  # NiceGUI derives its ping timeout from this; with its 3 s, pages on a busy machine reload
 
 
 def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", runs_jobs: bool = False) -> None:
@@ -57,6 +58,7 @@ def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", 
         dark=None,
         tailwind=False,
         mount_path=base or "/",
+        reconnect_timeout=_RECONNECT_S,
         show_welcome_message=False,
         favicon="🎞️",
     )
