@@ -21,7 +21,7 @@ def keeps(page: Page, clips: int) -> None:
 
 def test_a_pattern_filters_a_text_column(page: Page, server: str) -> None:
     opened(page, server, "?rules={}&show=kept")
-    add_filter(page, "source_uri")
+    add_filter(page, "source (source_uri)")
     page.get_by_label("does not match").fill("* 0.mp4; *2.MP4")
     keeps(page, 20)
 
