@@ -10,9 +10,11 @@ from pipelines.catalog.dataset import Dataset
 _SMALL_CAPTIONER = "models.roles.caption_spatial=smolvlm2_500m_cautious"
 
 
-def caption_command(dataset: Dataset, decision: str) -> list[str]:
-    """The command that captions the clips that this decision keeps, and none that it drops."""
+def caption_command(dataset: Dataset, decision: str, *, only_uncaptioned: bool = True) -> list[str]:
+    """The command that captions the kept clips that have no caption, or else all kept clips."""
     command = ["clipmill", "score", str(dataset), "--decision", decision]
+    if only_uncaptioned:
+        command += ["--only", "uncaptioned"]
     return command if _has_captioner(dataset) else [*command, "--set", _SMALL_CAPTIONER]
 
 

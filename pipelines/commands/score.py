@@ -2,6 +2,7 @@
 
 import json
 from functools import partial
+from typing import Literal
 
 import click
 
@@ -20,10 +21,20 @@ from pipelines.job.spec.changes import named_scorers, resolve
     help="Turn on what was off, e.g. models.profile=offline, models.roles.quality=niqe or scores.text=ppocr.",
 )
 @click.option("--decision", metavar="NAME", help="Score only the clips that this decision keeps, and corrected ones.")
+@click.option(
+    "--only",
+    type=click.Choice(["uncaptioned", "corrected"]),
+    help="Score only the clips that have no caption (a typed one counts), or only the corrected ones.",
+)
 @click.option("--address", metavar="ADDRESS", help="Run on this Ray cluster (default: RAY_ADDRESS, else this machine).")
 @_scorer_option
 def command(
-    dataset: str, changes: tuple[str, ...], decision: str | None, address: str | None, scorers: tuple[str, ...] = ()
+    dataset: str,
+    changes: tuple[str, ...],
+    decision: str | None,
+    address: str | None,
+    scorers: tuple[str, ...] = (),
+    only: Literal["uncaptioned", "corrected"] | None = None,
 ) -> None:
     """Add scores to the clips of DATASET that its job did not ask for. Sources are not read again.
 
@@ -37,7 +48,7 @@ def command(
     one, which saw another crop or time range than the decision (by default the job's) delivers. DATASET/job.yaml
     asks for the new scores from then on, so sources that are added later get them too. A run that was stopped is
     resumed by the same command.
-    `clipmill submit DATASET --score` hands it to a cluster, with the same options.
+    `clipmill submit DATASET --score` hands it to a cluster, with the same options, except --only.
     """
     changes += tuple(f"scorers={json.dumps([each])}" for each in scorers)
     try:
@@ -46,4 +57,4 @@ def command(
         refuse(str(error))
     from pipelines.job.score import score
 
-    run(spec, address, partial(score, decision=decision, scorers=named_scorers(changes)))
+    run(spec, address, partial(score, decision=decision, scorers=named_scorers(changes), only=only))

@@ -25,8 +25,8 @@ from pipelines.job.status.live import read_live
 Action = Literal["caption", "score"]
 _MOST_CLIPS = 100_000  # all captions are read after every edit, which must not hold up the grid
 _NEW_CAPTIONER = (
-    "This dataset has no captioner. SmolVLM2 (2 GB, downloaded once) will write one sentence for each kept clip, "
-    "which is slow without a GPU. Captions that you typed stay. You can go on editing meanwhile."
+    "This dataset has no captioner. SmolVLM2 (2 GB, downloaded once) will write one sentence for each kept clip "
+    "that has no caption, which is slow without a GPU. You can go on editing meanwhile."
 )
 
 
@@ -48,7 +48,7 @@ def score_command(dataset: Dataset, decision: str | None, action: Action) -> lis
         raise DatasetError("save these rules on the Decide page first")
     if action == "caption":
         return caption_command(dataset, decision)
-    return ["clipmill", "score", str(dataset), "--decision", decision]
+    return ["clipmill", "score", str(dataset), "--decision", decision, "--only", "corrected"]
 
 
 def described(command: list[str], runs_here: bool) -> dict[str, str]:
@@ -84,7 +84,7 @@ class ScoringRun:
         if self._stopped:
             return {"ended": {"failed": False, "message": "scoring was stopped; start it again to resume"}}
         if self._process.returncode == 0:
-            return {"ended": {"failed": False, "message": "scores and captions are up to date"}}
+            return {"ended": {"failed": False, "message": "scoring has finished"}}
         self._log.seek(0)
         last_line = self._log.read().strip().rpartition("\n")[2].removeprefix("clipmill: ")
         return {"ended": {"failed": True, "message": f"scoring failed: {last_line or self._process.returncode}"}}

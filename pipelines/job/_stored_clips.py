@@ -14,7 +14,7 @@ from pipelines.job.execution.workplace import Workplace
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
 from pipelines.job.store.scored import take_in
-from pipelines.job.store.unscored import Part, StoredSegment, Unscored
+from pipelines.job.store.unscored import Only, Part, StoredSegment, Unscored
 
 Decided = Iterable[pa.Table] | None
 """`clip_id` and `keep` in parts, where only kept clips count."""
@@ -25,9 +25,13 @@ def unscored_clips(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided:
     return _unscored(spec, dataset, tasks, decided, crop_limit=spec.crop_limit())
 
 
-def unscored_or_stale(spec: Spec, dataset: Dataset, decided: Decided, crop_limit: float | None) -> Unscored:
+def unscored_or_stale(
+    spec: Spec, dataset: Dataset, decided: Decided, crop_limit: float | None, only_clips: Only = None
+) -> Unscored:
     """The clips that lack scores of the spec, or whose scores saw another crop than this limit gives."""
-    return _unscored(spec, dataset, spec.scoring_tasks(), decided, crop_limit=crop_limit, with_stale=True)
+    return _unscored(
+        spec, dataset, spec.scoring_tasks(), decided, crop_limit=crop_limit, with_stale=True, only=only_clips
+    )
 
 
 def _unscored(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: Decided, **crops: Any) -> Unscored:

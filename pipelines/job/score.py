@@ -28,7 +28,7 @@ from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import finish_compaction
 from pipelines.job.store.join import follow_footage
-from pipelines.job.store.unscored import Unscored
+from pipelines.job.store.unscored import Only, Unscored
 
 Run = Callable[..., Iterator[Any]]
 
@@ -40,6 +40,7 @@ def score(
     *,
     decision: str | None = None,
     scorers: Collection[str] = (),
+    only: Only = None,
 ) -> Dataset:
     """Measure the scores of `spec` that the clips of the dataset `spec.output` lack. Returns the finished dataset.
 
@@ -49,6 +50,7 @@ def score(
         decision: score only the clips that it keeps, as it crops them, and the stale scores of corrected clips that it
             drops. By default all, as the job's decision crops them.
         scorers: those of the spec's that may be imported. The spec is a dataset's, which may be somebody else's.
+        only: of those clips, just the `uncaptioned` or the `corrected` ones.
 
     Raises:
         Refused: something is wrong before work starts.
@@ -71,7 +73,7 @@ def score(
         progress = Progress(unit="clips")
         progress.warn(follow_footage(dataset))
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
-            unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit)
+            unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only)
             progress.warnings += _said(unscored, decision or spec.decision.name)
             progress.warnings += not_run(spec)
             with Workplace(spec, address, dataset, progress, show) as place:
@@ -81,7 +83,7 @@ def score(
                 has_changed = _checksum(_decided(dataset, decision)) != before
                 # What has seen the former crops is stale now, and a corrected clip may be kept now.
                 if (crop_limit is not None and _finds_crops(unscored)) or has_changed:
-                    unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit)
+                    unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only)
                     if unscored.parts:
                         score_clips(spec, dataset, unscored, place, progress, show)
                         update_decisions(catalog)

@@ -221,7 +221,7 @@ def plan(
     if not captioned:
         raise NoCaptions(
             f"no clip that {decision!r} keeps has such a caption. Generate captions "
-            f"({shlex.join(caption_command(dataset, decision))}), give a list of your own "
+            f"({shlex.join(caption_command(dataset, decision, only_uncaptioned=False))}), give a list of your own "
             "(--caption FILE.csv), or train on a trigger word alone (--caption none --trigger WORD)"
         )
     left_out = {each.clip_id for each in found.left_out if each.reason == NO_CAPTION}

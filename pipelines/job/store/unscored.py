@@ -6,7 +6,7 @@ Both are read from the dataset a file at a time: once for what there is to do, a
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 import numpy as np
 import pyarrow as pa
@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.extra_columns import merged_schema
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CAPTIONS, CLIPS
 from curation.dataset.segment import FinishedClip, Segment
 from curation.decisions.lacking import Measure, lacking, read_columns, roles_of, written_columns
 from curation.decisions.stale import columns_to_read, recorded, stale_scores
@@ -22,6 +22,7 @@ from curation.weights.registry import Choice
 from pipelines.catalog.corrected_rows import CorrectedRows
 from pipelines.catalog.corrected_scores import scoring_id
 from pipelines.catalog.dataset import SCORED, Dataset
+from pipelines.catalog.edits import Edits
 from pipelines.job.spill import of_sources
 from pipelines.job.store.lookups import RowsByFile, current_sources
 from workers.wire import message, pack
@@ -31,6 +32,10 @@ _PROGRESS_STEPS = 20
 _FEWEST_AT_ONCE = 4
 _FRAMES_BYTES = 3 * 3 * 854 * 480  # of the three frames of a 16:9 clip, as they travel with it
 _LOOKED_AT = ("clip_id", "source_id", "gate", "media_file", "media_size")
+_CAPTIONS = tuple(f"caption_{kind}" for kind in CAPTIONS)
+
+Only = Literal["uncaptioned", "corrected"] | None
+"""Limits scoring to the clips without a caption, be it generated, given or typed; or to the corrected ones."""
 
 
 @dataclass
@@ -74,6 +79,7 @@ class Unscored:
         *,
         crop_limit: float | None = None,
         with_stale: bool = False,
+        only: Only = None,
     ) -> None:
         """Look at all clips.
 
@@ -84,12 +90,15 @@ class Unscored:
             schema: with the columns of users' scorers, which the dataset may not have yet.
             crop_limit: of the decision whose crops the scorers are to see.
             with_stale: a score that saw another crop or time range counts as lacking.
+            only: leave all other clips alone.
         """
         self._dataset, self._wanted, self._most_bytes = dataset, wanted, most_bytes
         self.crop_limit = crop_limit
         self._schema = merged_schema([dataset.clip_schema(), schema])
         self._checked = [score for score in recorded(self._schema) if with_stale and score in wanted]
         self._with_stale, self._corrections = with_stale, CorrectedRows(dataset)
+        self._only = only
+        self._with_typed_caption = Edits(dataset).refresh().captions()["clip_id"] if only == "uncaptioned" else None
         decided = [decision] if isinstance(decision, pa.Table) else decision
         self._decision = None if decided is None else RowsByFile(dataset, decided)
         self._sources = current_sources(dataset, ["frames"])
@@ -156,10 +165,11 @@ class Unscored:
         """The clips that count; for each the columns that it lacks and can get, bit k for the k-th of `wanted`; and
         `left_out` of these clips."""
         columns = [*_LOOKED_AT, *read_columns(self._wanted), *columns_to_read(self._checked), *more]
+        columns += _CAPTIONS if self._only == "uncaptioned" else ()
         for name in self._dataset.part_files("clips"):
             table = self._dataset.clip_part(name, list(dict.fromkeys(columns)), self._schema)
             table = self._corrections.applied(table)
-            table = self._committed(table)
+            table = self._asked_for(self._committed(table))
             left_out, dropped = Counter[str](), np.zeros(table.num_rows, bool)
             if self._decision is not None:
                 ids, keep = (each.combine_chunks() for each in self._decision.of(name).select(["clip_id", "keep"]))
@@ -167,7 +177,8 @@ class Unscored:
                 left_out["undecided"] = places.null_count
                 kept = np.asarray(pc.fill_null(keep.take(places.combine_chunks()), False))
                 # A correction may have removed the flaw for which a clip was dropped.
-                counts = kept | (np.asarray(table[CORRECTION].is_valid()) & self._with_stale)
+                with_corrected = self._with_stale and self._only != "uncaptioned"
+                counts = kept | (np.asarray(table[CORRECTION].is_valid()) & with_corrected)
                 table, dropped = table.filter(counts), ~kept[counts]
             lacks = np.zeros(table.num_rows, np.int64 if len(self._wanted) < 64 else object)
             gates, stopped = pc.replace_substring(table["gate"], ".", "_"), np.array(pc.is_valid(table["gate"]))
@@ -184,6 +195,16 @@ class Unscored:
                 left_out[reason] = int((cannot & (lacks > 0)).sum())
                 lacks[cannot] = 0
             yield table, lacks, left_out
+
+    def _asked_for(self, table: pa.Table) -> pa.Table:
+        if self._only == "corrected":
+            return table.filter(table[CORRECTION].is_valid())
+        if self._with_typed_caption is None:
+            return table
+        has_caption = pc.is_in(table["clip_id"], value_set=self._with_typed_caption.cast(pa.string()))
+        for name in _CAPTIONS:
+            has_caption = pc.or_(has_caption, pc.not_equal(table[name].fill_null(""), ""))
+        return table.filter(pc.invert(has_caption))
 
     def _committed(self, table: pa.Table) -> pa.Table:
         """The clips whose sources count, with the `film_frames` of these."""

@@ -272,7 +272,7 @@ def test_only_kept_clips_are_captioned_and_corrected_ones_are_scored_again(page:
         page.get_by_role("button", name="Caption them").click()
         expect(page.locator("#scoring")).to_contain_text(re.compile(r"Scoring: \d of 2 clips"), timeout=3 * WAIT_MS)
         seen.set()
-        expect(page.locator("#toast")).to_contain_text("up to date", timeout=3 * WAIT_MS)
+        expect(page.locator("#toast")).to_contain_text("scoring has finished", timeout=3 * WAIT_MS)
     caption = "Stripes flicker above a red gradient."
     expect(page.locator(".tile .caption")).to_have_text([caption, "", caption])
     expect(page.locator(".offer:visible")).to_have_count(0)

@@ -40,9 +40,20 @@ def test_the_command_that_an_export_names_captions_only_the_kept_clips_in_steps(
         clips = clipmill.open(out)
         clips[1:7].keep()
         command = caption_command(Dataset(out), "default")
-        assert command == ["clipmill", "score", out, "--decision", "default"]
+        assert command == ["clipmill", "score", out, "--decision", "default", "--only", "uncaptioned"]
         assert any(" ".join(command) in note for note in preview(Dataset(out), Order("folder")).notes)
+        clips.set_captions({clips[6].clip_id: "Typed."})
         done = []
-        score(resolve(out, ()), show=lambda progress: done.append(progress.sources_done), decision="default")
-    assert [bool(clip.caption) for clip in clips] == [True] * 7 + [False] * 5
-    assert sorted(set(done)) == [0, 4, 6]
+        score(
+            resolve(out, ()),
+            show=lambda progress: done.append(progress.sources_done),
+            decision="default",
+            only="uncaptioned",
+        )
+        assert [bool(clip.caption_short) for clip in clips] == [True] * 6 + [False] * 6
+        assert sorted(set(done)) == [0, 4, 5]
+        clips[7:9].keep()
+        clips.crop_clip(clips[8].clip_id, (0, 0, 0.75, 1))
+        result = CliRunner().invoke(main, ["score", out, "--decision", "default", "--only", "corrected"])
+    assert result.exit_code == 0, result.output
+    assert [bool(clip.caption_short) for clip in clips[6:10]] == [False, False, True, False]
