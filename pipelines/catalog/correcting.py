@@ -78,7 +78,7 @@ def split(catalog: Catalog, clip_id: str, at: float) -> Corrected:
         unused = (each for each in split_ids(stored_id, second.start) if edits.value(FOOTAGE, each) in (None, JOINED))
         new_id = stored_id if is_former_clip else next(unused)
         values = {(FOOTAGE, clip_id): journal_value(clip_id, first), (FOOTAGE, new_id): journal_value(new_id, second)}
-        parents = {} if is_former_clip else dict.fromkeys((clip_id, new_id), clip_id)
+        parents = {} if second.start == 0 else dict.fromkeys((clip_id, new_id), clip_id)
         return Corrected(_commit(catalog, f"split at {times[middle]:.3f} s", values, parents), (clip_id, new_id))
 
 

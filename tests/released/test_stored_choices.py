@@ -11,7 +11,9 @@ from typing import Any
 
 import pytest
 
+import clipmill
 from tests.pipelines.job.in_process import in_process
+from tests.pipelines.job.kill_points import files_with
 from tests.released import answers
 from tests.released.answers import approximately, run
 from tests.released.make_choices import DATASETS, EXPORTED, LATER, trainer_export
@@ -86,3 +88,25 @@ def test_an_undo_a_rerun_and_another_merge_do_what_they_did_in_the_release(
     for command in LATER[name]:
         run(*command)
     assert answers.of_dataset(place / name) == said["later"][name]
+
+
+def test_its_choices_follow_other_spans_and_its_folder_follows_a_move(place: Path) -> None:
+    """The release stored no content hash for a video with spans, and its export has the dataset's path."""
+
+    def clips(folder: str, video: int) -> list[clipmill.Clip]:
+        return [clip for clip in clipmill.open(place / folder) if clip.source_uri.endswith(f"/{video}.mp4")]
+
+    before = [(clip.start_frame, clip["frames"], clip.caption) for clip in clips("spans", 0)]
+    cropped = clips("spans", 1)[0]
+    with (place / "spans.csv").open("a") as listed:  # one more span gives all clips of the video new ids
+        listed.write("videos/0.mp4,0,0.5,too short\nvideos/1.mp4,0,0.5,too short\n")
+    run("curate", place / "spans.yaml")
+    assert [(clip.start_frame, clip["frames"], clip.caption) for clip in clips("spans", 0)] == before
+    assert (clips("spans", 1)[0].clip_id != cropped.clip_id, clips("spans", 1)[0].manual_bottom) == (True, 0.5)
+    exported = set((place / "spans-set").rglob("*.mp4"))
+    (place / "spans").rename(place / "moved")
+    run("remove", place / "moved", "0.mp4", "--yes")
+    run("export", place / "moved", *trainer_export("spans")[2:])
+    assert exported - set((place / "spans-set").rglob("*.mp4"))
+    assert not files_with(place / "moved", [b"the last second of 0"])
+    assert not files_with(place / "spans-set", [b"the last second of 0", cropped.clip_id.encode()])

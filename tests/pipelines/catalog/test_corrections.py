@@ -404,3 +404,11 @@ def test_a_users_column_from_before_corrections_keeps_its_values(out):
     older = pq.read_table(path).drop_columns(["correction", *MANUAL_CROP, "speech_times"])
     pq.write_table(older.append_column("correction", pa.array(["gamma"] * 3)), path)
     assert [(clip.source_correction, clip.delivery.is_stored) for clip in clipmill.open(out)] == [("gamma", True)] * 3
+
+
+def test_a_join_names_the_choices_that_meet_and_a_drop_wins(out, clips, ids):
+    clips[:1].keep()
+    clips[1:2].drop()
+    said = edit("join", out, ids[0], ids[1]).output
+    assert f"where a drop wins and else the earlier one: the choice of clip {ids[0]} in decision default" in said
+    assert "default: dropped" in said

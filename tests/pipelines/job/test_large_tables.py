@@ -29,8 +29,7 @@ from pipelines.job.store import commit
 from pipelines.job.store.commit import Committer, compact
 from pipelines.job.store.duplicates import near_duplicates_of
 from pipelines.job.store.join import join
-from tests.pipelines.job.kill_points import files
-from tests.pipelines.job.test_merge import killed
+from tests.pipelines.job.kill_points import files, killed
 from workers.tasks import using
 
 ROWS, CLIPS, VIDEOS = 1, 2, 9

@@ -3,8 +3,7 @@
 import json
 import shutil
 import tarfile
-import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -29,7 +28,7 @@ from pipelines.job.store.small_sources import LOCATION_COLUMNS
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
-from tests.pipelines.job.kill_points import before_each_change, files
+from tests.pipelines.job.kill_points import files, killed
 
 RULES = {"motion.coarse": {"drop_lowest": "30%"}, "copies": {"keep": "best"}}
 SHOTS = (
@@ -74,25 +73,6 @@ def outcome(root: Path | str) -> dict[str, Any]:
         "decision": (read_decision(dataset, "default"), read_rows(dataset, "default").to_pylist()),
         "shards": {name: dataset.storage.read(name) for name in shards},
     }
-
-
-def killed(work: Callable[[], object], root: Path, after: int) -> None:
-    """Leave `root` as a process does that is killed after so many changes; one with fewer runs to its end."""
-    changes, left = count(), root.with_name("left")
-
-    def stop() -> None:
-        if threading.current_thread() is threading.main_thread() and next(changes) == after:
-            if root.exists():
-                shutil.copytree(root, left, ignore=shutil.ignore_patterns("*-progress.json"))
-            raise KeyboardInterrupt
-
-    try:
-        with before_each_change(stop):
-            work()
-    except KeyboardInterrupt:
-        shutil.rmtree(root, ignore_errors=True)  # with all that was tidied up on the way out
-        if left.exists():
-            left.rename(root)
 
 
 def run(*arguments: object) -> Any:

@@ -29,7 +29,7 @@ from pipelines.report.page import write_report
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job
-from tests.pipelines.job.kill_points import before_each_change, files
+from tests.pipelines.job.kill_points import before_each_change, files, files_with
 from tests.synthetic import make_dataset
 
 
@@ -79,17 +79,6 @@ def traces(root):
             )
             found += [dataset.clip_bytes(row)[-2000:], jpeg, base64.b64encode(jpeg)]
             found += [row["clip_id"].encode(), row["source_id"].encode()]
-    return found
-
-
-def files_with(root, needles):
-    """Parquet files are compressed, so their rows are searched too."""
-    found = set()
-    for name in files(root):
-        data = (root / name).read_bytes()
-        if name.endswith(".parquet"):
-            data += repr(Dataset(root).read_table(name).to_pydict()).encode()
-        found |= {name} if any(needle in data for needle in needles) else set()
     return found
 
 

@@ -1,0 +1,367 @@
+"""Any sequence of jobs, edits, merges, removals and kills delivers the frames, crops and captions that were decided.
+
+The datasets `p` and `q` take different spans of video 0, and have one more video each. `all` is merged from them.
+A feature that changes a dataset belongs here as a rule.
+"""
+
+import os
+import shutil
+import sys
+from copy import deepcopy
+from functools import partial
+from itertools import count, pairwise
+
+import pyarrow as pa
+import pytest
+from hypothesis import HealthCheck, Phase
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
+
+import clipmill
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.footage.by_clip import manual_choices
+from pipelines.catalog.sets import stored_sets, write_set
+from pipelines.export.trainers.run import Order, export_for
+from pipelines.job.curate import curate
+from pipelines.job.merging.merge import Options, merge
+from pipelines.job.store.join import join
+from tests.examples import examples
+from tests.pipelines.job.in_process import in_process
+from tests.pipelines.job.jobs import job
+from tests.pipelines.job.kill_points import files_with, killed
+from tests.pipelines.many_files import table_sizes
+from tests.pipelines.together.numbered_videos import CROPS, FPS, in_folder, in_shards, write_video
+from tests.pipelines.together.oracle import Frames, Oracle
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+
+SPANS = {
+    ("p", 0): [(0, 30), (0, 20), (10, 30)],
+    ("q", 0): [(30, 60), (40, 60), (30, 50)],
+    ("p", 1): [(0, 40), (10, 40), (0, 60), (20, 60)],
+    ("q", 2): [(0, 40), (10, 50)],
+}
+SIZES = {"one part": (1000, 8), "many parts": (3, 1)}  # rows per file, and files of a small table
+IN_JOURNAL = ("caption", "crop", "tag")
+FIELDS = (*IN_JOURNAL, "choice", "set", "stars", "grade")
+LISTED = "as listed"
+KILLS = st.none() | st.integers(0, 30)
+
+
+def stored_clips(video, start, end):
+    pieces = -(-(end - start) // 20)
+    edges = [start + (end - start) * number // pieces for number in range(pieces + 1)]
+    return [Frames(video, *pair) for pair in pairwise(edges)]
+
+
+def run_job(videos, root, name, folder, video, span):
+    listed = root / f"{name}-{video}.csv"
+    listed.write_text(f"uri,start,end,caption\n{videos}/{video}.mp4,{span[0] / FPS},{span[1] / FPS},{LISTED}\n")
+    keys = {"clips": {"min": "1 s", "max": "2 s"}, "scores": {"text": "off", "motion": "off"}}
+    keys |= {"shards": {"write": False}, "decision": {"rules": {"validation_split": {"fraction": "50%"}}}}
+    curate(job(listed, root / folder, **keys), add=(root / folder).exists())
+
+
+@pytest.fixture(scope="module")
+def videos(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("numbered")
+    for video in range(3):
+        write_video(folder / f"{video}.mp4", video)
+    return folder
+
+
+@clipmill.scorer(frames=clipmill.Frames(fps=1, short_side=16), timeout_s=None)
+def brightness(frames):
+    return float(frames.mean())
+
+
+class Sequences(RuleBasedStateMachine):
+    def __init__(self, videos, original, root):
+        super().__init__()
+        self.videos, self.root, self.numbers = videos, shutil.copytree(original, root), count(1)
+        for path in root.glob("*/job.yaml"):
+            path.write_text(path.read_text().replace(str(original), str(root)))
+        self.folders = {name: name for name in ("p", "q", "all")}
+        self.oracles = {"p": Oracle(), "q": Oracle(), "all": Oracle()}
+        for name, video in list(SPANS)[:3]:
+            self.oracles[name].sources.append(stored_clips(video, *SPANS[name, video][0]))
+        self.oracles["all"].merge([self.oracles["p"], self.oracles["q"]])
+        self.undos = {name: [] for name in self.oracles}
+        self.pruned, self.ids, self.sides, self.is_behind = set(), {}, {}, False
+
+    def path(self, name):
+        return self.root / self.folders[name]
+
+    def rows(self, name):
+        """The dataset's clips, by their frames."""
+        found = {}
+        for clip in clipmill.open(self.path(name)):
+            video = int(clip.source_uri.partition(".mp4")[0][-1])
+            found[Frames(video, clip.start_frame, clip.start_frame + clip["frames"])] = clip
+            self.ids.setdefault(video, set()).add(clip.clip_id)
+        return found
+
+    def editable(self):
+        pairs = ((name, clip) for name, oracle in self.oracles.items() for clip in oracle.clips())
+        return [(name, clip) for name, clip in pairs if clip.video not in self.pruned]
+
+    def pick(self, data):
+        name, clip = data.draw(st.sampled_from(self.editable()))
+        return name, self.oracles[name], clip, self.rows(name)[clip], clipmill.open(self.path(name))
+
+    def interrupted(self, work, kill):
+        if kill is not None:
+            killed(work, self.root, kill)
+
+    def check(self, name):
+        oracle, rows, dataset = self.oracles[name], self.rows(name), Dataset(self.path(name))
+        assert sorted(rows) == oracle.clips()
+        choices = dict(manual_choices(dataset))["default"]
+        members = {clip_id for _, table in stored_sets(dataset) for clip_id in table["clip_id"].to_pylist()}
+        for clip, row in rows.items():
+            crop = next((key for key, sides in CROPS.items() if sides[0] == row.manual_left), None)
+            found = {"caption": row["caption_edited"], "crop": crop, "tag": bool(row["manual_tags"]) or None}
+            found |= {"choice": choices.get(row.clip_id), "set": row.clip_id in members or None}
+            found |= {column: row.get(column) for column in ("stars", "grade")}
+            assert found == {field: oracle.value(field, clip) for field in FIELDS}, (name, clip)
+
+    @initialize(data=st.data())
+    def decide_something(self, data):
+        """Most sequences are short, and have nothing to lose without this."""
+        self.edit(data, "caption")
+        self.choose(data, "drop")
+
+    @precondition(editable)
+    @rule(data=st.data(), field=st.sampled_from(["caption", "no caption", "tag", "crop"]))
+    def edit(self, data, field):
+        name, oracle, clip, row, clips = self.pick(data)
+        field, value = field.removeprefix("no "), None if field == "no caption" else f"of video {clip.video}"
+        before = oracle.value(field, clip)
+        if field == "caption":
+            value = value and f"{value}, number {next(self.numbers)}"
+            clips.set_captions({row.clip_id: value})
+        elif field == "tag":
+            value, one = None if before else True, clips.where(f"clip_id={row.clip_id}")
+            (one.tag if value else one.untag)("seen")
+        else:
+            value = data.draw(st.sampled_from([*CROPS, None]))
+            clips.crop_clip(row.clip_id, CROPS.get(value, "auto"))
+        if value != before:
+            oracle.say(field, clip, value)
+            self.undos[name].append(partial(oracle.say, field, clip, before))
+
+    @precondition(editable)
+    @rule(data=st.data(), choice=st.sampled_from(["keep", "drop", None]))
+    def choose(self, data, choice):
+        _, oracle, clip, row, clips = self.pick(data)
+        getattr(clips.where(f"clip_id={row.clip_id}"), choice or "reset")()
+        oracle.say("choice", clip, choice)
+
+    @precondition(editable)
+    @rule(data=st.data())
+    def save_set(self, data):
+        name, oracle, clip, row, _ = self.pick(data)
+        write_set(Dataset(self.path(name)), "found", [row.clip_id], [1.0])
+        oracle.said = {key: choice for key, choice in oracle.said.items() if key[0] != "set"}
+        for each in oracle.clips():
+            oracle.say("set", each, each == clip or None)
+
+    @precondition(editable)
+    @rule(data=st.data())
+    def join_column(self, data):
+        name, oracle, clip, row, _ = self.pick(data)
+        column, value = "grade" if name == "all" else "stars", next(self.numbers)
+        assert not join(Dataset(self.path(name)), pa.table({"clip_id": [row.clip_id], column: [value]})).unknown
+        oracle.say(column, clip, value)
+
+    def corrected(self, name, old, new, has_parent):
+        oracle = self.oracles[name]
+
+        def retained(before, after, is_cut_out):
+            values = {field: oracle.value(field, before[0]) for field in FIELDS}
+            if is_cut_out:
+                return {(field, clip): value for field, value in values.items() for clip in after}
+            if len(after) > len(before):
+                return {}
+            return {(key, after[0]): own for key, own in values.items() if own is not None and key != "choice"}
+
+        earlier = {(field, clip): oracle.value(field, clip) for field in IN_JOURNAL for clip in old}
+        oracle.correct(old, new, retained(old, new, has_parent))
+        later = {(field, clip): oracle.value(field, new[0]) if clip == old[0] else None for field, clip in earlier}
+        restored = {key: value for key, value in earlier.items() if value != later[key]}
+        self.undos[name].append(lambda: oracle.correct(new, old, retained(new, old, len(old) == len(new)) | restored))
+        self.check(name)
+
+    @precondition(editable)
+    @rule(data=st.data())
+    def trim(self, data):
+        name, oracle, clip, row, clips = self.pick(data)
+        origin = clip.start - (row.delivery.span.start if row.delivery.span else 0)
+        others = [each for each in oracle.clips() if each.video == clip.video]
+        lowest = max([origin, *(each.end for each in others if each.end <= clip.start)])
+        highest = min([origin + row.delivery.stored.frames, *(each.start for each in others if each.start >= clip.end)])
+        start = data.draw(st.integers(lowest, highest - 1))
+        new = Frames(clip.video, start, data.draw(st.integers(start + 1, highest)))
+        if new != clip:
+            clips.trim_clip(row.clip_id, (new.start - origin) / FPS, (new.end - origin) / FPS)
+            self.corrected(name, [clip], [new], has_parent=True)
+
+    @precondition(editable)
+    @rule(data=st.data(), kill=st.none() | st.integers(0, 8))
+    def split(self, data, kill):
+        name, oracle, clip, row, _ = self.pick(data)
+        seams = [each.start for stored in oracle.sources for each in stored if (clip.video, each.start) in clip.each()]
+        places = [*range(clip.start + 1, clip.end)]
+        if not places:
+            return
+        at = data.draw(st.sampled_from([each for each in seams if each in places] * 10 + places))
+        seconds = (at - clip.start + (row.delivery.span.start if row.delivery.span else 0)) / FPS
+
+        def work():
+            clipmill.open(self.path(name)).split_clip(row.clip_id, seconds)
+
+        self.interrupted(work, kill)
+        if clip in self.rows(name):
+            work()
+        self.corrected(name, [clip], [clip._replace(end=at), clip._replace(start=at)], has_parent=at not in seams)
+
+    def neighbours(self):
+        for (name, early), (other, late) in pairwise(self.editable()):
+            for stored in self.oracles[name].sources if name == other else ():
+                places = [
+                    [number for number, each in enumerate(stored) if frame in each.each()]
+                    for frame in (early.each()[-1], late.each()[0])
+                ]
+                if all(places) and places[1][0] - places[0][0] <= 1:
+                    yield name, early, late
+
+    @precondition(lambda self: any(self.neighbours()))
+    @rule(data=st.data())
+    def join_clips(self, data):
+        name, early, late = data.draw(st.sampled_from(list(self.neighbours())))
+        rows = self.rows(name)
+        clipmill.open(self.path(name)).join_clips(rows[early].clip_id, rows[late].clip_id)
+        self.corrected(name, [early, late], [early._replace(end=late.end)], has_parent=False)
+
+    @precondition(lambda self: any(self.undos.values()))
+    @rule(data=st.data())
+    def undo(self, data):
+        name = data.draw(st.sampled_from([name for name, undos in self.undos.items() if undos]))
+        clipmill.open(self.path(name)).undo_edit()
+        self.undos[name].pop()()
+        self.check(name)
+
+    @rule(data=st.data(), source=st.sampled_from(list(SPANS)), kill=KILLS)
+    def add_or_take_other_spans(self, data, source, kill):
+        (name, video), span = source, data.draw(st.sampled_from(SPANS[source]))
+        oracle = self.oracles[name]
+        if video in self.pruned:
+            return
+        work = partial(run_job, self.videos, self.root, name, self.folders[name], video, span)
+        self.interrupted(work, kill)
+        for clip, row in self.rows(name).items() if kill is not None else ():
+            assert row["caption_edited"] == oracle.value("caption", clip), "a killed job shows no clip without it"
+        work()
+        oracle.sources = [*(each for each in oracle.sources if each[0].video != video), stored_clips(video, *span)]
+        self.undos[name], self.is_behind = [], True
+        self.check(name)
+
+    @rule(kill=KILLS)
+    def merge(self, kill):
+        work = partial(merge, [str(self.path("p")), str(self.path("q"))], str(self.path("all")), Options())
+        self.interrupted(work, kill)
+        work()
+        self.oracles["all"].merge(deepcopy([self.oracles["p"], self.oracles["q"]]))
+        self.undos["all"], self.is_behind = [], False
+        self.check("all")
+
+    @rule(name=st.sampled_from(["p", "q", "all"]))
+    def move(self, name):
+        moved = self.path(name).rename(self.root / f"{name}-moved-{next(self.numbers)}")
+        self.folders[name] = moved.name
+        self.merge(None)
+
+    @rule(name=st.sampled_from(["p", "q", "all"]))
+    def score(self, name):
+        if self.oracles[name].clips():
+            clipmill.score(self.path(name), scorers=[brightness], progress=False)
+            self.check(name)
+
+    @rule(name=st.sampled_from(["p", "q"]))
+    def prune(self, name):
+        if self.expected(name) and clipmill.prune(self.path(name), "default").clips:
+            stored = Dataset(self.path(name)).clips(["source_uri", "media_file"]).to_pylist()
+            self.pruned |= {int(row["source_uri"][-5]) for row in stored if row["media_file"] == "pruned"}
+            self.undos = {name: [] for name in self.oracles}
+
+    @precondition(lambda self: len(self.editable()) > 8)
+    @rule(data=st.data(), kill=KILLS)
+    def remove(self, data, kill):
+        if self.is_behind:  # a removal may delete a tar in which only the last merge still reads other clips
+            self.merge(None)
+        name, _, clip, _, _ = self.pick(data)
+        for each in self.oracles:
+            self.rows(each)
+        work = partial(clipmill.remove, self.path(name), self.videos / f"{clip.video}.mp4")
+        self.interrupted(work, kill)
+        work()
+        for each, oracle in self.oracles.items():
+            has_it = any(stored[0].video == clip.video for stored in oracle.sources)
+            if each in (name, "all") or (name == "all" and has_it):
+                oracle.removed.add(clip.video)
+                self.undos[each] = []
+            self.check(each)
+
+    def expected(self, name):
+        oracle = self.oracles[name]
+        kept = [clip for clip in oracle.clips() if oracle.value("choice", clip) != "drop"]
+        return [(clip.each(), oracle.value("crop", clip), oracle.value("caption", clip) or LISTED) for clip in kept]
+
+    @rule(name=st.sampled_from(["p", "q", "all"]))
+    def export_shards(self, name):
+        samples = list(in_shards(self.path(name)))
+        assert sorted((sample[1:4] for sample in samples), key=lambda each: each[0]) == self.expected(name)
+        for side, frames, *_ in samples:
+            assert self.sides.setdefault(frames[0][0], side) == side, "a video is on one side, everywhere and always"
+
+    @rule(name=st.sampled_from(["p", "q", "all"]))
+    def export_folder(self, name):
+        found = []
+        for side in ("train", "validation"):
+            folder, clips = self.root / f"export-{name}-{side}", clipmill.open(self.path(name)).decision()
+            if len(clips.split(side)):
+                export_for(clips.dataset, Order("folder", split=side), folder)
+                found += in_folder(folder)
+                self.check_nothing_is_left(name, folder)
+        assert sorted(found, key=lambda each: each[0]) == self.expected(name)
+
+    def check_nothing_is_left(self, name, folder):
+        for video in self.oracles[name].removed:
+            traces = [f"of video {video}", f"/{video}.mp4", *self.ids.get(video, ())]
+            assert files_with(folder, [each.encode() for each in traces]) <= {"removed.jsonl"}
+
+    def teardown(self):
+        if sys.exc_info()[0] is not None:  # the first failure says more
+            return
+        for name in self.oracles:
+            self.check(name)
+            self.export_shards(name)
+            if name == "all" or any(self.root.glob(f"export-{name}-*")):
+                self.export_folder(name)
+            self.check_nothing_is_left(name, self.path(name))
+        shutil.rmtree(self.root)
+
+
+@pytest.mark.hypothesis
+@pytest.mark.timeout(4 * 3600 if os.environ.get("HYPOTHESIS_PROFILE") == "long" else 600)
+@pytest.mark.parametrize("size", SIZES)
+def test_what_was_decided_stays_decided(videos, tmp_path, size):
+    original, numbers = tmp_path / "original", count()
+    original.mkdir()
+    with in_process(), table_sizes(*SIZES[size]):
+        for name, video in list(SPANS)[:3]:
+            run_job(videos, original, name, name, video, SPANS[name, video][0])
+        merge([f"{original}/p", f"{original}/q"], f"{original}/all", Options())
+        # A step takes about a second, so shrinking would take hours.
+        few = examples(2, stateful_step_count=12, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
+        run_state_machine_as_test(lambda: Sequences(videos, original, tmp_path / str(next(numbers))), settings=few)
