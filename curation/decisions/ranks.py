@@ -8,25 +8,31 @@ keys are stored in order, so a later search looks only at those near the wanted 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Protocol
 
 import numpy as np
 import pyarrow as pa
 
 from curation.decisions.part_scores import PartScores
 
-if TYPE_CHECKING:
-    from curation.decisions.by_part import Scores
-
 _BITS = 16
 _DIGITS = 1 << _BITS
+
+
+class _Parts(Protocol):
+    """What is needed here of `Scores`, which builds on this module."""
+
+    @property
+    def map(self) -> Callable[..., Iterator[Any]]: ...
+
+    def find_ranks(self, places: Iterable[tuple[str, int]]) -> None: ...
 
 
 class CountedRanks:
     """What `Ranked` is for one part, for a column in many: `add` each part's `first_digits`, then ask."""
 
-    def __init__(self, scores: Scores, column: str, kind: Any) -> None:
+    def __init__(self, scores: _Parts, column: str, kind: Any) -> None:
         self._scores, self.column, self.kind = scores, column, kind
         self.first = np.zeros(_DIGITS, np.int64)
         self.count = 0
@@ -50,7 +56,7 @@ def first_digits(values: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     return digits.astype(np.uint16), counts[digits]
 
 
-def select(scores: Scores, wanted: Iterable[tuple[CountedRanks, int]]) -> None:
+def select(scores: _Parts, wanted: Iterable[tuple[CountedRanks, int]]) -> None:
     """Put the values at these places into `found`, all in the same passes."""
     searches = {(ranks, place): _narrowed(0, place, ranks.first) for ranks, place in wanted if place not in ranks.found}
     known = _BITS

@@ -113,7 +113,7 @@ class PartChoices:
         for name in after.fields():
             if name.startswith(COLUMN) and name.removeprefix(COLUMN) not in self._own_columns:
                 chosen.withdraw(name, after.chosen(name))  # as in the rows of `clips/`
-            if not name.startswith((TAG, SET)):
+            if not name.startswith((TAG, SET, COLUMN)):
                 conflicts.find(name, layout.clips(), VideoChoices(chosen.choices), before, after)
             if name.startswith(DECISION):
                 chosen.withdraw(name, without(after.chosen(name, DROP), before.chosen(name, DROP)))

@@ -21,6 +21,7 @@ from curation.clips.correction import MANUAL_CROP
 from curation.decisions.statistics import statistics
 from pipelines.catalog import correcting
 from pipelines.catalog.decide import DatasetError, read_decision, read_rows
+from pipelines.catalog.footage import writes
 from pipelines.catalog.media import clip_thumbnail
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
@@ -322,7 +323,7 @@ def test_an_export_finishes_a_correction_that_was_interrupted(out, clips, ids, m
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched:
-        patched.setattr(correcting, "judge_again", interrupt)
+        patched.setattr(writes, "judge_again", interrupt)
         with pytest.raises(KeyboardInterrupt):
             clips.split_clip(ids[0], 1)
     assert len(exported(out)) == 4
