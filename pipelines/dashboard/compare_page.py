@@ -14,7 +14,7 @@ from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.catalog.diff import UNSAVED, diff
 from pipelines.catalog.display import shown_with_outline
-from pipelines.catalog.reason_words import menu_words
+from pipelines.catalog.reason_words import menu_words, reasons_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, notice, part
 from pipelines.dashboard.view import View
@@ -81,7 +81,7 @@ class ComparePage:
         for key, keeps, drops in (("only_first", first, second), ("only_second", second, first)):
             if found[key]:
                 rows = self._rows([clip for clip in found["clips"] if clip["kept_by"] == keeps], keeps)
-                words = menu_words(list(found["reasons"][key]))
+                words = menu_words(list(found["reasons"][key]), self.data.scores.known)
                 counts = [(words[reason], clips) for reason, clips in found["reasons"][key].items()]
                 pieces.append(
                     f'<section class="panel"><h2>Kept by {keeps}, dropped by {drops}</h2>'
@@ -108,4 +108,6 @@ class ComparePage:
         query = self.view.query() if keeps == UNSAVED else f"decision={keeps}"
         limit = self._crop_limit(keeps)
         rows = [row | shown_with_outline(row, limit) for row in rows]
+        known = self.data.scores.known
+        rows = [row | {"why": reasons_words(why[row["clip_id"]], known)} for row in rows]
         return [row | {"reasons": why[row["clip_id"]], "look": "dropped", "query": query, "badge": ""} for row in rows]

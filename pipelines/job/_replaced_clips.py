@@ -39,7 +39,6 @@ def hold_described_anew(dataset: Dataset, uris: Collection[str]) -> None:
 def hold_for_new_sources(dataset: Dataset, have_spans: bool) -> None:
     """Call this before sources are added. With time spans, a new source can be a video that the dataset has."""
     sources = dataset.source_parts(["source_id", CONTENT_ID])
-    may_repeat = have_spans or any(
-        pc.any(pc.not_equal(each["source_id"], each[CONTENT_ID])).as_py() for each in sources
-    )
+    had_spans = (pc.any(pc.not_equal(each["source_id"], each[CONTENT_ID])).as_py() for each in sources)
+    may_repeat = have_spans or any(had_spans)
     hold(dataset, videos_with_choices(dataset) if may_repeat else ())

@@ -20,23 +20,13 @@ from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.job.errors import Refused
 from pipelines.job.merging._columns import replaced
 from pipelines.job.merging._members import Member, reading
-from pipelines.job.sources.removed import Removed, is_removed
+from pipelines.job.sources.removed import COLUMNS, Removed, is_removed
 from pipelines.job.spill import insert
 from pipelines.job.store import commit
 from pipelines.job.store.files import in_groups, names_after, numbered
 from workers.tasks import each
 
-_KEYS = [
-    "source_uri",
-    "source_id",
-    "status",
-    "clips",
-    "input_hash",
-    "duplicate_of",
-    CONTENT_ID,
-    "size_bytes",
-    "checksum",
-]
+_KEYS = [*COLUMNS, "clips", "duplicate_of"]
 _ID_DIGITS = 8  # of the id that tells two videos with one name apart
 
 # As in a single job, the copy that is curated already stays, and else the first by name. Two videos may have had the
@@ -197,13 +187,11 @@ class MergedSources:
 
     def videos_in(self, member: int | None, videos: Collection[str]) -> set[str]:
         """Return those of these videos that a member has, by the ids that they have there; for None, that any has."""
+        if not videos:
+            return set()
         self._con.register("asked", pa.table({"video": pa.array(videos, pa.string())}))
         column, condition = ("video", "true") if member is None else ("own_id", f"member = {member}")
-        return (
-            self._set(f"SELECT {column} FROM videos SEMI JOIN asked USING (video) WHERE {condition}")
-            if videos
-            else set()
-        )
+        return self._set(f"SELECT {column} FROM videos SEMI JOIN asked USING (video) WHERE {condition}")
 
     def videos_cut_differently(self) -> set[str]:
         """Return the videos that several sources are of, and those whose rows in the merged dataset are replaced."""

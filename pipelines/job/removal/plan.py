@@ -95,13 +95,10 @@ def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
     exports = holding(dataset, {clip for each in videos for clip in each.clip_ids})
     done = not seconds and not tables.sources("source_uri", uris)
     in_shards, similar = tables.in_shards(seconds), tables.similar(theirs)
-    namesakes = (
-        {row.source_uri for uri in uris for row in tables.containing(f"{uri}#")} - uris
-        if dataset.storage.exists(PARTS)
-        else ()
-    )
     deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, similar, done)
-    deletion = replace(deletion, namesakes=tuple(sorted(namesakes)))
+    if dataset.storage.exists(PARTS):
+        namesakes = {row.source_uri for uri in uris for row in tables.containing(f"{uri}#")} - uris
+        deletion = replace(deletion, namesakes=tuple(sorted(namesakes)))
     strays = with_strays(dataset.storage, tables.bytes_by_tar(), seconds)
     media = {*pc.unique(theirs["media_file"].drop_null()).to_pylist(), *strays}
     return Removal(videos, seconds, sorted(media), deletion)
@@ -126,7 +123,8 @@ def _videos(dataset: Dataset, tables: Tables, asked: Sequence[str], origins: Map
     uris |= {row.duplicate_of for row in tables.sources("source_uri", uris) if row.duplicate_of}
     named = [each for each in known(tables.sources("source_uri", uris)) if each.source_uri in uris]
     aliases = _sources_of(dataset, named)
-    aliases = _sources_of(dataset, [*named, *(Removed("", key, (), its) for key, its in aliases.items())])
+    with_aliases = (Removed("", source_id, aliases=its) for source_id, its in aliases.items())
+    aliases = _sources_of(dataset, [*named, *with_aliases])  # these find the other spans of the same files
     ids = {*aliases, *(each.source_id for each in named if each.source_id)}
     uris |= {row.source_uri for row in tables.sources("source_id", ids)}
     uris |= {row.source_uri for row in tables.sources("duplicate_of", uris)}
@@ -141,9 +139,8 @@ def _sources_of(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, tuple[
     found = {}
     for table in dataset.source_parts(COLUMNS):
         rows = table.filter(is_removed(table, videos))
-        for source_id, *aliases in zip(
-            *(each.to_pylist() for each in (rows["source_id"], *aliases_of(rows))), strict=True
-        ):
+        columns = [each.to_pylist() for each in (rows["source_id"], *aliases_of(rows))]
+        for source_id, *aliases in zip(*columns, strict=True):
             if source_id:
                 found[source_id] = tuple(filter(None, aliases))
     return found

@@ -26,12 +26,14 @@ class Dependent:
 
     Attributes:
         file: its entry in the part.
+        key: the part's key in its `parts.json`.
         place: where it is now, or where it was if it is not found.
         media: the `media_file` values of the part that its rows point to.
     """
 
     file: str
     id: str
+    key: str
     place: str
     is_found: bool
     media: list[str]
@@ -52,19 +54,19 @@ def register(merged: Dataset) -> list[str]:
     identity, warnings = dataset_id(merged), []
     for part in (read_parts(merged.storage) or Parts()).parts:
         try:
-            _register(Storage(part.location(merged.storage)), merged, identity, media[part.key])
+            _register(Storage(part.location(merged.storage)), merged, identity, part.key, media[part.key])
         except (OSError, ValueError, ImportError) as error:
             warnings.append(f"{part.uri} cannot note that {merged} depends on it ({error}); do not prune it")
     return warnings
 
 
-def _register(part: Storage, merged: Dataset, identity: str, media: list[str]) -> None:
+def _register(part: Storage, merged: Dataset, identity: str, key: str, media: list[str]) -> None:
     if not part.exists("job.yaml"):
         return
     here = Part.at("", merged.storage, part)
     name = f"{_FOLDER}/{hashlib.sha256(here.uri.encode(errors='surrogateescape')).hexdigest()[:16]}.json"
     earlier = list(_entries(part))
-    entry = {"id": identity, "uri": here.uri, "relative": here.relative, "media": media}
+    entry = {"id": identity, "key": key, "uri": here.uri, "relative": here.relative, "media": media}
     part.write(name, (json.dumps(entry, indent=1) + "\n").encode())
     for each in earlier:
         has_moved_here = each.id == identity and (not each.is_found or canonical_uri(Storage(each.place)) == here.uri)
@@ -79,7 +81,7 @@ def pinned_media(storage: Storage) -> set[str]:
 
 def dependents(storage: Storage) -> list[Dependent]:
     """Return the datasets that were merged from this one. A copy of a part has none. Raises Refused."""
-    return [each for each in _entries(storage) if not each.is_found or _uses(Storage(each.place), storage)]
+    return [each for each in _entries(storage) if not each.is_found or _uses(each, storage)]
 
 
 def _entries(storage: Storage) -> Iterator[Dependent]:
@@ -87,7 +89,7 @@ def _entries(storage: Storage) -> Iterator[Dependent]:
         try:
             entry = json.loads(storage.read(name))
             place = Part("", entry["uri"], entry["relative"]).location(storage)
-            yield Dependent(name, entry["id"], place, _is_there(place), entry["media"])
+            yield Dependent(name, entry["id"], entry["key"], place, _is_there(place), entry["media"])
         except (ValueError, KeyError, TypeError):
             raise Refused(f"{storage.url(name)} is damaged; delete it and run `clipmill merge` again") from None
 
@@ -99,7 +101,9 @@ def _is_there(place: str) -> bool:
         return False
 
 
-def _uses(merged: Storage, part: Storage) -> bool:
-    """A part that the merged dataset does not find may be this one, under a new name."""
-    places = (Storage(each.location(merged)) for each in (read_parts(merged) or Parts()).parts)
+def _uses(dependent: Dependent, part: Storage) -> bool:
+    """Where the merged dataset does not find its part, this is that part under a new name."""
+    merged = Storage(dependent.place)
+    parts = (read_parts(merged) or Parts()).parts
+    places = (Storage(each.location(merged)) for each in parts if each.key == dependent.key)
     return any(canonical_uri(each) == canonical_uri(part) or not each.exists("job.yaml") for each in places)

@@ -96,19 +96,14 @@ def store_corrected_columns(dataset: Dataset) -> None:
     edits, schema = Edits(dataset).refresh(), dataset.clip_schema()
     for name in sorted({name for its in values.values() for name in its}):
         listed = {clip_id: its[name] for clip_id, its in values.items() if name in its}
-        if name not in schema.names or not all(edits.value(FOOTAGE, clip_id) for clip_id in listed):
-            kind = (
-                schema.field(name).type if name in schema.names else pa.scalar(max(listed.values(), key=_is_set)).type
-            )
-            column = pa.array([fitting(value, kind) for value in listed.values()], kind)
-            field = schema.field(name) if name in schema.names else pa.field(name, kind)
-            _join(
-                dataset, pa.table([list(listed), column], pa.schema([("clip_id", pa.string()), field])), lambda *_: None
-            )
-
-
-def _is_set(value: object) -> bool:
-    return value is not None
+        if name in schema.names and all(edits.value(FOOTAGE, clip_id) for clip_id in listed):
+            continue
+        # The column is gone if all of the dataset's clips were replaced.
+        example = next((value for value in listed.values() if value is not None), "")
+        field = schema.field(name) if name in schema.names else pa.field(name, pa.scalar(example).type)
+        column = pa.array([fitting(value, field.type) for value in listed.values()], field.type)
+        table = pa.table({"clip_id": list(listed)}).append_column(field, column)
+        _join(dataset, table, lambda *_: None)
 
 
 def _join(dataset: Dataset, table: pa.Table, show: Callable[[int, int], None]) -> Joined:

@@ -87,7 +87,7 @@ def test_a_full_disk_is_said_with_the_file_that_did_not_fit(root: Path) -> None:
     with full_disk():
         done = run("export", root, "--decision", "large")
     assert done.exit_code == 2
-    assert done.stderr == f"error: {root}/shards/large/000000.tar: File too large\n"
+    assert done.stderr == f"error: {root}/shards/large/.tmp-samples-0.parquet: File too large\n"
 
 
 def test_a_kill_between_the_two_files_leaves_the_new_decision(

@@ -177,7 +177,7 @@ def fits(page: Page, name: str, width: int) -> None:
     """Nothing is cut off, out of sight or broken over two lines."""
     assert page.evaluate("document.documentElement.scrollWidth") <= width, (name, width)
     ends = page.locator(".top nav a").evaluate_all("all => all.map(each => each.getBoundingClientRect().right)")
-    assert len(ends) == 8
+    assert len(ends) == 9
     assert max(ends) <= width, (name, width)
     if name == "Decide":
         inside = "all => all.every(each => each.scrollWidth <= each.clientWidth)"
