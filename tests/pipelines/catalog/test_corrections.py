@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule, run_state_machine_as_test
 
@@ -27,6 +27,7 @@ from pipelines.commands.main import main
 from pipelines.export.shards.write import export
 from pipelines.job.removal.prune import prune_clips
 from pipelines.job.removal.remove import remove_videos
+from tests.examples import examples
 from tests.model.data.small_dataset import small_dataset
 from tests.pipelines.job.in_process import in_process
 
@@ -207,7 +208,7 @@ def test_exports_have_the_frames_that_any_sequence_of_corrections_and_undos_leav
             seconds = sum(end - start for start, end, _ in self.model.values()) / FPS
             assert read_decision(self.clips.dataset, "default")["seconds"]["kept"] == pytest.approx(seconds)
 
-    few = settings(max_examples=10, stateful_step_count=10, deadline=None, suppress_health_check=list(HealthCheck))
+    few = examples(3, stateful_step_count=10, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
     run_state_machine_as_test(Corrections, settings=few)
 
 

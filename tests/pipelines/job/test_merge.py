@@ -203,22 +203,22 @@ def test_corrections_carry_over_with_their_scores_and_never_overlap(root: Path) 
     early, late = (clip.clip_id for clip in twice(root))
     first, second = (clipmill.open(root / f"part-{number}") for number in range(2))
     _, half = first.split_clip(early, 0.4)
-    first.crop_clip(half.clip_id, (0, 0, 0.5, 1))
+    first.crop_clip(early, (0, 0, 0.5, 1))
     first = clipmill.score(root / "part-0", progress=False)
     second.join_clips(early, late)
-    (warning,) = merge([f"{root}/part-*"], f"{root}/all", Options()).warnings
-    assert f"the first one counts, in footage of video {half.source_id}" in warning
+    assert not merge([f"{root}/part-*"], f"{root}/all", Options()).warnings
 
     def corrected(clips: clipmill.Clips) -> list[tuple[Any, ...]]:
         own = (clip for clip in clips if clip.source_id == half.source_id)
-        return [(each.clip_id, each.duration_s, each.manual_right, each.sharpness, each.read_bytes()) for each in own]
+        return [(each.clip_id, each["frames"], each.manual_right, each.sharpness, each.read_bytes()) for each in own]
 
-    assert corrected(clipmill.open(root / "all")) == corrected(first)
-    assert len(corrected(first)) == 3
-    assert half.clip_id in read_rows(Dataset(root / "all"), "default")["clip_id"].to_pylist()
+    (cropped, joined), in_part = corrected(clipmill.open(root / "all")), corrected(first)
+    assert cropped == in_part[0]
+    assert joined[1:3] == (in_part[1][1] + in_part[2][1], None), "the split of one part and the join of the other"
+    assert joined[0] in read_rows(Dataset(root / "all"), "default")["clip_id"].to_pylist()
     first.join_clips(early, half.clip_id)
     merge([f"{root}/part-*"], f"{root}/all", Options())
-    assert len(corrected(clipmill.open(root / "all"))) < 3
+    assert len(corrected(clipmill.open(root / "all"))) == 1
 
 
 def test_missing_and_unfinished_partitions_are_named(root: Path) -> None:
