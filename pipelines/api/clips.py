@@ -15,6 +15,7 @@ from pipelines.catalog import clips as catalog
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.clip import Clip as Clip
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.footage.follow import finish_change
 from pipelines.export.shards.write import export
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ def open_clips(path: str | Path, decision: str | None = None) -> Clips:
         ValueError: there is no such dataset or decision.
     """
     clips = Clips(open_catalog(Dataset(path).storage.uri))  # a script may change its working directory
+    finish_change(clips.dataset)
     len(clips)  # raises now if it cannot be read
     return clips if decision is None else clips.decision(decision)
 

@@ -25,7 +25,7 @@ class Held(NamedTuple):
 def read_held(dataset: Dataset) -> Held | None:
     try:
         return Held(**json.loads(dataset.storage.read(HELD)))
-    except FileNotFoundError:
+    except (FileNotFoundError, NotADirectoryError):
         return None
 
 

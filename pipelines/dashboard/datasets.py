@@ -29,6 +29,7 @@ from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, outdated
 from pipelines.catalog.find import Finder, Found, Question, finder_of, told
+from pipelines.catalog.footage.follow import finish_change
 from pipelines.catalog.parts import Show, showing
 from pipelines.catalog.sample import Sample
 from pipelines.catalog.sets import save_set
@@ -69,6 +70,7 @@ class OpenDataset:
         self.name = name
         self.dataset = dataset
         self.clips = Clips(open_catalog(dataset))
+        finish_change(self.clips.dataset)
         self.shown = self.clips.catalog if all_clips else SampledCatalog(self.clips.catalog)
         self.lock = self.clips.catalog.lock
         self._snapshot: Snapshot | None = None

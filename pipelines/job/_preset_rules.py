@@ -4,6 +4,7 @@ A preset gains rules with each release, and a dataset keeps the scores that it w
 is never changed.
 """
 
+import shlex
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -33,7 +34,8 @@ class Gaps:
             "left out, because no clip of this dataset has the score": self.in_all_clips,
             presets.PARTLY_APPLIED: self.in_some_clips,
         }
-        way_out = f"To apply them to all clips, run `clipmill score {spec.output}` and then this command again"
+        command = f"clipmill score {shlex.quote(spec.output)}"
+        way_out = f"To apply them to all clips, run `{command}` and then this command again"
         return [
             f"preset {spec.decision.preset}: {effect}: {', '.join(names)}. {way_out}"
             for effect, names in effects.items()

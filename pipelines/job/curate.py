@@ -7,6 +7,7 @@ everything after them is a function of the dataset.
 """
 
 import math
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -158,7 +159,7 @@ def _applicable_rules(spec: Spec) -> Iterator[None]:
     try:
         yield
     except RulesError as error:
-        way_out = f"Remove the rule, or add the score with `clipmill score {spec.output}`"
+        way_out = f"Remove the rule, or add the score with `clipmill score {shlex.quote(spec.output)}`"
         raise Refused(f"decision: {error}. {way_out}") from None
 
 
