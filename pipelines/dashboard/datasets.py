@@ -70,7 +70,6 @@ class OpenDataset:
         self.name = name
         self.dataset = dataset
         self.clips = Clips(open_catalog(dataset))
-        finish_change(self.clips.dataset)
         self.shown = self.clips.catalog if all_clips else SampledCatalog(self.clips.catalog)
         self.lock = self.clips.catalog.lock
         self._snapshot: Snapshot | None = None
@@ -126,6 +125,7 @@ class OpenDataset:
 
     def _advance(self) -> Snapshot:
         with self.lock:
+            finish_change(self.dataset)
             snapshot = self.shown.now()
             if snapshot is not self._snapshot:
                 snapshot.all_scores.prepare()
