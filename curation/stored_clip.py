@@ -11,7 +11,6 @@ from typing import Any
 
 import numpy as np
 
-from curation._source_clips import _SharedFrameScorers
 from curation.clips.correction import CORRECTION, MANUAL_CROP, WHOLE_FRAME
 from curation.clips.delivery import plan_delivery
 from curation.clips.join import joined
@@ -19,7 +18,7 @@ from curation.clips.render import render
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
 from curation.scoring.scorer import LumaFrames
-from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SourceSettings
+from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SharedFrameScorers, SourceSettings
 from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma, collecting
@@ -33,7 +32,7 @@ class StoredClipStage:
     def __init__(self, settings: SourceSettings) -> None:
         """Of the settings count those on scores, gates, frames and the crop."""
         self.settings = settings
-        self._scorers = _SharedFrameScorers(settings)
+        self._scorers = SharedFrameScorers(settings)
 
     def take_up(self, clip: FinishedClip, film_frames: int) -> None:
         """Fill in `frames`, `small`, and the columns of motion; all from `clip.data`. A clip that cannot be decoded has

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[1]
 FOLDERS = {
     "curation": (
         "moved mounts _cgroups machine own_packages ray_usage gpu errors data_files weights fetch video cuts clips "
-        "scoring scorers dataset decisions _source_settings _source_rows _source_shots _source_clips source stored_clip"
+        "scoring scorers dataset decisions source stored_clip"
     ),
     # The other actors come after these.
     "workers": "threads watchdog wire _blocks child _isolated _source_files scoring",

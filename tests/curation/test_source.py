@@ -11,7 +11,6 @@ import av
 import numpy as np
 import pytest
 
-from curation import _source_clips as source_clips
 from curation.clips import Clip, cut_clips, plan
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import Segment, write_segment
@@ -20,6 +19,7 @@ from curation.decisions.rules import parse_rule
 from curation.errors import CannotDecode
 from curation.fetch.identity import SAMPLE_BYTES, SAMPLES, clip_id, source_id
 from curation.source import SourceReport, SourceSettings, SourceStage
+from curation.source import _clips as source_clips
 from curation.video.decode import decode
 from curation.video.probe import probe
 from curation.video.remarks import remark

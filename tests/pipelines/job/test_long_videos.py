@@ -12,12 +12,12 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from curation import _source_shots as source_shots
-from curation._source_clips import _ClipMaker
 from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range, joined, split, tapered
 from curation.dataset.steps import FOLDER
 from curation.dataset.storage import Storage
+from curation.source import _shots as source_shots
+from curation.source._clips import _ClipMaker
 from curation.video import frames as video_frames
 from curation.video.probe import probe
 from pipelines.catalog.dataset import Dataset

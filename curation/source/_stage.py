@@ -14,15 +14,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from curation._source_clips import _ClipMaker, _Source
-from curation._source_clips import damage_in as damage_in
-from curation._source_rows import _identify, _Made, _outcome, _properties
-from curation._source_settings import KEY_SHORT_SIDE_PX as KEY_SHORT_SIDE_PX
-from curation._source_settings import MOTION_FPS as MOTION_FPS
-from curation._source_settings import SMALL_SHORT_SIDE_PX as SMALL_SHORT_SIDE_PX
-from curation._source_settings import THUMBNAIL_SHORT_SIDE_PX as THUMBNAIL_SHORT_SIDE_PX
-from curation._source_settings import SourceSettings as SourceSettings
-from curation._source_shots import _Detection, _Shots
 from curation.clips.plan import Plan
 from curation.clips.spans import Spans, id_with_spans
 from curation.cuts import detector
@@ -36,8 +27,11 @@ from curation.dataset.segment import Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.timings import add_timings
 from curation.errors import CannotDecode
-from curation.moved import former
 from curation.scorers.speech.source import SourceSpeech
+from curation.source._clips import _ClipMaker, _Source
+from curation.source._rows import _identify, _Made, _outcome, _properties
+from curation.source._settings import MOTION_FPS, SourceSettings
+from curation.source._shots import _Detection, _Shots
 from curation.video.combing import with_combed
 from curation.video.probe import probe
 from curation.video.remarks import remark
@@ -232,6 +226,3 @@ def _progress(source: _Source, names: list[str], cost: float = 1.0) -> Iterator[
     if names and len(source.ranges) > 1:
         whole = len(source.ranges) * (len(source.passes) + _CLIPS_COST)
         yield StepsFinished(dict.fromkeys(names, cost / whole), source.known["duration_s"])
-
-
-__getattr__ = former(__name__, "curation._released.source")

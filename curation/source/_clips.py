@@ -7,15 +7,6 @@ from typing import Any
 import cv2
 import numpy as np
 
-from curation._source_rows import _clip_row, _Clock, _Made
-from curation._source_settings import (
-    KEY_SHORT_SIDE_PX,
-    MOTION_FPS,
-    SMALL_SHORT_SIDE_PX,
-    THUMBNAIL_SHORT_SIDE_PX,
-    SourceSettings,
-)
-from curation._source_shots import _Shots
 from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
 from curation.clips.delivery import plan_delivery
 from curation.clips.spans import Spans, disjoint
@@ -35,6 +26,15 @@ from curation.scoring.cropping import cropped_frames
 from curation.scoring.plan import Task, only
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import SOURCE, Context, LumaFrames
+from curation.source._rows import _clip_row, _Clock, _Made
+from curation.source._settings import (
+    KEY_SHORT_SIDE_PX,
+    MOTION_FPS,
+    SMALL_SHORT_SIDE_PX,
+    THUMBNAIL_SHORT_SIDE_PX,
+    SourceSettings,
+)
+from curation.source._shots import _Shots
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
 from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
@@ -69,7 +69,7 @@ class _ClipMaker:
     """Holds the scorers that share a source's decode."""
 
     def __init__(self, settings: SourceSettings) -> None:
-        self.settings, self._scorers = settings, _SharedFrameScorers(settings)
+        self.settings, self._scorers = settings, SharedFrameScorers(settings)
 
     def frames_of(self, info: VideoInfo) -> FilmFrames:
         return FilmFrames(
@@ -168,7 +168,7 @@ class _ClipMaker:
         return finished
 
 
-class _SharedFrameScorers:
+class SharedFrameScorers:
     """The scorers and gates that run where a clip's frames are decoded, from its source or from its own file."""
 
     def __init__(self, settings: SourceSettings) -> None:

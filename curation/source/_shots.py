@@ -8,7 +8,6 @@ from functools import cached_property
 import numpy as np
 from av.video.frame import VideoFrame
 
-from curation._source_rows import _Clock
 from curation.clips.spans import Spans
 from curation.cuts.cascade.detector import every_frame
 from curation.cuts.cut import Cut, CutDetector
@@ -16,6 +15,7 @@ from curation.cuts.ranges import Range, joined
 from curation.dataset.steps import Arrays, Steps
 from curation.errors import CannotDecode
 from curation.scorers.overlays.overlays import SourceLayout, source_layout
+from curation.source._rows import _Clock
 from curation.video.combing import CombWatch
 from curation.video.fields import cadence, fields, remember_cadence
 from curation.video.frames import FilmFrames
