@@ -1,4 +1,4 @@
-"""Clipmill from Python: curate videos, add scorers of your own, filter and export clips. See docs/python.md.
+"""Clipmill from Python: curate videos, add scorers of your own, filter and export clips. See docs/reference/python.md.
 
     clips = clipmill.curate("videos/", "out")
     clips.filter({"height": {"min": 720}}).to_pandas()

@@ -196,7 +196,7 @@ def regenerated(page: str) -> str:
 
 
 if __name__ == "__main__":
-    for path in sorted(ROOT.glob("docs/*.md")):
+    for path in sorted(ROOT.glob("docs/**/*.md")):
         if (text := regenerated(path.read_text())) != path.read_text():
             path.write_text(text)
             print(f"wrote {path.relative_to(ROOT)}")

@@ -11,9 +11,9 @@ import pytest
 from pipelines.commands.main import COMMANDS, main
 from tests.references import ROOT, regenerated
 
-PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
+PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.S | re.M)
-each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
 def anchors(page: Path) -> set[str]:
@@ -94,9 +94,10 @@ def test_every_command_is_documented():
 
 
 def test_the_checks_find_mistakes():
-    text = "[a](docs/spec.md#cuts) [b](docs/spec.md#cut) [c](gone.md) `clipmill cut x` `clipmill spec print`\n"
+    text = "[a](docs/reference/spec.md#cuts) [b](docs/reference/spec.md#cut) [c](gone.md)\n"
+    text += "`clipmill cut x` `clipmill spec print`\n"
     text += "```sh\nclipmill curate a -o b \\\n  --presets=clean  # --not-this\nclipmill models list|pull --no\n```"
-    assert list(broken_links(text, ROOT / "README.md")) == ["docs/spec.md#cut", "gone.md"]
+    assert list(broken_links(text, ROOT / "README.md")) == ["docs/reference/spec.md#cut", "gone.md"]
     assert [word for each in commands(text) for word in unknown(each)] == ["--presets", "--no", "--no", "cut", "print"]
     stale = "<!-- generated: score-failures -->\n| `long_gone` | ... |\n<!-- end -->"
     assert "long_gone" not in regenerated(stale)

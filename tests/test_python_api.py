@@ -1,4 +1,4 @@
-"""`import clipmill` as docs/python.md shows it, from a project of the user's own."""
+"""`import clipmill` as docs/reference/python.md shows it, from a project of the user's own."""
 
 import re
 import shlex
@@ -12,7 +12,7 @@ import clipmill
 from tests.media import Shot, make_film
 from tests.test_imports import modules
 
-PAGE = (Path(__file__).parents[1] / "docs/python.md").read_text()
+PAGE = (Path(__file__).parents[1] / "docs/reference/python.md").read_text()
 
 
 def python(folder, *arguments):

@@ -16,7 +16,7 @@ from pipelines.job.execution.supervisor import supervised
 
 _SETTINGS = {"help_option_names": ["-h", "--help"]}
 _WORKER_PORTS = range(10002, 20000)
-"""Ray's own choice; docs/clusters.md tells firewalls of it."""
+"""Ray's own choice; docs/reference/clusters.md tells firewalls of it."""
 _DRAIN = "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S"
 _ENDING_S = 15  # Ray gives each of its processes a second
 

@@ -12,7 +12,7 @@ version: 1
 input:
   uris: [videos/]         # files, folders, globs, lists (.csv .xlsx .txt .parquet ...); local paths or URLs (s3://...)
   column: uri             # column of the lists that names the source
-  path: null              # or a template of columns instead, e.g. "videos/{YoutubeID}.mp4"; see docs/inputs.md
+  path: null              # or a template of columns, e.g. "videos/{YoutubeID}.mp4"; see docs/reference/inputs.md
   span: auto              # column of time spans, or [start, end]; auto: by the header. off: whole videos
   caption: auto           # column of captions; auto: by the header, else the sidecar's. off: none
   columns: null           # other columns that clips carry, e.g. [license, aesthetic_score]; null: all
@@ -52,11 +52,11 @@ models:                   # what else is measured; see `clipmill models list`. C
                           # "caption_spatial": {"implementation": "coca_vit_l14", "weights": "/models/coca"}}
   chat: null              # a model behind the chat API of vLLM, Ollama, ... that writes captions, e.g. {"base_url":
                           # "http://127.0.0.1:8000/v1", "model": "Qwen/Qwen2.5-VL-7B-Instruct"} and roles:
-                          # {"caption_short": "chat", "caption_long": "chat"}; its keys: docs/captions.md
+                          # {"caption_short": "chat", "caption_long": "chat"}; its keys: docs/reference/captions.md
   captioner: null         # the in-process captioner's settings, e.g. {"model": "OWNER/NAME", "frames": 6}
   near_duplicates: true   # find near-duplicate clips (deduplication), by their fingerprints and any embeddings
 
-scorers: []               # your own scorers, as module:name or by entry point; see docs/python.md
+scorers: []               # your own scorers, as module:name or by entry point; see docs/reference/python.md
 
 gates: {}                 # e.g. {"motion.coarse": {"min": 0.05}}: a clip that breaks it skips the later stages
 
