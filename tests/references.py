@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
+import click
 import pyarrow as pa
 from pydantic import BaseModel
 
@@ -24,6 +25,7 @@ from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.scorer import SOURCE
+from pipelines.commands.main import main
 from pipelines.job.spec import Spec
 from pipelines.job.spec.spec_template import sentences
 
@@ -142,6 +144,47 @@ def _sentence(text: str) -> str:
     return text + "." * (bool(text) and not text.endswith("."))
 
 
+def commands() -> str:
+    """The overview of `clipmill --help`, and a section for each command."""
+    context = click.Context(main, info_name="clipmill", terminal_width=120)
+    overview = context.make_formatter()
+    main.format_commands(context, overview)
+    return f"\n```text\n{overview.getvalue()}```\n" + "".join(_subcommands(context, level=2))
+
+
+def _subcommands(parent: click.Context, level: int) -> Iterator[str]:
+    """The help of each command of a group. An option that subcommands share is described for the first of them."""
+    described: dict[tuple[str, str], str] = {}
+    for name in parent.command.list_commands(parent):
+        command = parent.command.get_command(parent, name)
+        context = click.Context(command, parent=parent, info_name=name)
+        title = context.command_path.removeprefix("clipmill ")
+        text = context.make_formatter()
+        command.format_usage(context, text)
+        command.format_help_text(context, text)
+        command.format_epilog(context, text)
+        yield f"\n{'#' * level} {title}\n\n```text\n{re.sub(r' +$', '', text.getvalue(), flags=re.M)}```\n"
+
+        visible = [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
+        options = [each.get_help_record(context) for each in visible]
+        is_subcommand = parent.parent is not None
+        shared = [option for option in options if is_subcommand and option in described]
+        own = [option for option in options if option not in shared]
+        described |= dict.fromkeys(own, title)
+        if own:
+            yield "\n" + table("Option, Meaning", ([f"`{flags}`", _plain(meaning)] for flags, meaning in own))
+        for first, same in itertools.groupby(shared, described.get):
+            flags = ", ".join(f"`{re.search(r'--[a-z-]+|-[a-z]', flags)[0]}`" for flags, _ in same)
+            yield f"\nAs in [{first}](#{first.replace(' ', '-')}): {flags}.\n"
+        if isinstance(command, click.Group):
+            yield from _subcommands(context, level + 1)
+
+
+def _plain(text: str) -> str:
+    """Help text as one line in which Markdown finds no HTML tag."""
+    return " ".join(text.split()).replace("<", "&lt;")
+
+
 @functools.cache
 def _sources() -> list[str]:
     return [
@@ -178,6 +221,7 @@ def reasons(old: str, page: str, **places: int) -> str:
 
 GENERATORS: dict[str, Callable[[str, str], str]] = {
     # name: (the block's present text, the page) -> its text
+    "commands": lambda *_: commands(),
     "default-scores": lambda *_: scores(default=True),
     "model-scores": lambda *_: scores(default=False),
     "beside-scores": lambda *_: fields(each for column in columns_of(SCORERS).values() for each in column.beside),

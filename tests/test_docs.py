@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 import pytest
+from click.testing import CliRunner
 
 from pipelines.commands.main import COMMANDS, main
 from tests.references import ROOT, regenerated
@@ -91,6 +92,14 @@ def test_benchmark_modules_and_make_targets_exist(page):
 def test_every_command_is_documented():
     named = {name for page in PAGES for each in commands(page.read_text()) if each for name in each[0].split("|")}
     assert not set(COMMANDS) - named
+
+
+def test_the_help_groups_all_commands_by_task_and_begins_with_curate():
+    sections = CliRunner().invoke(main, ["--help"]).output.partition("Start here:\n")[2]
+    listed = re.findall(r"^  (\w+)  ", sections, re.M)
+    assert listed[0] == "curate"
+    assert sorted(listed) == sorted(COMMANDS)
+    assert max(len(section.splitlines()) for section in sections.split("\n\n")) <= 12
 
 
 def test_the_checks_find_mistakes():

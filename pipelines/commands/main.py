@@ -15,46 +15,61 @@ import click
 from curation import machine
 from pipelines.job.execution.cluster import KEPT
 
-COMMANDS: dict[str, tuple[str, str]] = {
-    # name: (module:attribute, one line of help)
-    "train": ("model.commands.train:train", "train a model on exported shards"),
-    "sample": ("model.commands.sample:sample", "sample videos from a model: text, image, interpolation, orbit"),
-    "evaluate": ("model.commands.evaluate:evaluate", "measure sampled videos: FVD, similarity, a study with raters"),
-    "curate": ("pipelines.commands.curate:command", "turn videos into a dataset of training clips"),
-    "score": ("pipelines.commands.score:command", "add scores to the clips of a dataset, without its sources"),
-    "merge": ("pipelines.commands._merge:command", "join partitions or unrelated datasets into one"),
-    "demo": ("pipelines.commands.demo:command", "curate a few real videos and show the report"),
-    "spec": ("pipelines.commands.spec:command", "write and validate job specs"),
-    "cluster": ("pipelines.commands.serve:cluster_command", "run Ray on this machine, for serve and submit"),
-    "serve": ("pipelines.commands.serve:serve_command", "serve jobs over HTTP, with a page and the dashboard"),
-    "token": ("pipelines.commands.serve:token_command", "manage the access tokens of the service"),
-    "plan": (
-        "pipelines.commands.plan:plan_command",
-        "hours, nodes and cost of a corpus, from what a sample has measured",
-    ),
-    "submit": ("pipelines.commands.submit:submit", "send a job to the service (or, with --ray, to a cluster)"),
-    "list": ("pipelines.commands.submit:list_jobs", "list submitted jobs"),
-    "status": ("pipelines.commands.submit:status", "show the state and progress of a job"),
-    "logs": ("pipelines.commands.submit:logs", "print the log of a job"),
-    "stop": ("pipelines.commands.submit:stop", "stop a job; it can be resumed"),
-    "resume": ("pipelines.commands.submit:resume", "resume a stopped or failed job"),
-    "decide": ("pipelines.commands.decide:decide_command", "choose which clips are kept"),
-    "join": ("pipelines.commands._join:command", "add columns from a file to the clips, by clip_id"),
-    "remove": ("pipelines.commands._remove:remove_command", "take videos out of a dataset, and keep them out"),
-    "prune": ("pipelines.commands._remove:prune_command", "delete the media of dropped clips, keep their scores"),
-    "diff": ("pipelines.commands.decide:diff_command", "compare two decisions"),
-    "ablate": ("pipelines.commands.ablate:command", "test a threshold by training on subsets"),
-    "find": ("pipelines.commands.find:command", "search clips by text, image or clip"),
-    "browse": ("pipelines.commands._browse:browse", "list clips, filtered and sorted by any column"),
-    "edit": ("pipelines.commands._browse:edit", "keep, drop and tag clips, and edit their captions"),
-    "dashboard": ("pipelines.commands.dashboard:dashboard_command", "choose thresholds on a web page"),
-    "export": ("pipelines.commands.decide:export_command", "write a decision's WebDataset shards"),
-    "report": ("pipelines.commands.decide:report_command", "write a decision's report.html"),
-    "cuts": ("pipelines.commands.cuts:cuts", "detect shot boundaries in videos"),
-    "clip": ("pipelines.commands.clip:clip", "split videos into single-shot clips"),
-    "doctor": ("pipelines.commands._doctor:command", "check this installation and its GPU, for a bug report"),
-    "models": ("pipelines.commands.models:models", "list, check and download model weights"),
+_COMMANDS_BY_TASK: dict[str, dict[str, tuple[str, str]]] = {
+    # heading: {name: (module:attribute, one line of help)}
+    "Start here": {
+        "curate": ("pipelines.commands.curate:command", "turn videos into a dataset of training clips"),
+        "dashboard": (
+            "pipelines.commands.dashboard:dashboard_command",
+            "review, filter, caption and export clips in a browser",
+        ),
+        "export": ("pipelines.commands.decide:export_command", "write shards, or a folder for a LoRA trainer"),
+        "demo": ("pipelines.commands.demo:command", "curate a few real videos and show the report"),
+    },
+    "Select and correct clips": {
+        "decide": ("pipelines.commands.decide:decide_command", "apply filters, and save them as a decision"),
+        "browse": ("pipelines.commands._browse:browse", "list clips, filtered and sorted by any column"),
+        "find": ("pipelines.commands.find:command", "search clips by text, image or clip"),
+        "edit": ("pipelines.commands._browse:edit", "keep, drop, tag, trim, crop and caption clips"),
+        "diff": ("pipelines.commands.decide:diff_command", "compare two decisions"),
+        "report": ("pipelines.commands.decide:report_command", "write a decision's statistics to report.html"),
+    },
+    "Change a dataset": {
+        "score": ("pipelines.commands.score:command", "add scores or captions to the clips of a dataset"),
+        "join": ("pipelines.commands._join:command", "add columns from a file to the clips, by clip_id"),
+        "merge": ("pipelines.commands._merge:command", "join partitions or unrelated datasets into one"),
+        "remove": ("pipelines.commands._remove:remove_command", "take videos out of a dataset, and keep them out"),
+        "prune": ("pipelines.commands._remove:prune_command", "delete the media of dropped clips, keep their scores"),
+    },
+    "Run on a cluster": {
+        "plan": ("pipelines.commands.plan:plan_command", "estimate the time, nodes and cost of a corpus"),
+        "cluster": ("pipelines.commands.serve:cluster_command", "run Ray on this machine, for serve and submit"),
+        "serve": ("pipelines.commands.serve:serve_command", "queue jobs over HTTP, with their dashboards"),
+        "token": ("pipelines.commands.serve:token_command", "manage the access tokens of the service"),
+        "submit": ("pipelines.commands.submit:submit", "send a job to the service, or straight to Ray"),
+        "list": ("pipelines.commands.submit:list_jobs", "list submitted jobs"),
+        "status": ("pipelines.commands.submit:status", "show the state and progress of a job"),
+        "logs": ("pipelines.commands.submit:logs", "print the log of a job"),
+        "stop": ("pipelines.commands.submit:stop", "stop a job; it can be resumed"),
+        "resume": ("pipelines.commands.submit:resume", "resume a stopped or failed job"),
+    },
+    "Train a model": {
+        "train": ("model.commands.train:train", "train a model on exported shards"),
+        "sample": ("model.commands.sample:sample", "generate videos with a model"),
+        "evaluate": ("model.commands.evaluate:evaluate", "measure generated videos: FVD, PSNR, human preference"),
+        "ablate": ("pipelines.commands.ablate:command", "test a threshold by training on subsets"),
+    },
+    "Set up": {
+        "spec": ("pipelines.commands.spec:command", "write and validate job specs"),
+        "models": ("pipelines.commands.models:models", "list, check and download model weights"),
+        "doctor": ("pipelines.commands._doctor:command", "check this installation and its GPU, for a bug report"),
+    },
+    "Process single videos": {
+        "cuts": ("pipelines.commands.cuts:cuts", "detect shot boundaries in videos"),
+        "clip": ("pipelines.commands.clip:clip", "split videos into single-shot clips"),
+    },
 }
+COMMANDS = {name: entry for commands in _COMMANDS_BY_TASK.values() for name, entry in commands.items()}
 
 
 def again() -> str:
@@ -90,8 +105,10 @@ class _LazyGroup(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in COMMANDS.items()])
+        width = max(map(len, COMMANDS))  # so that the descriptions of all sections line up
+        for heading, commands in _COMMANDS_BY_TASK.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), text) for name, (_, text) in commands.items()])
 
 
 @click.command(cls=_LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
@@ -99,7 +116,9 @@ class _LazyGroup(click.Group):
 def main() -> None:
     """Clipmill turns raw video into training clips, and trains a latent video diffusion model on them.
 
-    Start with `clipmill curate FOLDER -o OUT`; then open OUT/report.html.
+    \b
+    clipmill curate FOLDER -o OUT --preset clean
+    clipmill dashboard OUT
     """
 
 
