@@ -31,6 +31,7 @@ from pipelines.job.spec.spec_template import sentences
 
 ROOT = Path(__file__).parents[1]
 BLOCK = re.compile(r"(<!-- generated: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.S)
+FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.S | re.M)
 Rows = Iterable[Iterable[str]]
 
 
@@ -172,7 +173,8 @@ def _subcommands(parent: click.Context, level: int) -> Iterator[str]:
         own = [option for option in options if option not in shared]
         described |= dict.fromkeys(own, title)
         if own:
-            yield "\n" + table("Option, Meaning", ([f"`{flags}`", _plain(meaning)] for flags, meaning in own))
+            rows = ([f"`{flags.replace('|', ', ')}`", _plain(meaning)] for flags, meaning in own)
+            yield "\n" + table("Option, Meaning", rows)
         for first, same in itertools.groupby(shared, described.get):
             flags = ", ".join(f"`{re.search(r'--[a-z-]+|-[a-z]', flags)[0]}`" for flags, _ in same)
             yield f"\nAs in [{first}](#{first.replace(' ', '-')}): {flags}.\n"

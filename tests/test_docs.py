@@ -10,10 +10,9 @@ import pytest
 from click.testing import CliRunner
 
 from pipelines.commands.main import COMMANDS, main
-from tests.references import ROOT, regenerated
+from tests.references import FENCED, ROOT, regenerated
 
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
-FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.S | re.M)
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
@@ -87,6 +86,12 @@ def test_benchmark_modules_and_make_targets_exist(page):
     assert not [name for name, path in paths.items() if not (path.is_dir() or path.with_suffix(".py").exists())]
     targets = re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), re.M)
     assert set(re.findall(r"(?:`|^)make ([\w-]+)(?:[` ]|$)", text, re.M)) <= set(targets)
+
+
+def test_every_page_is_listed():
+    indexes = [ROOT / "README.md", ROOT / "docs/reference/README.md"]
+    links = [(index, link) for index in indexes for link in re.findall(r"\]\(([^)#]+\.md)\)", index.read_text())]
+    assert not set(PAGES) - {(index.parent / link).resolve() for index, link in links} - {ROOT / "README.md"}
 
 
 def test_every_command_is_documented():
