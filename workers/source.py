@@ -12,6 +12,7 @@ from typing import Any
 import cv2
 import pyarrow as pa
 
+from curation.clips.remaining import StoredClip
 from curation.dataset.entries import Given, schema_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.segment import Segment
@@ -80,9 +81,10 @@ class SourceActor:
             if self._policy is not None:
                 self._policy.check(uri)
             given = Given.loads(item.get("given"))
+            stored = [StoredClip(*clip) for clip in json.loads(item.get("stored") or "[]")]
             with self._files.opened(uri, item.get("dataset"), asked, given.place, pace) as (source, steps):
                 known["checksum"] = steps.checksum
-                end = yield from self._parts(uri, source, given.with_defaults(source.columns), steps)
+                end = yield from self._parts(uri, source, given.with_defaults(source.columns), steps, stored)
             if end is None:
                 return
             row, segments = end.row, end.segments
@@ -100,11 +102,11 @@ class SourceActor:
             yield message("report", uri, {"row": row | known, "segments": segments, "warnings": warnings})
 
     def _parts(
-        self, uri: str, source: Fetched, given: Given, steps: Steps
+        self, uri: str, source: Fetched, given: Given, steps: Steps, stored: list[StoredClip]
     ) -> Generator[pa.Table, None, SourceReport | None]:
         """The messages before the report. Returns the report, or None after a handover."""
         try:
-            for part in self._stage.run_entries(source.path, uri, given.entries, steps):
+            for part in self._stage.run_entries(source.path, uri, given.entries, steps, stored):
                 if isinstance(part, Segment):
                     if given.types:
                         part.schema = merged_schema([part.schema, schema_of(given.types)])

@@ -20,6 +20,7 @@ from curation.scoring.dependencies import columns_of
 from curation.video.scan import Scan as Scan
 
 VERSION = 1
+MIN_CLIP = "min_clip_s"
 CONTENT_ID = "source_content_id"  # lists often have a column `video_id` or `content_id` of their own
 
 
@@ -157,6 +158,7 @@ SOURCES: pa.Schema = _table(
             for fps in (1, 2, 4)
         ),
         _field("clips", pa.int32(), "candidate clips"),
+        _field(MIN_CLIP, pa.float64(), "the lowest clips.min that it was cut with; null from earlier releases", "s"),
         _field("kept_s", pa.float64(), "seconds in candidate clips", "s"),
         _field("lost_transition_s", pa.float64(), "inside gradual transitions", "s"),
         _field("lost_short_s", pa.float64(), "in shots below the minimum length", "s"),

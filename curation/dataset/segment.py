@@ -19,6 +19,8 @@ from curation.dataset.storage import Storage
 from curation.scoring.finished_clip import FinishedClip as FinishedClip
 
 _BLOCK = tarfile.BLOCKSIZE
+ADDED_INDEX = 10_000_000
+"""Times the number of clips that a source has already, where the segments start that add further clips to it."""
 PRUNED = "pruned"
 """The `media_file` of a clip whose media `clipmill prune` has deleted."""
 

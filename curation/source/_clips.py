@@ -9,6 +9,7 @@ import numpy as np
 
 from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
 from curation.clips.delivery import plan_delivery
+from curation.clips.remaining import StoredClip
 from curation.clips.spans import Spans, disjoint
 from curation.clips.validate import failure_of
 from curation.cuts.continuity import continuity
@@ -50,6 +51,7 @@ class _Source:
     """A source at work. Its worker keeps it from one step to the next.
 
     Attributes:
+        stored: the clips that the dataset has of it already, which are not made again.
         known: the columns of its row so far.
         passes: of shot detection; a second one follows if the first finds combing.
     """
@@ -58,6 +60,7 @@ class _Source:
     uri: str
     entries: Sequence[Entry]
     steps: Steps
+    stored: Sequence[StoredClip] = ()
     clock: _Clock = field(default_factory=_Clock)
     known: dict[str, Any] = field(default_factory=dict)
     note: tuple[str | None, str | None] = (None, None)

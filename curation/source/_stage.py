@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from curation.clips.plan import Plan
+from curation.clips.remaining import StoredClip, remaining
 from curation.clips.spans import Spans, id_with_spans
 from curation.cuts import detector
 from curation.cuts.cut import CutDetector
@@ -22,8 +23,8 @@ from curation.cuts.margins import with_margins
 from curation.cuts.paper.detector import cuts_per_pass
 from curation.cuts.ranges import Frames, split, tapered
 from curation.dataset.entries import Entry
-from curation.dataset.schema import CONTENT_ID
-from curation.dataset.segment import Segment, segment_name
+from curation.dataset.schema import CONTENT_ID, MIN_CLIP
+from curation.dataset.segment import ADDED_INDEX, Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.timings import add_timings
 from curation.errors import CannotDecode
@@ -105,8 +106,13 @@ class SourceStage:
         parts = self.run_entries(str(path), uri or str(path), (), Steps())
         return (part for part in parts if isinstance(part, Segment | SourceReport))
 
-    def run_entries(self, path: str, uri: str, entries: Sequence[Entry], steps: Steps) -> Iterator[_Part]:
+    def run_entries(
+        self, path: str, uri: str, entries: Sequence[Entry], steps: Steps, stored: Sequence[StoredClip] = ()
+    ) -> Iterator[_Part]:
         """`run`, for the spans that the inputs name and with their captions and columns.
+
+        Args:
+            stored: clips that the dataset has of this source. Only the others are made and reported.
 
         Raises:
             Handover: other workers are to run steps of this long video. Call it again when they have.
@@ -114,7 +120,7 @@ class SourceStage:
         """
         source, self._unfinished = self._unfinished, None
         if source is None or source.steps is not steps or source.path != path:
-            source = _Source(path, uri, entries, steps)
+            source = _Source(path, uri, entries, steps, stored)
         try:
             yield from self._run(source)
         except Handover:
@@ -142,6 +148,7 @@ class SourceStage:
         seconds = f"{planned.seconds_in:.2f} s, {len(shots.found.cuts)} cuts"
         why_none = f"no shot of at least {self.settings.min_s:g} s remains (video: {seconds})"
         row = {"source_uri": source.uri, **source.known, **_outcome(shots.info, planned, made, source.note, why_none)}
+        row[MIN_CLIP] = self.settings.min_s
         searched = [found.seconds for each in source.passes for found in each.by_range]
         for spent in (*searched, *(each.seconds for each in made), source.clock.lap()):
             add_timings(row, spent)
@@ -158,7 +165,7 @@ class SourceStage:
             known |= {"source_id": id_with_spans(known["source_id"], source.entries), "duration_s": spans.seconds}
             source.note, source.ranges = spans.note() or note, split(info, spans.windows(), self.settings.range_frames)
         if len(source.ranges) > 1:
-            source.steps.open(known["source_id"], source.entries, source.ranges, self.settings.job)
+            source.steps.open(known["source_id"], source.entries, source.ranges, self.settings.job, source.stored)
         else:
             source.steps = Steps()  # it is over too soon to be worth saving
         source.passes.append(_Shots("cuts", self._detection, info, spans, source.ranges, source.steps))
@@ -192,6 +199,7 @@ class SourceStage:
             speech = SourceSpeech(self._speech, info) if self._speech and info.audio else None
             with source.clock("cuts_s"):
                 plan = spans.plan(cuts, mode=chosen.mode, min_s=chosen.min_s, max_s=chosen.max_s, speech=speech)
+            plan = remaining(plan, source.stored)
             planned = _Planned(plan, [spans.origins[clip.start_frame, clip.end_frame] for clip in plan.spans])
             source.steps.save("plan", planned)
         clips = ((clip.start_frame, clip.end_frame) for clip in planned.plan.spans)
@@ -215,6 +223,7 @@ class SourceStage:
             part = ranges[name]
             first, stop = bisect_left(starts, part.first), bisect_left(starts, part.stop)
             index = _FIRST_INDEX + first if len(ranges) > 1 else 0
+            index += ADDED_INDEX * len(source.stored)
             made[name] = yield from self._maker.segments(source, shots, part, planned.spans[first:stop], index)
             made[name].seconds = source.clock.lap()
             steps.save(name, made[name])

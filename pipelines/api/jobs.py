@@ -51,7 +51,8 @@ def curate(
         preset: ready-made rules for the job's decision.
         address: of a Ray cluster.
         progress: show it on standard error.
-        add: add the videos to the existing dataset `output`, with the settings that it has.
+        add: add the videos to the existing dataset `output`, with the settings that it has. With no videos and a
+            lower minimum, as in `curate([], output, add=True, clips={"min": "1 s"})`, it gains its short shots.
         retry_failed: try every video that has failed again, not only those whose failure may pass.
         partition: such as `"3/100"`: curate only this fraction of the videos. `merge` joins the partitions.
         spec: other keys of a job spec, e.g. `models={"profile": "small"}` or `gates={"black": {"max": 0.5}}`.

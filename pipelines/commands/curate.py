@@ -51,7 +51,7 @@ RETRY_FAILED = "input.retry_failed=true"
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.argument("what", metavar="SPEC|FOLDER")
+@click.argument("what", metavar="SPEC|FOLDER", required=False)
 @click.argument("more", metavar="[FOLDER]...", nargs=-1)
 @click.option("-o", "--output", metavar="OUT", help="Dataset folder or URL; replaces the spec's output.")
 @click.option(
@@ -75,11 +75,16 @@ RETRY_FAILED = "input.retry_failed=true"
 )
 @click.option("--preset", metavar="NAME", help="Ready-made rules, e.g. clean; replaces the spec's decision.preset.")
 @_scorer_option
-@click.option("--add", is_flag=True, help="Add these inputs to the dataset OUT, with the settings that it has.")
+@click.option(
+    "--add",
+    is_flag=True,
+    help="Add these inputs to the dataset OUT, with the settings that it has. Without inputs, add what its own have "
+    "gained: new videos, or with --set clips.min=1s the shots that were too short.",
+)
 @retry_option
 @partition_option
 def command(
-    what: str,
+    what: str | None,
     output: str | None,
     address: str | None,
     changes: tuple[str, ...],
@@ -98,6 +103,8 @@ def command(
     URL, or a list of videos: .csv .xlsx .txt .m3u .jsonl .parquet ...) is curated with the defaults, and there may
     be several. A job that was stopped is resumed by the same command.
     """
+    if what is None and not add:
+        raise click.UsageError("Missing argument 'SPEC|FOLDER'.")
     if detector:
         changes = (f"cuts.detector={detector}", *changes)
     if profile:
@@ -112,7 +119,7 @@ def command(
 
 
 def resolve(
-    what: str,
+    what: str | None,
     output: str | None,
     changes: tuple[str, ...] = (),
     scorers: tuple[str, ...] = (),
@@ -123,12 +130,13 @@ def resolve(
     partition: str | None = None,
 ) -> Spec:
     """The spec that the arguments of `clipmill curate` mean. Raises SpecError."""
-    if more and (specs := [each for each in (what, *more) if each == "-" or each.endswith(_SPECS)]):
+    named_inputs = () if what is None else (what, *more)
+    if more and (specs := [each for each in named_inputs if each == "-" or each.endswith(_SPECS)]):
         raise SpecError(f"{specs[0]}: a spec takes no further arguments; list the inputs under its input.uris")
-    uris = [local_uri(each) for each in (what, *more)]
+    uris = [local_uri(each) for each in named_inputs]
     if what == "-":
         data, where = read_yaml_text(sys.stdin.buffer.read(), "standard input"), "standard input"
-    elif what.endswith(_SPECS):
+    elif what and what.endswith(_SPECS):
         data, where = read_yaml(what), what
     elif add:
         dataset = output or Spec.model_fields["output"].default

@@ -128,7 +128,10 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 browser, first = Browser(data, read_view(data, asked)), not key
                 key = key or browser.start(query)
                 shown = browser.summary(key) | {"clips": browser.tiles(key, offset, query.sort, details=not first)}
-                shown |= {"timeline": browser.timeline(query.source) if query.source else None}
+                timeline = browser.timeline(query.source) if query.source else None
+                if timeline and timeline["short_s"]:
+                    timeline["can_add_short"] = _scoring.can_add_short_shots(data.dataset)
+                shown |= {"timeline": timeline}
                 return JSONResponse(shown | ({"columns": browser.columns()} if first else {}))
 
     @router.get("/browse/sources")
@@ -167,7 +170,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     def score(request: Request, name: str, asked: _Scoring) -> dict[str, Any]:
         _check_may_change(request)
         if not runs_jobs:
-            raise HTTPException(403, "this dashboard does not start jobs; run `clipmill score` instead")
+            raise HTTPException(403, "this dashboard does not start jobs; run the command instead")
         with opened(name) as data, data.lock:
             is_running = name in runs and runs[name].is_running
             if asked.action == "stop" and is_running:

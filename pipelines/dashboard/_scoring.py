@@ -1,9 +1,10 @@
-"""Captions for the kept clips that have none, and scores for corrected clips, started from Browse.
+"""Captions for the kept clips that have none, scores for corrected clips, and short shots, started from Browse.
 
-Both run `clipmill score` in a process of its own: models take gigabytes that the dashboard would never give back.
+Each runs `clipmill` in a process of its own: models take gigabytes that the dashboard would never give back.
 """
 
 import atexit
+import re
 import shlex
 import subprocess
 import sys
@@ -14,20 +15,41 @@ import numpy as np
 import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, correction_of
+from curation.dataset.parts import NAME as PARTS
 from curation.decisions.decide import marked
 from pipelines.catalog import formatting, listing
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.missing_captions import caption_command
 from pipelines.dashboard._browser import Browser
+from pipelines.job.spec import SpecError
+from pipelines.job.spec.changes import resolve
 from pipelines.job.status.live import read_live
+from pipelines.job.store.lowered_minimum import NAME as LOWERED
 
-Action = Literal["caption", "score"]
+Action = Literal["caption", "score", "short"]
+SHORT_MIN_S = 1.0
+"""The `clips.min` that Browse offers. Wan's shortest useful piece, 17 frames at 16 fps, takes a little more."""
 _MOST_CLIPS = 100_000  # all captions are read after every edit, which must not hold up the grid
 _NEW_CAPTIONER = (
     "This dataset has no captioner. SmolVLM2 (2 GB, downloaded once) will write one sentence for each kept clip "
     "that has no caption, which is slow without a GPU. You can go on editing meanwhile."
 )
+_SHORT_SHOTS = (
+    f"Shots of at least {SHORT_MIN_S:g} s become clips, in all videos of this dataset. The videos that have short "
+    "shots are read again. The other clips and your edits stay as they are."
+)
+
+
+def can_add_short_shots(dataset: Dataset) -> bool:
+    """Whether the dataset has a job of its own, whose minimum is higher than the offered one, or unfinished."""
+    if dataset.storage.exists(PARTS):
+        return False
+    try:
+        min_s = resolve(str(dataset), ()).clips.min
+    except SpecError:
+        return False
+    return min_s > SHORT_MIN_S or (min_s == SHORT_MIN_S and dataset.storage.exists(LOWERED))
 
 
 def outstanding(browser: Browser) -> dict[str, int]:
@@ -43,7 +65,9 @@ def outstanding(browser: Browser) -> dict[str, int]:
 
 
 def score_command(dataset: Dataset, decision: str | None, action: Action) -> list[str]:
-    """Raises DatasetError without a saved decision."""
+    """Raises DatasetError if it needs a saved decision, and there is none."""
+    if action == "short":
+        return ["clipmill", "curate", "--add", "-o", str(dataset), "--set", f"clips.min={SHORT_MIN_S:g}s"]
     if decision is None:
         raise DatasetError("save these rules on the Decide page first")
     if action == "caption":
@@ -53,7 +77,7 @@ def score_command(dataset: Dataset, decision: str | None, action: Action) -> lis
 
 def described(command: list[str], runs_here: bool) -> dict[str, str]:
     """The command, and a `note` if the user must know something before it runs."""
-    note = _NEW_CAPTIONER if "--set" in command else ""
+    note = _SHORT_SHOTS if "curate" in command else _NEW_CAPTIONER if "--set" in command else ""
     if not runs_here:
         note = "This dashboard does not start jobs. Run this command, then load the page again."
     return {"command": shlex.join(command), "note": note}
@@ -64,6 +88,7 @@ class ScoringRun:
 
     def __init__(self, dataset: Dataset, command: list[str]) -> None:
         self._dataset, self._began, self._stopped = dataset, False, False
+        self._name = "adding short shots" if "curate" in command else "scoring"
         self._log = tempfile.TemporaryFile("w+", errors="replace")  # noqa: SIM115
         program = [sys.executable, "-m", "pipelines.commands.main", *command[1:]]
         self._process = subprocess.Popen(program, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=self._log)
@@ -82,12 +107,14 @@ class ScoringRun:
         if self.is_running:
             return {"job": self._progress()}
         if self._stopped:
-            return {"ended": {"failed": False, "message": "scoring was stopped; start it again to resume"}}
-        if self._process.returncode == 0:
-            return {"ended": {"failed": False, "message": "scoring has finished"}}
+            return {"ended": {"failed": False, "message": f"{self._name} was stopped; start it again to resume"}}
         self._log.seek(0)
-        last_line = self._log.read().strip().rpartition("\n")[2].removeprefix("clipmill: ")
-        return {"ended": {"failed": True, "message": f"scoring failed: {last_line or self._process.returncode}"}}
+        log = self._log.read().strip()
+        if self._process.returncode == 0:
+            summary = ". ".join(re.findall(r"short shots: (.*?)(?:; keep any with: .*)?$", log, re.MULTILINE))
+            return {"ended": {"failed": False, "message": summary or f"{self._name} has finished"}}
+        last_line = log.rpartition("\n")[2].removeprefix("clipmill: ")
+        return {"ended": {"failed": True, "message": f"{self._name} failed: {last_line or self._process.returncode}"}}
 
     def _progress(self) -> dict[str, Any]:
         live = read_live(self._dataset.storage)
@@ -96,7 +123,6 @@ class ScoringRun:
                 "words": "Stopping …" if self._stopped else "Finishing …" if self._began else "Loading the models …"
             }
         self._began = True
-        words = (
-            f"{live.stage.capitalize()}: {formatting.count(live.sources_done)} of {formatting.clip_count(live.sources)}"
-        )
+        done, total = formatting.count(live.sources_done), formatting.count(live.sources)
+        words = f"{live.stage.capitalize()}: {done} of {total} {live.unit[:-1] if live.sources == 1 else live.unit}"
         return {"words": words, "done": live.sources_done, "total": live.sources}

@@ -1,6 +1,6 @@
 """A curation job from its spec to its report: what `clipmill curate` runs, here or on a cluster.
 
-    preflight -> [stages -> commits] -> compaction -> [second pass] -> decision -> shards -> statistics -> report
+    preflight -> [stages -> commits] -> [short shots] -> compaction -> [second pass] -> decision -> shards -> report
 
 Every step can be killed and carried on by running the same command again: sources that are committed are skipped,
 everything after them is a function of the dataset.
@@ -22,12 +22,13 @@ from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
 from pipelines.job._replaced_clips import hold_for_new_sources
 from pipelines.job._second_pass import deferred, job_rules, second_pass
+from pipelines.job._short_shots import ShortShots, with_saved_filters
 from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.errors import JobFailed as JobFailed
 from pipelines.job.execution.work import on_sources
-from pipelines.job.execution.workplace import FEW_SOURCES, Workplace
+from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
 from pipelines.job.preflight import (
     Refused,
     check_space,
@@ -109,7 +110,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
         finish_removal(dataset)
         try:
             with written(dataset):
-                spec = with_inputs(spec, named, dataset)
+                spec = with_saved_filters(with_inputs(spec, named, dataset), dataset)
                 work = pending_work(spec, named, dataset, show)
                 if work.pending:
                     hold_for_new_sources(dataset, work.parts.have_spans())
@@ -131,6 +132,10 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
             if work.pending:
                 with _shared_pace(named.pace, dataset):
                     _curate_sources(spec, dataset, work, place, progress, show)
+            short_shots = ShortShots(spec, dataset, progress, show)
+            if short_shots.are_due:
+                with _shared_pace(named.pace, dataset):
+                    short_shots.add(named, place, _first_pass(spec, dataset))
             discard_steps(dataset.storage)
             _compact(spec, dataset, progress, show)
             progress.warn(follow_footage(dataset))
@@ -138,6 +143,8 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)
             finish(spec, dataset, progress, show)
+            if short_shots.are_due:
+                short_shots.conclude()
     return dataset
 
 
@@ -243,11 +250,15 @@ def finish(
         write_report(dataset, name)
 
 
+def _first_pass(spec: Spec, dataset: Dataset) -> Work:
+    tasks = spec.scoring_tasks()
+    return on_sources(spec, only(tasks, given_by(tasks) - deferred(spec)), dataset.storage.uri)
+
+
 def _curate_sources(
     spec: Spec, dataset: Dataset, work: Survey, place: Workplace, progress: Progress, show: Show
 ) -> None:
-    tasks = spec.scoring_tasks()
-    place.check(tasks)
+    place.check(spec.scoring_tasks())
     committer = Committer(dataset)
     duplicates = work.duplicates
     if duplicates:
@@ -261,7 +272,7 @@ def _curate_sources(
         return
     show(progress)
     sources = (each for each in work.pending_sources() if each.uri not in duplicates)
-    first = on_sources(spec, only(tasks, given_by(tasks) - deferred(spec)), dataset.storage.uri)
+    first = _first_pass(spec, dataset)
     progress.stage = "curating"
 
     def tell() -> None:

@@ -37,14 +37,15 @@ _CHOSEN = f"""
         SELECT found.source_id, found.source_uri, found.member, found.clips,
             coalesce(earlier.source_uri IN (found.source_uri, suffixed), false) AS was_chosen,
             coalesce(earlier.source_uri = found.source_uri, false) AS had_name,
-            was_chosen AND earlier.input_hash IS NOT DISTINCT FROM found.input_hash AS is_unchanged, suffixed
+            was_chosen AND earlier.input_hash IS NOT DISTINCT FROM found.input_hash AS is_unchanged, suffixed,
+            earlier.clips IS NOT DISTINCT FROM found.clips AS had_clips
         FROM (SELECT *, source_uri || '#' || source_id[:{_ID_DIGITS}] AS suffixed FROM found WHERE status = 'ok') found
         LEFT JOIN earlier USING (source_id)
         QUALIFY row_number() OVER (PARTITION BY source_id ORDER BY was_chosen DESC, found.source_uri, member) = 1
     )
     SELECT source_id, member, clips, is_unchanged, source_uri AS found_uri,
         if(row_number() OVER (PARTITION BY source_uri ORDER BY had_name DESC, member) = 1, source_uri, suffixed) AS uri,
-        had_name
+        had_name, had_clips
     FROM candidates
 """
 
@@ -131,8 +132,8 @@ class MergedSources:
         con.execute(_VIDEOS)
 
     def keeps_all(self) -> bool:
-        """Whether every video of the merged dataset stays in it, with its name and description."""
-        kept = "SELECT count(*) FROM chosen WHERE is_unchanged AND had_name AND uri = found_uri"
+        """Whether every video of the merged dataset stays in it, with its name, description and clips."""
+        kept = "SELECT count(*) FROM chosen WHERE is_unchanged AND had_name AND had_clips AND uri = found_uri"
         ((same,),) = self._con.execute(f"SELECT ({kept}) = count(*) FROM earlier").fetchall()
         return bool(same) and not self.videos_by_former_id()
 

@@ -247,6 +247,15 @@ def survey(named: Named, dataset: Dataset, retry_failed: bool = False) -> Survey
     return Survey(con, named.parts)
 
 
+def survey_again(named: Named, uris: Collection[str]) -> Survey:
+    """After `survey`, make these sources of the dataset the pending ones, as far as the inputs name them."""
+    asked = pa.array([uri.encode(errors="surrogateescape") for uri in uris], pa.binary())
+    named.con.register("again", pa.table({"uri": asked}))
+    named.con.execute("CREATE OR REPLACE TABLE pending AS FROM named SEMI JOIN again USING (uri)")
+    named.con.unregister("again")
+    return Survey(named.con, named.parts)
+
+
 def _leave_out_removed(named: Named, dataset: Dataset) -> None:
     if uris := [each.source_uri.encode(errors="surrogateescape") for each in read_removed(dataset.storage)]:
         named.con.register("removed", pa.table({"uri": pa.array(uris, pa.binary())}))

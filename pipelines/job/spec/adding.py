@@ -8,7 +8,7 @@ from pipelines.job.spec.changes import stored_job
 
 
 def adding_to(dataset: str, uris: Sequence[str], scorers: Collection[str]) -> dict[str, Any]:
-    """The data of the dataset's spec, with these inputs to be added.
+    """The data of the dataset's spec, with these inputs to be added; without any, with its own.
 
     Args:
         scorers: those that the user has named. A dataset's own files never decide which code is run.
@@ -20,5 +20,5 @@ def adding_to(dataset: str, uris: Sequence[str], scorers: Collection[str]) -> di
     short = {each.rpartition(":")[2] for each in scorers}  # a scorer may have moved to another module
     if missing := [each for each in data.get("scorers") or () if str(each).rpartition(":")[2] not in short]:
         raise SpecError(f"{dataset} has scores of {missing[0]}; to run it on the new videos, name it with --scorer")
-    inputs = {**data.get("input", {}), "uris": list(uris)}
+    inputs = data.get("input", {}) | ({"uris": list(uris)} if uris else {})
     return data | {"input": inputs, "output": dataset, "scorers": list(scorers)}

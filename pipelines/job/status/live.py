@@ -56,6 +56,12 @@ class Progress:
         """Wall seconds of this run."""
         return time.monotonic() - self.began
 
+    def start_counting(self, unit: Literal["videos", "clips"], stage: str, number: int) -> None:
+        """Begin a further pass, over so many videos or clips."""
+        self.unit, self.stage, self.sources = unit, stage, number
+        self.sources_done = self.earlier = self.bytes = self.bytes_done = self.failed = 0
+        self.video_s, self.earlier_s = 0.0, self.elapsed_s
+
     def count_part(self, uri: str, size: int | None = 0, fraction: float = 0.0, duration_s: float = 0.0) -> None:
         """Count this fraction of an unfinished video as done, in place of the one before. By default, nothing."""
         before, part = self._parts.pop(uri, (0, 0.0)), (int(fraction * (size or 0)), fraction * duration_s)

@@ -6,6 +6,7 @@ changes, and new sources go into new files, each a range of `source_id` that one
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -25,7 +26,7 @@ from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
 from pipelines.catalog.parts import is_large_table, over_parts
 from pipelines.job.spill import insert, number, of_sources
-from pipelines.job.store.files import names_after, read_columns, source_of
+from pipelines.job.store.files import adds_to_source, names_after, read_columns, source_of
 from pipelines.job.store.small_sources import Piece, put_together
 from workers.tasks import each
 
@@ -81,12 +82,18 @@ class _Stored(NamedTuple):
 
 
 class _Range(NamedTuple):
-    """One file of a large table: the stored one, or a new one of these segments. `tars`: theirs that are there."""
+    """One file of a large table: the stored one, or a new one of these segments.
+
+    Attributes:
+        tars: those of the segments that are there.
+        added: segments with further clips of the stored file's sources.
+    """
 
     name: str
     sources: pa.Array
     segments: Sequence[str] = ()
     tars: Collection[str] = ()
+    added: Sequence[str] = ()
 
 
 class ClipFiles:
@@ -100,7 +107,8 @@ class ClipFiles:
         self._dataset, self._con, self._rows_per_file = dataset, con, rows_per_file
         self.names, self._schema = dataset.part_files("clips"), dataset.clip_schema()
         self._stored = [name for name in self.names if is_compacted(name)]
-        self._segments = [name for name in self.names if not is_compacted(name)]
+        self._added = [name for name in self.names if adds_to_source(name)]
+        self._segments = [name for name in self.names if not is_compacted(name) and not adds_to_source(name)]
         self.media: set[str] = set()
 
     def stage(self, complete: Complete) -> list[str]:
@@ -114,7 +122,8 @@ class ClipFiles:
             for some, stored in self._ranges():
                 own = complete.for_sources(some.sources) if isinstance(complete, NewValues) else complete
                 names.append(some.name)
-                if own is unchanged and stored and stored.is_current and len(stored.sources) == len(some.sources):
+                is_same = own is unchanged and not some.added
+                if is_same and stored and stored.is_current and len(stored.sources) == len(some.sources):
                     self.media.update(stored.media)
                 else:
                     yield root, some, self._schema, own
@@ -136,7 +145,10 @@ class ClipFiles:
         dataset, schema = self._dataset, self._schema
         committed = {source_id for (source_id,) in self._con.execute("SELECT source_id FROM committed").fetchall()}
         stored = (dataset.clip_part(name, schema=schema) for name in self._stored)
-        pieces = _once(_pieces(stored, committed), _pieces(_read_segments(dataset, self._segments, schema), committed))
+        added, new = (
+            _pieces(_read_segments(dataset, some, schema), committed) for some in (self._added, self._segments)
+        )
+        pieces = _once(_with_added(_pieces(stored, committed), added), new)
         packed = put_together(dataset.storage, pieces, set(map(source_of, self._segments)))
         for table, name in zip(_rechunk(packed, self._rows_per_file), names_after([]), strict=False):
             whole = complete(table)
@@ -147,12 +159,17 @@ class ClipFiles:
         """The files that have a committed source, the stored ones first."""
         con, storage = self._con, self._dataset.storage
         con.execute("CREATE TABLE stored (source_id VARCHAR)")
+        added: dict[str, list[str]] = defaultdict(list)
+        for name in self._added:
+            added[source_of(name)].append(name)
         found = over_parts(_about, self._stored, storage.uri, self._schema, step="compacting")
         for name, stored in zip(self._stored, found, strict=True):
             if self._segments:
                 insert(con, "stored", pa.table({"source_id": stored.sources}))
             if len(committed := of_sources(con, "committed", stored.sources)):
-                yield _Range(name, committed["source_id"].combine_chunks()), stored
+                ids = committed["source_id"].combine_chunks()
+                its = [each for source_id in ids.to_pylist() for each in added.pop(source_id, ())] if added else []
+                yield _Range(name, ids, added=its), stored
         if not self._segments:
             return
         insert(con, "segments", pa.table({"name": self._segments, "source_id": _sources_of(self._segments)}))
@@ -194,6 +211,8 @@ def _write_range(root: str, some: _Range, schema: pa.Schema, complete: Complete)
     else:
         before = dataset.clip_part(some.name, schema=schema)
         clips = before.filter(pc.is_in(before["source_id"], some.sources))
+    if some.added:
+        clips = _in_order([clips, *_read_segments(dataset, some.added, schema)])
     clips = complete(clips.combine_chunks())
     if before is None or not clips.equals(before) or not _is_current(dataset, some.name, schema):
         _write(dataset, some.name, clips)
@@ -208,6 +227,21 @@ def _write(dataset: Dataset, name: str, clips: pa.Table) -> str:
 def _read_segments(dataset: Dataset, names: Sequence[str], schema: pa.Schema) -> Iterator[pa.Table]:
     starts = range(0, len(names), _SEGMENTS_AT_ONCE)
     return each(_read_together, ((dataset.storage.uri, names[at : at + _SEGMENTS_AT_ONCE], schema) for at in starts))
+
+
+def _in_order(tables: Iterable[pa.Table]) -> pa.Table:
+    return pa.concat_tables(tables).sort_by([("source_id", "ascending"), ("start_pts", "ascending")])
+
+
+def _with_added(stored: Iterator[Piece], added: Iterator[Piece]) -> Iterator[Piece]:
+    """Both in order. A source that has several pieces becomes one."""
+    for source_id, same in groupby(merge(stored, added, key=lambda piece: piece[0][0]), lambda piece: piece[0][0]):
+        pieces = list(same)
+        if len(pieces) == 1:
+            yield pieces[0]
+        else:
+            clips = _in_order(table for _, table in pieces)
+            yield (source_id, clips["start_pts"][0].as_py()), clips
 
 
 def _once(stored: Iterator[Piece], live: Iterator[Piece]) -> Iterator[Piece]:

@@ -8,6 +8,7 @@ import pyarrow as pa
 
 from curation.dataset.column_reader import open_columns
 from curation.dataset.schema import CLIPS
+from curation.dataset.segment import ADDED_INDEX
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import is_compacted as is_compacted
 
@@ -41,6 +42,12 @@ def numbered(table: pa.Table) -> pa.Table:
 def source_of(name: str) -> str:
     """The `source_id` in the name of a segment's file."""
     return name.removeprefix("part-").rpartition("-")[0]
+
+
+def adds_to_source(name: str) -> bool:
+    """Whether a segment's file has further clips of a source that is stored already."""
+    index = name.removesuffix(".parquet").rpartition("-")[2]
+    return index.isdigit() and int(index) >= ADDED_INDEX
 
 
 def read_columns(storage: Storage, name: str, columns: Sequence[str]) -> Iterator[pa.Table]:

@@ -24,6 +24,7 @@ from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import roles_turned_off
 from pipelines.job.spec.former_models import with_text_detector
 from pipelines.job.status.live import NAME as LIVE
+from pipelines.job.store.lowered_minimum import note_lowered
 
 _SPARE_BYTES = 64 * 2**20
 _LOCK = ".lease.lock"
@@ -62,6 +63,10 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
                 differing.remove("input.uris")
             if roles_turned_off(spec):
                 differing = [key for key in differing if not key.startswith("models.")]
+            former = _parsed(theirs)
+            former_min_s = former.clips.min if former else 0.0
+            if spec.clips.min < former_min_s:
+                differing.remove("clips.min")
             if "input.uris" in differing:
                 raise Refused(
                     f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
@@ -69,11 +74,18 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
                 )
             if differing and (command := _scoring_command(spec, theirs, differing)):
                 raise Refused(f"{spec.output} holds this job without some of its scores; add them with: {command}")
+            if differing == ["clips.min"] and former_min_s:
+                raise Refused(
+                    f"{spec.output} has clips from {former_min_s:g} s on, and clips.min can only be lowered; run it "
+                    f"with --set clips.min={former_min_s:g}s, and drop short clips with a filter on duration_s"
+                )
             if differing:
                 raise Refused(
                     f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
                     "choose another output folder, or run that job's spec"
                 )
+            if former and spec.clips.min < former_min_s:
+                note_lowered(storage, former, spec.clips.min)
         elif storage.is_local and set(os.listdir(storage.path())) - {_LOCK}:
             raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
         storage.write("job.yaml", spec.as_yaml().encode())
@@ -84,13 +96,18 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
     return storage
 
 
+def _parsed(theirs: Any) -> Spec | None:
+    try:
+        return parse_spec(theirs, "job.yaml")
+    except SpecError:
+        return None
+
+
 def _scoring_command(spec: Spec, theirs: Any, differing: list[str]) -> str | None:
     """The `clipmill score` that gives the clips of another job what this one measures; None where that is not all."""
     if any(key.partition(".")[0] not in ("models", "scores") for key in differing):
         return None
-    try:
-        their = parse_spec(theirs, "job.yaml")
-    except SpecError:
+    if (their := _parsed(theirs)) is None:
         return None
     loses_motion = spec.scores.motion == "off" and their.scores.motion != "off"
     if loses_motion or their.choices().keys() - spec.choices().keys():
@@ -136,10 +153,8 @@ def traceless(spec: Spec) -> Iterator[None]:
 
 def _completed(theirs: Any) -> Any:
     """A stored spec with the keys that came after it, at their defaults."""
-    try:
-        return read_yaml(with_text_detector(parse_spec(theirs, "job.yaml")).as_yaml())
-    except SpecError:
-        return theirs
+    their = _parsed(theirs)
+    return read_yaml(with_text_detector(their).as_yaml()) if their else theirs
 
 
 def _differences(theirs: Any, ours: Any, path: str = "") -> list[str]:

@@ -1,0 +1,34 @@
+"""`.short-shots.json`: a dataset's `clips.min` was lowered, and some videos may still lack their short shots."""
+
+import json
+from typing import Any, NamedTuple
+
+from curation.dataset.storage import Storage
+from pipelines.job.errors import Refused
+from pipelines.job.spec import Spec
+
+NAME = ".short-shots.json"
+
+
+class Lowered(NamedTuple):
+    """`clips.min` before and after, in seconds, and the section `decision` of the spec before."""
+
+    before_s: float
+    now_s: float
+    decision: dict[str, Any]
+
+
+def read_lowered(storage: Storage) -> Lowered | None:
+    """Raises Refused if the file is damaged."""
+    try:
+        return Lowered(**json.loads(storage.read(NAME)))
+    except FileNotFoundError:
+        return None
+    except (ValueError, TypeError):
+        raise Refused(f"{storage.url(NAME)} is damaged; delete it, and lower clips.min once more") from None
+
+
+def note_lowered(storage: Storage, before: Spec, now_s: float) -> None:
+    """Call this before `job.yaml` gets the lower value."""
+    lowered = read_lowered(storage) or Lowered(before.clips.min, now_s, before.decision.model_dump(mode="json"))
+    storage.write(NAME, json.dumps(lowered._replace(now_s=now_s)._asdict()).encode())
