@@ -19,11 +19,10 @@ from curation.clips.remaining import StoredClip
 from curation.dataset.schema import MIN_CLIP, SOURCES
 from curation.dataset.timings import add_timings
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision, rows_in_sql
+from pipelines.catalog.decide import rows_in_sql
 from pipelines.catalog.formatting import clip_count, count, some_of
 from pipelines.catalog.reason_words import reason_words
 from pipelines.job._replaced_clips import hold_for_new_sources
-from pipelines.job._second_pass import saved_rules
 from pipelines.job._source_flow import Items, Row, SourceFlow
 from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
 from pipelines.job.sources.survey import Named, Survey, survey_again
@@ -43,20 +42,6 @@ class _Video(NamedTuple):
 
     row: Row
     clips: list[Row]
-
-
-def with_saved_filters(spec: Spec, dataset: Dataset) -> Spec:
-    """Return the spec with the filters that its decision was last saved with, such as in the dashboard.
-
-    That holds while short shots are added, unless the user has given the job other filters too.
-    """
-    lowered = read_lowered(dataset.storage)
-    if lowered is None or lowered.decision != spec.decision.model_dump(mode="json"):
-        return spec
-    rules = saved_rules(dataset, spec.decision.name)
-    if rules is None or not read_decision(dataset, spec.decision.name)["clips"]["candidates"]:
-        return spec  # a decision on no clip has lost the rules on scores that nothing had
-    return spec.model_copy(update={"decision": spec.decision.model_copy(update={"rules": rules})})
 
 
 class ShortShots:

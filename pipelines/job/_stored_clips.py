@@ -48,7 +48,10 @@ def score_clips(
     show: Callable[[Progress], None],
 ) -> None:
     """Give the clips what they lack."""
-    progress.start_counting("clips", "scoring", sum(part.clips for part in unscored.parts))
+    progress.unit, progress.stage = "clips", "scoring"
+    progress.sources_done = progress.earlier = progress.bytes_done = progress.failed = 0
+    progress.video_s, progress.earlier_s = 0.0, progress.elapsed_s
+    progress.sources = sum(part.clips for part in unscored.parts)
     progress.bytes = sum(part.bytes for part in unscored.parts)
     running: dict[str, StoredSegment] = {}
 

@@ -21,8 +21,9 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
 from pipelines.job._replaced_clips import hold_for_new_sources
+from pipelines.job._saved_rules import with_saved_filters
 from pipelines.job._second_pass import deferred, job_rules, second_pass
-from pipelines.job._short_shots import ShortShots, with_saved_filters
+from pipelines.job._short_shots import ShortShots
 from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
 from pipelines.job.custom_scorers import with_scorers

@@ -120,7 +120,7 @@ class Clips(_Section):
     mode: Literal["smart", "keyframe", "exact"] = "smart"
     """`smart`: copy whole GOPs, re-encode the edges. `keyframe`: copy only. `exact`: re-encode everything."""
     min: Seconds = 2.0
-    """Shorter shots are dropped."""
+    """Shorter shots give no clip. Lowering it for an existing dataset adds them."""
     max: Seconds = 20.0
     """Longer shots are split evenly; with the role `speech`, in pauses."""
     audio_track: Annotated[int | str, BeforeValidator(_checked_track)] = "auto"
