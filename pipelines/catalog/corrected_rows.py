@@ -7,7 +7,7 @@ clip that has become part of another one. Its field `crop` is a JSON list of lef
 import hashlib
 import json
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Self
 
 import numpy as np
@@ -16,21 +16,19 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
 from curation.clips.delivery import plan_delivery
-from curation.dataset.column_reader import open_columns
 from curation.dataset.extra_columns import conformed
 from curation.dataset.segment import PRUNED
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import SCORED_ON
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog._corrected_speech import retimed_speech
+from pipelines.catalog._finding import rows_of_clips
 from pipelines.catalog.corrected_columns import fitting, read_column_values
 from pipelines.catalog.corrected_scores import read_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import CROP, FOOTAGE, Edits
-from workers import tasks
 
 JOINED = "joined"
-_FILES_PER_TASK = 64
 _OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
 """Scores that no correction makes stale: a trimmed copy is still a copy."""
 _RECTANGLES = {"picture_area": "crop", "crop_area": "clean"}
@@ -76,7 +74,8 @@ class CorrectedRows:
         clips = {key: read_footage(footages.get(key)) for key in shown}
         made_of = {key: list(footage.clips) if footage else [key] for key, footage in clips.items()}
         schema, measured = dataset.clip_schema(), read_scores(dataset)
-        stored = _stored_rows(dataset, schema, {each for ids in made_of.values() for each in ids})
+        stored_ids = {each for ids in made_of.values() for each in ids}
+        stored = {row["clip_id"]: row for row in rows_of_clips(dataset, schema, stored_ids)}
         self.stored_ids = {key: ids for key, ids in made_of.items() if stored.keys() >= set(ids)}
         self.joined_parts = [
             (key, stored[part])
@@ -129,24 +128,6 @@ class CorrectedRows:
 def corrected_clips(dataset: Dataset, columns: Sequence[str]) -> pa.Table:
     """`Dataset.clips` after the corrections."""
     return CorrectedRows(dataset).applied(dataset.clips(["clip_id", *columns]))
-
-
-def _stored_rows(dataset: Dataset, schema: pa.Schema, clip_ids: Iterable[str]) -> dict[str, Row]:
-    wanted, names = pa.array(clip_ids, pa.string()), dataset.part_files("clips")
-    groups = (names[start : start + _FILES_PER_TASK] for start in range(0, len(names), _FILES_PER_TASK))
-    found = tasks.each(_rows_in, ((dataset.storage.uri, group, schema, wanted) for group in groups))
-    return {row["clip_id"]: row for rows in found for row in rows}
-
-
-def _rows_in(root: str, names: list[str], schema: pa.Schema, wanted: pa.Array) -> list[Row]:
-    dataset, rows = Dataset(root), []
-    for name in names:
-        with open_columns(dataset.storage, f"clips/{name}") as file:
-            ids = file.read(["clip_id"], schema)["clip_id"]
-        if pc.any(pc.is_in(ids, wanted)).as_py():
-            part = dataset.clip_part(name, schema=schema)
-            rows += part.filter(pc.is_in(part["clip_id"], wanted)).to_pylist()
-    return rows
 
 
 def _corrected(

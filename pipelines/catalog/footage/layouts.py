@@ -11,20 +11,20 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import PART
 from curation.dataset.entries import MARK
-from curation.dataset.video_identity import VIDEO_COLUMNS, video_id, video_ids
+from curation.dataset.schema import CLIPS
+from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.decisions.columns import filterable, is_joined
 from curation.errors import CannotDecode
 from curation.scorers.transcript import words
+from pipelines.catalog._finding import rows_of_clips, rows_of_videos
 from pipelines.catalog.corrected_rows import read_footage
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.edits import FOOTAGE, Edits
 from pipelines.catalog.footage.cuts import Layout
 from pipelines.catalog.footage.rule import Row
 from pipelines.catalog.media import frame_times
-from workers import tasks
 
 _COLUMNS = (*VIDEO_COLUMNS, *PART, *words.COLUMNS, "source_uri", "time_base", "frames", "width", "height")
-_FILES_PER_TASK = 64
 
 
 def joined_columns(schema: pa.Schema) -> list[str]:
@@ -36,18 +36,18 @@ def joined_columns(schema: pa.Schema) -> list[str]:
 def videos_of(edits: Edits, clip_ids: Iterable[str]) -> set[str]:
     """Return the videos of those of these clips that the dataset has."""
     stored_ids = {_first_stored(clip_id, edits.value(FOOTAGE, clip_id)) for clip_id in clip_ids}
-    return set(map(video_id, _rows(edits.dataset, "clip_id", stored_ids, ["clip_id", *VIDEO_COLUMNS])))
+    return set(map(video_id, rows_of_clips(edits.dataset, CLIPS, stored_ids, VIDEO_COLUMNS)))
 
 
 def read_layouts(edits: Edits, videos: Collection[str]) -> dict[str, Layout]:
     """Return the layout of each of these videos. It is empty for one that has no clip in the dataset."""
-    dataset = edits.dataset
-    columns = [*_COLUMNS, *joined_columns(dataset.clip_schema())] if videos else []
+    if not videos:
+        return {}
+    dataset, schema = edits.dataset, edits.dataset.clip_schema()
+    rows = _committed(dataset, rows_of_videos(dataset, schema, videos, [*_COLUMNS, *joined_columns(schema)]))
     stored: dict[str, list[Row]] = {video: [] for video in videos}
     video_of = {}
-    for row in sorted(
-        _committed(dataset, _rows(dataset, None, videos, columns)), key=itemgetter("source_id", "start_pts")
-    ):
+    for row in sorted(rows, key=itemgetter("source_id", "start_pts")):
         if row["clip_id"] not in video_of:  # a running job may have stored a copy of the video
             video_of[row["clip_id"]] = video_id(row)
             stored[video_id(row)].append(row)
@@ -73,28 +73,6 @@ def stored_times(dataset: Dataset, rows: Sequence[Row]) -> list[float]:
 def _first_stored(clip_id: str, value: str | None) -> str:
     footage = read_footage(value)
     return next(iter(footage.clips)) if footage else clip_id
-
-
-def _rows(dataset: Dataset, key: str | None, values: Collection[str], columns: list[str]) -> list[dict[str, Any]]:
-    """Return the stored clips that have one of these values in the column `key`, or without a key, as their video."""
-    if not values:
-        return []
-    names, schema, wanted = dataset.part_files("clips"), dataset.clip_schema(), pa.array(values, pa.string())
-    groups = (names[start : start + _FILES_PER_TASK] for start in range(0, len(names), _FILES_PER_TASK))
-    found = tasks.each(_rows_in, ((dataset.storage.uri, group, schema, key, wanted, columns) for group in groups))
-    return [row for rows in found for row in rows]
-
-
-def _rows_in(
-    root: str, names: list[str], schema: pa.Schema, key: str | None, wanted: pa.Array, columns: list[str]
-) -> list[dict[str, Any]]:
-    dataset, rows = Dataset(root), []
-    for name in names:
-        keys = dataset.clip_part(name, [key] if key else list(VIDEO_COLUMNS), schema)
-        is_wanted = pc.is_in(keys[key] if key else video_ids(keys), wanted)
-        if pc.any(is_wanted).as_py():
-            rows += dataset.clip_part(name, columns, schema).filter(is_wanted).to_pylist()
-    return rows
 
 
 def _committed(dataset: Dataset, rows: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
