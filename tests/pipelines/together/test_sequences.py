@@ -87,7 +87,8 @@ class Sequences(RuleBasedStateMachine):
             self.oracles[name].sources.append(stored_clips(video, *SPANS[name, video][0]))
         self.oracles["all"].merge([self.oracles["p"], self.oracles["q"]])
         self.undos = {name: [] for name in self.oracles}
-        self.pruned, self.ids, self.sides, self.is_behind = set(), {}, {}, False
+        self.pruned, self.ids, self.sides, self.opened = set(), {}, {}, {}
+        self.is_behind = self.is_copied = False
 
     def path(self, name):
         return self.root / self.folders[name]
@@ -95,7 +96,8 @@ class Sequences(RuleBasedStateMachine):
     def rows(self, name):
         """The dataset's clips, by their frames."""
         found = {}
-        for clip in clipmill.open(self.path(name)):
+        self.opened[name] = clipmill.open(self.path(name))  # as in a dashboard, what was read stays in memory
+        for clip in self.opened[name]:
             video = int(clip.source_uri.partition(".mp4")[0][-1])
             found[Frames(video, clip.start_frame, clip.start_frame + clip["frames"])] = clip
             self.ids.setdefault(video, set()).add(clip.clip_id)
@@ -112,6 +114,7 @@ class Sequences(RuleBasedStateMachine):
     def interrupted(self, work, kill):
         if kill is not None:
             killed(work, self.root, kill)
+            self.opened.clear()
 
     def check(self, name):
         oracle, rows, dataset = self.oracles[name], self.rows(name), Dataset(self.path(name))
@@ -266,9 +269,10 @@ class Sequences(RuleBasedStateMachine):
         self.undos[name], self.is_behind = [], True
         self.check(name)
 
-    @rule(kill=KILLS)
-    def merge(self, kill):
-        work = partial(merge, [str(self.path("p")), str(self.path("q"))], str(self.path("all")), Options())
+    @rule(kill=KILLS, copy=st.booleans())
+    def merge(self, kill, copy=False):
+        self.is_copied |= copy
+        work = partial(merge, [str(self.path("p")), str(self.path("q"))], str(self.path("all")), Options(copy=copy))
         self.interrupted(work, kill)
         work()
         self.oracles["all"].merge(deepcopy([self.oracles["p"], self.oracles["q"]]))
@@ -287,8 +291,9 @@ class Sequences(RuleBasedStateMachine):
             clipmill.score(self.path(name), scorers=[brightness], progress=False)
             self.check(name)
 
-    @rule(name=st.sampled_from(["p", "q"]))
-    def prune(self, name):
+    @rule(data=st.data())
+    def prune(self, data):
+        name = data.draw(st.sampled_from(["p", "q", "all"] if self.is_copied else ["p", "q"]))
         if self.expected(name) and clipmill.prune(self.path(name), "default").clips:
             stored = Dataset(self.path(name)).clips(["source_uri", "media_file"]).to_pylist()
             self.pruned |= {int(row["source_uri"][-5]) for row in stored if row["media_file"] == "pruned"}
@@ -343,6 +348,7 @@ class Sequences(RuleBasedStateMachine):
     def teardown(self):
         if sys.exc_info()[0] is not None:  # the first failure says more
             return
+        self.opened.clear()
         for name in self.oracles:
             self.check(name)
             self.export_shards(name)
