@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 import duckdb
@@ -53,7 +55,17 @@ class KeptPart:
         is_kept = pc.field("keep") & (pc.field(COLUMN.name) == split) if split else pc.field("keep")
         columns = ["clip_id", "keep", *([COLUMN.name] if split else [])]
         ids = [chunk for each in self.decided for chunk in each.read(columns).filter(is_kept)["clip_id"].chunks]
-        return pa.concat_tables(rows_of(file, pa.chunked_array(ids, pa.string())) for file in self.files)
+        return _memory_mapped(rows_of(file, pa.chunked_array(ids, pa.string())) for file in self.files)
+
+
+def _memory_mapped(tables: Iterator[pa.Table]) -> pa.Table:
+    """Concatenate tables in a temporary file, since the million rows that a part can have take gigabytes."""
+    first = next(tables)
+    with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
+        with pa.ipc.new_file(file.name, first.schema) as writer:
+            for table in chain([first], tables):
+                writer.write_table(table)
+        return pa.ipc.open_file(pa.memory_map(file.name)).read_all()
 
 
 def matched_by_name(
