@@ -24,7 +24,7 @@ def remaining(planned: Plan, stored: Sequence[StoredClip]) -> Plan:
     number continues from the stored clip before it.
     """
     stored = sorted(stored)
-    furthest = list(accumulate(stored, lambda a, b: max(a, b, key=lambda clip: clip.end_pts)))  # spans may overlap
+    furthest = list(accumulate(stored, _ending_later))  # spans may overlap
     clips, shift = [], 0
     for clip in planned.spans:
         started = bisect_left(stored, clip.end_pts, key=lambda each: each.start_pts)
@@ -33,3 +33,7 @@ def remaining(planned: Plan, stored: Sequence[StoredClip]) -> Plan:
         else:
             clips.append(replace(clip, shot=clip.shot + shift))
     return replace(planned, spans=clips)
+
+
+def _ending_later(first: StoredClip, second: StoredClip) -> StoredClip:
+    return second if second.end_pts > first.end_pts else first
