@@ -1,10 +1,8 @@
 """Columns of a Parquet file of `clips/` or `sources/`, as today's schema has them, whichever release wrote the file."""
 
-import os
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
-from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -14,8 +12,6 @@ from curation.dataset.extra_columns import conformed, merged_schema, with_free_n
 from curation.dataset.schema import VERSION
 from curation.dataset.storage import Storage
 
-_TRAILER_BYTES = 8  # the footer's length, and the format's name
-_FOOTERS_KEPT = 16
 _THREADED_ABOVE = 1000  # rows; for fewer, handing a hundred columns to threads doubles the time
 
 
@@ -67,14 +63,11 @@ class ColumnReader:
     """
 
     def __init__(self, source: Any, *, threads: bool = False) -> None:
-        self._source, self._footer = source, _parsed(_footer_bytes(source))
-        self._threads = threads and self._footer.metadata.num_rows > _THREADED_ABOVE
-        self.stored, self._written_name = self._footer.schema, self._footer.written_names
-
-    @property
-    def has_renamed_column(self) -> bool:
-        """Whether a column is stored under another name than it has today."""
-        return any(name != written for name, written in self._written_name.items())
+        self._source, self._file = source, pq.ParquetFile(source, pre_buffer=False)
+        self._threads = threads and self._file.metadata.num_rows > _THREADED_ABOVE
+        written = self._file.schema_arrow  # once: every call converts the whole schema
+        self.stored = with_free_names(written)
+        self._written_name = dict(zip(self.stored.names, written.names, strict=True))
 
     def read(
         self, columns: Sequence[str] | None = None, schema: pa.Schema | None = None, encoded: Collection[str] = ()
@@ -86,9 +79,13 @@ class ColumnReader:
             encoded: text columns with few values, which may be given as dictionaries. That is several times as fast.
         """
         wanted = _selected(schema or merged_schema([self.stored]), columns)
-        there = self._with_values(wanted)
+        file, there = self._file, self._with_values(wanted)
         texts = [name for name in there if name in encoded and self.stored.field(name).type == pa.string()]
-        table = _renamed(self._opened(texts).read(self._written(there), use_threads=self._threads), there)
+        if texts:
+            file = pq.ParquetFile(
+                self._source, metadata=file.metadata, read_dictionary=self._written(texts), pre_buffer=False
+            )
+        table = _renamed(file.read(self._written(there), use_threads=self._threads), there)
         for name in texts:
             wanted = wanted.set(wanted.get_field_index(name), wanted.field(name).with_type(table[name].type))
         return conformed(table, wanted)
@@ -97,12 +94,8 @@ class ColumnReader:
         """The same, so many rows at a time."""
         wanted = _selected(schema, columns)
         there = self._with_values(wanted)
-        for batch in self._opened().iter_batches(rows, columns=self._written(there), use_threads=False):
+        for batch in self._file.iter_batches(rows, columns=self._written(there), use_threads=False):
             yield conformed(_renamed(pa.Table.from_batches([batch]), there), wanted)
-
-    def _opened(self, dictionaries: Sequence[str] = ()) -> pq.ParquetFile:
-        metadata, encoded = self._footer.metadata, self._written(dictionaries)
-        return pq.ParquetFile(self._source, metadata=metadata, read_dictionary=encoded, pre_buffer=False)
 
     def _written(self, names: Sequence[str]) -> list[str]:
         return [self._written_name[name] for name in names]
@@ -116,39 +109,10 @@ class ColumnReader:
             return False
         if self.stored.field(field.name).type != field.type:  # `conformed` must see that
             return False
-        number, footer = self._footer.numbers[self._written_name[field.name]], self._footer.metadata
+        number, footer = self._file.reader.column_name_idx(self._written_name[field.name]), self._file.metadata
         groups = map(footer.row_group, range(footer.num_row_groups))
         counted = ((group.column(number).statistics, group.num_rows) for group in groups)
         return all(statistics is not None and statistics.null_count == rows for statistics, rows in counted)
-
-
-class _Footer(NamedTuple):
-    """`written_names` are by today's names, and the `numbers` of the Parquet columns by their written names."""
-
-    metadata: pq.FileMetaData
-    schema: pa.Schema
-    written_names: dict[str, str]
-    numbers: dict[str, int]
-
-
-def _footer_bytes(source: Any) -> bytes:
-    """Return the end of a Parquet file from where its footer begins. Of a damaged file it is any bytes."""
-    source.seek(0, os.SEEK_END)
-    size = source.tell()
-    source.seek(max(0, size - _TRAILER_BYTES))
-    length = int.from_bytes(source.read(_TRAILER_BYTES)[:4], "little") + _TRAILER_BYTES
-    source.seek(size - length if length <= size else size)
-    return bytes(source.read())
-
-
-@lru_cache(maxsize=_FOOTERS_KEPT)
-def _parsed(footer: bytes) -> _Footer:
-    """A footer with hundreds of columns takes longer to parse than a small file's rows, and is needed many times."""
-    file = pq.ParquetFile(pa.BufferReader(footer))
-    written = file.schema_arrow
-    schema = with_free_names(written)
-    numbers = {".".join(path): number for number, path in enumerate(file.reader.column_paths)}
-    return _Footer(file.metadata, schema, dict(zip(schema.names, written.names, strict=True)), numbers)
 
 
 def _selected(schema: pa.Schema, columns: Sequence[str] | None) -> pa.Schema:

@@ -22,7 +22,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.column_reader import open_columns
-from curation.dataset.extra_columns import merged_schema
+from curation.dataset.extra_columns import merged_schema, with_free_names
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.storage import Storage
@@ -84,8 +84,8 @@ class Dataset:
         return merged_schema(each(_schema_of, calls))
 
     def part_schema(self, name: str) -> pa.Schema:
-        with open_columns(self.storage, f"clips/{name}") as file:
-            return file.stored
+        with self.storage.fs.open(self.storage.path(f"clips/{name}"), "rb") as file:
+            return with_free_names(pq.read_schema(file))
 
     def clips(self, columns: list[str] | None = None) -> pa.Table:
         """One row per clip of the committed sources (`clip_schema`), sorted by source and time."""

@@ -21,7 +21,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.column_reader import ColumnReader
+from curation.dataset.extra_columns import with_free_names
 from curation.dataset.schema import SCORES
 from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
 from curation.decisions.statistics import open_sources
@@ -260,10 +260,10 @@ def _local_clips(dataset: Dataset, part: ClipPart, folder: str) -> str:
 
 def _has_renamed_column(path: str) -> bool:
     try:
-        with pa.OSFile(path) as file:
-            return ColumnReader(file).has_renamed_column
+        written = pq.read_schema(path)
     except (ValueError, OSError):  # whoever reads its rows says what is wrong
         return False
+    return bool(with_free_names(written).names != written.names)
 
 
 def _temporary_folder(dataset: Dataset) -> tempfile.TemporaryDirectory[str]:
