@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 from curation.clips.delivery import BOX_COLUMNS
-from curation.dataset.schema import BY_HAND
 from curation.decisions.by_part import id_numbers
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import checksum
@@ -18,6 +17,7 @@ from pipelines.catalog.correcting import finish_correction, update_decisions
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, decision_parts, read_decision
 from pipelines.job._inputs import with_stored_inputs
+from pipelines.job._saved_rules import saved_rules
 from pipelines.job._stored_clips import Decided, score_clips, unscored_or_stale
 from pipelines.job.curate import Show, _compact, finish, written
 from pipelines.job.custom_scorers import not_run, with_scorers
@@ -89,7 +89,7 @@ def score(
                         update_decisions(catalog)
                 dataset.storage.write("job.yaml", asked.as_yaml().encode())
                 _compact(spec, dataset, progress, show)
-                finish(spec, dataset, progress, show, rules=_rules(dataset, spec.decision.name))
+                finish(spec, dataset, progress, show, rules=saved_rules(dataset, spec.decision.name))
     return dataset
 
 
@@ -135,14 +135,3 @@ def _said(unscored: Unscored, decision: str) -> list[str]:
         have = unscored.all - unscored.left_out["gate"] - unscored.left_out["media"]
         lines.append(f"nothing to score: {have} of {unscored.all} clips have all of these scores")
     return lines
-
-
-def _rules(dataset: Dataset, name: str) -> dict[str, object] | None:
-    """The rules of a decision as it was made last, which may be others than the job's; None without one."""
-    try:
-        saved = read_decision(dataset, name)
-    except DatasetError:
-        return None
-    # Saving adds the manual choices as they are by then.
-    rules = {score: entry["rule"] for score, entry in saved["rules"].items() if score != BY_HAND.name}
-    return rules | {"crop": saved.get("crop", "off")}

@@ -26,8 +26,8 @@ from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import decide, read_decision
 from pipelines.catalog.preview import clean_preview
+from pipelines.job._saved_rules import saved_rules
 from pipelines.job.curate import finish
-from pipelines.job.score import _rules
 from pipelines.job.spec import parse_spec
 from pipelines.job.spec.presets import with_preset
 from pipelines.job.status.progress import Progress
@@ -88,7 +88,7 @@ def test_a_job_takes_crop_from_its_spec_or_preset_and_rescoring_keeps_the_saved_
     plain, cropping = parse_spec(data, "job"), parse_spec(data | {"decision": {"crop": "auto"}}, "job")
     assert with_preset(plain, "clean", print).decision.crop == "auto"
     for spec in (cropping, plain):
-        finish(spec, dataset, Progress(), lambda _: None, _rules(dataset, "default"))
+        finish(spec, dataset, Progress(), lambda _: None, saved_rules(dataset, "default"))
         assert read_decision(dataset, "default")["repaired"] == {"cropped": 1, "retimed": 1}
 
 
