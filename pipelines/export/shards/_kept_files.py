@@ -55,7 +55,8 @@ class KeptPart:
         is_kept = pc.field("keep") & (pc.field(COLUMN.name) == split) if split else pc.field("keep")
         columns = ["clip_id", "keep", *([COLUMN.name] if split else [])]
         ids = [chunk for each in self.decided for chunk in each.read(columns).filter(is_kept)["clip_id"].chunks]
-        return _memory_mapped(rows_of(file, pa.chunked_array(ids, pa.string())) for file in self.files)
+        tables = (rows_of(file, pa.chunked_array(ids, pa.string())) for file in self.files)
+        return next(tables) if len(self.files) == 1 else _memory_mapped(tables)
 
 
 def _memory_mapped(tables: Iterator[pa.Table]) -> pa.Table:
