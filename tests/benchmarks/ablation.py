@@ -11,7 +11,6 @@ planted threshold on the one, and nothing on the other.
 
 from __future__ import annotations
 
-import argparse
 import json
 import subprocess
 import sys
@@ -23,6 +22,7 @@ from typing import Any
 import cv2
 import numpy as np
 
+from tests.benchmarks.harness import new_parser
 from tests.model.training.training_shards import encode, moving_square
 from tests.synthetic import make_dataset
 
@@ -76,7 +76,7 @@ def planted(root: Path, kind: str, share: float, clips: int) -> Path:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("--useless", choices=AXES, default="text")
     parser.add_argument("--share", type=float, default=0.5, help="of the clips that is useless")
     parser.add_argument("--clips", type=int, default=600)

@@ -64,6 +64,7 @@ from tests.benchmarks import ablation_sets as sets
 from tests.benchmarks import ablation_videos as videos
 from tests.benchmarks.ablation_autoencoder import reconstruct, train_autoencoder
 from tests.benchmarks.ablation_sets import HELD_OUT, SETS, Clip
+from tests.benchmarks.harness import new_parser
 
 _RESUMED = "resumed"
 _SETTINGS = ("autoencoder_steps", "image_steps", "steps", "samples", "seeds")
@@ -110,7 +111,7 @@ def main() -> None:
 
 
 def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folders", nargs="+", type=Path, metavar="FOLDER")
     parser.add_argument("-o", "--output", type=Path, required=True, metavar="WORK")
     parser.add_argument("--videos", type=int, help="use only so many source videos")

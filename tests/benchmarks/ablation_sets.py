@@ -16,10 +16,12 @@ from typing import IO
 import av
 import numpy as np
 
+from curation.scorers.overlays.learning.footage import VIDEOS
 from curation.video.color import shown_frames, to_rgb
 from model.data.decode import turned
 from model.evaluation._video_flaws import _STATIC_MOTION
 from tests.benchmarks.clean_run import stored_clips
+from tests.benchmarks.harness import find_listed, read_list
 from tests.model.training.training_shards import encode, write_shard
 
 CLIPMILL = (sys.executable, "-m", "pipelines.commands.main")
@@ -32,7 +34,6 @@ MOTION = 0.4
 _CAPTION = "video"  # image training needs one
 _PIECE_FRAMES = 4 * RATE_FPS
 _HELD_OUT_ONE_IN = 5  # repositories
-_LISTS = ("tests/benchmarks/clean_videos.json", "curation/scorers/overlays/learning/videos.json")
 _CURATED = {"extends": "clean", "rules": {"motion.coarse": {"min": _STATIC_MOTION}}}
 
 
@@ -47,14 +48,9 @@ class Clip:
 
 def find_sources(folders: Sequence[Path], limit: int | None) -> dict[str, str]:
     """Path -> repository of each listed video in the folders, once each, in the order of their hashes."""
-    root = Path(__file__).parents[2]
-    listed = {video["sha256"]: video["source"] for name in _LISTS for video in json.loads((root / name).read_text())}
-    files = (path for folder in folders for path in sorted(folder.resolve().iterdir()) if path.is_file())
-    paths = {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in files}
-    known = sorted(paths.keys() & listed.keys())[:limit]
-    if not known:
-        raise SystemExit(f"no video in {', '.join(map(str, folders))} is listed in {' or '.join(_LISTS)}")
-    return {str(paths[digest]): "/".join(listed[digest].lower().split("/")[2:5]) for digest in known}
+    found = find_listed(read_list("clean_videos") + json.loads(VIDEOS.read_text()), *folders)
+    paths = sorted(found, key=lambda path: found[path]["sha256"])[:limit]
+    return {str(path.resolve()): "/".join(found[path]["source"].lower().split("/")[2:5]) for path in paths}
 
 
 def curate(sources: dict[str, str], dataset: Path) -> None:

@@ -7,7 +7,6 @@ python -m tests.benchmarks.audio words FOLDER       LJ Speech's layout: metadata
 
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 
 import click
@@ -25,7 +24,7 @@ from curation.scoring.scorer import Context
 from curation.video.audio import source_audio
 from curation.video.probe import probe
 from curation.weights.registry import choose, load
-from tests.benchmarks.cost import of_command
+from tests.benchmarks.harness import of_command, timed
 from tests.media.sounds import ffmpeg_loudness
 
 FOLDER = click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))
@@ -45,10 +44,10 @@ def levels(folder: Path) -> None:
         job = of_command("curate", folder, "-o", out, "--set", "resources.cpus=1")
         clips = [FinishedClip(dict(clip), clip.read_bytes(stored=True), b"") for clip in clipmill.open(out)]
     runner = in_this_process(Task(Levels(), Levels.columns, {}), Context(), {})
-    began = time.process_time()
-    for clip in clips:
-        runner.run([clip])
-    own_s = time.process_time() - began
+    with timed() as cost:
+        for clip in clips:
+            runner.run([clip])
+    own_s = cost.cpu_s
     heard = [clip for clip in clips if clip.row["has_audio"]]
     errors = [abs(clip.row["loudness"] - ffmpeg_loudness(bytes(clip.data))) for clip in heard]
     print(f"{len(heard)} of {len(clips)} clips have audio: {sum(clip.row['duration_s'] for clip in heard):.0f} s")

@@ -9,15 +9,15 @@ Chromium. Only clips with much motion have an image (160x90), so the first view 
 all Parquet files. Left out: network latency, object stores and a cold disk cache.
 """
 
-import argparse
-import statistics
 import time
 from collections import defaultdict
 from contextlib import suppress
 from pathlib import Path
 
+import numpy as np
 import psutil
 
+from tests.benchmarks.harness import new_parser, print_table
 from tests.benchmarks.many_clips import MEDIA_ABOVE, write_dataset
 from tests.browser import chromium
 from tests.pipelines.dashboard.pages import serving
@@ -49,7 +49,7 @@ def cpu_s() -> tuple[float, float]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--clips", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=3)
@@ -71,10 +71,9 @@ def main() -> None:
                 wall_s, after = time.perf_counter() - began, cpu_s()
                 found[name].append((wall_s, after[0] - before[0], after[1] - before[1], images))
                 page.wait_for_selector(".captioned")
-    print(f"{'median':28}{'wall s':>8}{'dashboard CPU s':>17}{'Chromium CPU s':>16}{'images':>8}")
-    for name, rounds in found.items():
-        wall_s, server_s, browser_s, images = map(statistics.median, zip(*rounds, strict=True))
-        print(f"{name:28}{wall_s:8.2f}{server_s:17.2f}{browser_s:16.2f}{images:8.0f}")
+    medians = {name: np.median(rounds, axis=0).round(2) for name, rounds in found.items()}
+    header = ["median", "wall s", "dashboard CPU s", "Chromium CPU s", "images"]
+    print_table(header, ([name, *values] for name, values in medians.items()))
 
 
 if __name__ == "__main__":

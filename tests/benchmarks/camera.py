@@ -9,9 +9,6 @@ a clip with a cut inside or no discernible camera has none and is not counted.
 The network is trained on the tuning part.
 """
 
-import argparse
-import json
-import time
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -25,14 +22,14 @@ from curation.scorers.motion.coarse_flow import CoarseMotion
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from tests.benchmarks.clean_labels import find_videos
+from tests.benchmarks.harness import new_parser, read_list, timed
 
 MODELS = {NAME: tracked_label, CoarseMotion.name: lambda frames, times: CoarseMotion().score(frames, times).camera}
 
 
 def clips(folder: Path, part: str) -> Iterator[tuple[np.ndarray, np.ndarray, list[str]]]:
     """Frames at 2 fps, their times and the labels of each clip."""
-    tuning = json.loads(Path(__file__).with_name("camera_labels.json").read_text())
-    tuning_clips = {video["sha256"]: video["clips"] for video in tuning}
+    tuning_clips = {video["sha256"]: video["clips"] for video in read_list("camera_labels")}
     for path, video in find_videos(folder, part).items():
         info = probe(Path(path))
         frames = FilmFrames(info, small_short_side_px=SHORT_SIDE_PX)
@@ -48,20 +45,20 @@ def clips(folder: Path, part: str) -> Iterator[tuple[np.ndarray, np.ndarray, lis
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--part", choices=("test", "tuning"), default="test")
     options = parser.parse_args()
     labelled = list(clips(options.folder, options.part))
     for name, model in MODELS.items():
         right: dict[str, list[bool]] = defaultdict(list)
-        start = time.process_time()
-        for frames, times, labels in labelled:
-            found = model(frames, times)
-            right["either label"].append(found in labels)
-            for group in ("first label", labels[0], "one label" if len(labels) == 1 else "borderline"):
-                right[group].append(found == labels[0])
-        print(f"{name}: {time.process_time() - start:.1f} s of CPU time")
+        with timed() as cost:
+            for frames, times, labels in labelled:
+                found = model(frames, times)
+                right["either label"].append(found in labels)
+                for group in ("first label", labels[0], "one label" if len(labels) == 1 else "borderline"):
+                    right[group].append(found == labels[0])
+        print(f"{name}: {cost.cpu_s:.1f} s of CPU time")
         for group in ("first label", "either label", "one label", "borderline", *LABELS):
             print(f"  {group:14}{sum(right[group]):4} of {len(right[group])}")
 

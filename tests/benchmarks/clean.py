@@ -20,11 +20,10 @@ import numpy as np
 from tests.benchmarks import clean_labels as labels
 from tests.benchmarks import clean_pixels, clean_run
 from tests.benchmarks.clean_labels import Delivered, Labels
+from tests.benchmarks.harness import new_parser, print_table, with_interval
 
 Tally = dict[str, tuple[int, int]]
 """For each measure, the count and the total of one video."""
-
-_RESAMPLES = 2000
 
 
 def judged_clips(exported: Sequence[Delivered], video: Labels) -> list[Delivered]:
@@ -70,30 +69,17 @@ def tally_cuts(found_s: Sequence[Sequence[float]], video: Labels) -> Tally:
     return {"missed cuts": (missed, true), "false cuts": (false, true - missed + false)}
 
 
-def interval(counts: np.ndarray) -> tuple[float, float]:
-    """The 95 % interval of a fraction, by resampling videos. `counts` has a row of count and total for each."""
-    counts = counts[counts[:, 1] > 0]
-    sums = counts[np.random.default_rng(0).integers(len(counts), size=(_RESAMPLES, len(counts)))].sum(1)
-    low, high = np.percentile(sums[:, 0] / sums[:, 1], (2.5, 97.5))
-    return float(low), float(high)
-
-
-def print_table(tallies: dict[str, Tally], videos: dict[str, Labels]) -> None:
-    """A row for each kind, in Markdown."""
-    measures = list(next(iter(tallies.values())))
-    print("| | " + " | ".join(measures) + " |\n|" + "---|" * (len(measures) + 1))
+def print_by_kind(tallies: dict[str, Tally], videos: dict[str, Labels]) -> None:
+    measures, rows = list(next(iter(tallies.values()))), []
     for kind in ("all", *labels.KINDS):
         if chosen := [tally for path, tally in tallies.items() if kind in ("all", videos[path]["kind"])]:
-            cells = [_cell(np.array([tally[measure] for tally in chosen])) for measure in measures]
-            print(f"| {kind} | " + " | ".join(cells) + " |")
+            rows.append([kind, *(_cell(np.array([tally[measure] for tally in chosen])) for measure in measures)])
+    print_table(["%", *measures], rows)
 
 
 def _cell(counts: np.ndarray) -> str:
     count, total = counts.sum(0)
-    if not total:
-        return "-"
-    low, high = interval(counts)
-    return f"{count}/{total}, {100 * count / total:.0f} % ({100 * low:.0f}-{100 * high:.0f})"
+    return f"{count}/{total}, {with_interval(100 * counts[:, 0], counts[:, 1], digits=0)}"
 
 
 def _count(results: Sequence[bool]) -> tuple[int, int]:
@@ -111,7 +97,7 @@ def _hash(data: bytes) -> str:
 
 
 def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("work", type=Path)
     parser.add_argument("--part", choices=("tuning", "test"), default="test")
@@ -162,7 +148,7 @@ def main() -> None:
         delivered, usable = tallies[path]["usable clips delivered"]
         if options.each and delivered < usable:
             print(f"  {Path(path).name}: {delivered} of {usable} usable clips delivered")
-    print_table(tallies, videos)
+    print_by_kind(tallies, videos)
     print("faults of kept clips:", ", ".join(f"{name} {count}" for name, count in reasons.most_common()))
 
 

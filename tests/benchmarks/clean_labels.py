@@ -13,13 +13,13 @@ that is given, and say nothing of cuts in its `doubtful_s`. A clip has a `span_s
 Boxes are left, top, right and bottom in percent. All labels are model-labelled from contact sheets.
 """
 
-import hashlib
 import itertools
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+from tests.benchmarks.harness import find_listed, read_list
 
 Labels = dict[str, Any]
 Box = Sequence[float]
@@ -60,17 +60,8 @@ def find_videos(folder: Path, part: str, split: str = "part") -> dict[str, Label
 
     The split `half` divides the tuning part again, into `tuning` and `test`, for the benchmarks of other scores.
     """
-    listed = Path(__file__).with_name("clean_videos.json")
-    wanted = {video["sha256"]: video for video in json.loads(listed.read_text()) if video.get(split) == part}
-    found = {}
-    for path in sorted(path for path in folder.absolute().rglob("*") if path.is_file()):
-        if video := wanted.pop(hashlib.sha256(path.read_bytes()).hexdigest(), None):
-            found[str(path)] = video
-    if not found:
-        raise SystemExit(f"{folder} has no video of the {part} part; their addresses are in {listed}")
-    if wanted:
-        print(f"{len(wanted)} videos of the {part} part are missing")
-    return found
+    wanted = [video for video in read_list("clean_videos") if video.get(split) == part]
+    return {str(path): video for path, video in find_listed(wanted, folder).items()}
 
 
 def overlap_s(clip: Delivered, span_s: Sequence[float]) -> float:

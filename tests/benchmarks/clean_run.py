@@ -21,7 +21,7 @@ import pyarrow.parquet as pq
 
 from tests.benchmarks import clean_pixels
 from tests.benchmarks.clean_labels import Delivered
-from tests.benchmarks.cost import of_command, of_decoding
+from tests.benchmarks.harness import of_command, of_decoding
 
 HD_PX = 720  # short side
 _CELL = (208, 156)

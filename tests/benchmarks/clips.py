@@ -10,7 +10,6 @@ on the machine do not change them much. The cuts are the true ones of the made f
 import io
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable
 from fractions import Fraction
 from pathlib import Path
@@ -25,7 +24,7 @@ from curation.clips import MODES, Clip, Plan, cut_clips, plan
 from curation.clips.encode import X264_OPTIONS, X264_PARAMS
 from curation.cuts.cut import Cut
 from curation.video.probe import VideoInfo, probe
-from tests.benchmarks.cost import Cost, measured
+from tests.benchmarks.harness import Cost, timed
 from tests.media import Join, Labels, Shot, make_film
 
 _PIECES = ("bunny", "bikes.1", "carphone", "bikes.2", "bunny", "bikes.4", "bikes.3")
@@ -88,7 +87,8 @@ def yields_and_speed(folder: Path, seconds: int) -> None:
         suffix = ".webm" if options.get("codec") == "libvpx-vp9" else ".mp4"
         info, cuts = _film(folder / f"{number}{suffix}", seconds, options)
         spans = plan(info, cuts)
-        peer = measured(lambda info=info, spans=spans: _peer(info, spans, folder))
+        with timed() as peer:
+            _peer(info, spans, folder)
         print(f"{name}: {info.duration_s:.1f} s of 720p, {len(cuts)} cuts, {int(info.keyframe.sum())} key frames")
         print(
             "  mode           kept s  trans.   short key fr. usable  copied   CPU s  x film  x ffmpeg      MB\n"
@@ -97,14 +97,11 @@ def yields_and_speed(folder: Path, seconds: int) -> None:
         for mode in MODES:
             planned = plan(info, cuts, mode=mode)
             copied, size = 0.0, 0
-
-            def run(planned: Plan = planned, mode: Any = mode, info: VideoInfo = info) -> None:
-                nonlocal copied, size
+            with timed() as cost:
                 for clip in cut_clips(info, planned.spans, mode=mode):
                     assert isinstance(clip, Clip), clip
                     copied, size = copied + clip.copied_s, size + len(clip.data)
-
-            print(_row(mode, info, planned, measured(run), peer, copied, size))
+            print(_row(mode, info, planned, cost, peer, copied, size))
 
 
 def presets(folder: Path) -> None:
@@ -120,20 +117,19 @@ def presets(folder: Path) -> None:
             context.width, context.height, context.pix_fmt = 1280, 720, "yuv420p"
             context.time_base, context.framerate, context.thread_count = Fraction(1, 25), 25, 1
             context.options = {**options, "crf": str(crf), "x264-params": params}
-            began = time.process_time()
-            packets = []
-            for number, frame in enumerate(frames):
-                frame.pts, frame.time_base, frame.pict_type = number, Fraction(1, 25), PictureType.NONE
-                packets += context.encode(frame)
-            packets += context.encode(None)
-            cpu_s = time.process_time() - began
+            with timed() as cost:
+                packets = []
+                for number, frame in enumerate(frames):
+                    frame.pts, frame.time_base, frame.pict_type = number, Fraction(1, 25), PictureType.NONE
+                    packets += context.encode(frame)
+                packets += context.encode(None)
             stream = io.BytesIO(b"".join(bytes(packet) for packet in packets))
             with av.open(stream, format="h264") as coded:
                 fidelity = [
                     _psnr(a.to_ndarray(), b.to_ndarray()) for a, b in zip(frames, coded.decode(video=0), strict=True)
                 ]
             print(
-                f"{name:<12} {crf:>3} {len(frames) / cpu_s:>13.1f} {len(stream.getvalue()) / 1e6:>11.2f} "
+                f"{name:<12} {crf:>3} {len(frames) / cost.cpu_s:>13.1f} {len(stream.getvalue()) / 1e6:>11.2f} "
                 f"{min(fidelity):>12.1f} {np.mean(fidelity):>6.1f}"
             )
 

@@ -38,6 +38,7 @@ from pipelines.job.execution.workplace import Work, Workplace
 from pipelines.job.sources.survey import survey
 from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress, describe, told
+from tests.benchmarks.harness import new_parser, peak_gib
 from tests.benchmarks.sleeping import Sleeper
 from tests.pipelines.job.in_process import in_process
 
@@ -134,7 +135,7 @@ def run(folder: Path, times: list[tuple[float, float]], options: argparse.Namesp
         Workplace(spec, None, dataset, progress) as place,
     ):
         curate._curate_sources(spec, dataset, work, place, progress, show)
-    peak = int(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+    peak = 1024 * peak_gib()
     assert dataset.sources()["status"].to_pylist() == ["ok"] * progress.sources_done
     counted, cpu_s, main_s, grown = marks["last"] - marks["early"]
     print(f"driver, over {counted:.0f} sources after a warm-up: {1000 * cpu_s / counted:.2f} ms of CPU time each")
@@ -162,7 +163,7 @@ def report(folder: Path, slots: int, end: float) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("what", choices=["busy", "driver", "commits"])
     parser.add_argument("dataset", help="with the CPU times of real videos")
     parser.add_argument("--nodes", type=int, default=4)

@@ -7,10 +7,8 @@ first N videos are also interlaced (either field order) or telecined, and encode
 Copies in which little moves have no combing to find, and count as missed all the same.
 """
 
-import argparse
 import subprocess
 import tempfile
-import time
 from collections import Counter
 from pathlib import Path
 
@@ -21,6 +19,7 @@ from curation.video.combing import CombWatch
 from curation.video.decode import decode
 from curation.video.fields import fields
 from curation.video.probe import VideoInfo, probe
+from tests.benchmarks.harness import new_parser, timed
 
 _COPIES = {
     "top first": "interlace=scan=tff",
@@ -35,9 +34,9 @@ def watched(path: str | Path, seconds: Counter[str]) -> VideoInfo | None:
     watch = CombWatch(info)
     seconds["of video"] += info.duration_s
     for number, frame in decode(info):
-        start = time.process_time()
-        watch.see(number, frame)
-        seconds["of CPU time to watch it"] += time.process_time() - start
+        with timed() as cost:
+            watch.see(number, frame)
+        seconds["of CPU time to watch it"] += cost.cpu_s
     return watch.marked()
 
 
@@ -50,7 +49,7 @@ def combed_copy(video: str, filters: str, out: Path) -> Path:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = new_parser(__doc__)
     parser.add_argument("videos", nargs="+")
     parser.add_argument("--copies", type=int, default=0)
     arguments = parser.parse_args()

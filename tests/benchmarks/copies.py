@@ -8,7 +8,6 @@ of each kind in turn. A job with `scores.text: off` curates them all; a second r
 it ends up in one group with the original's clip that it overlaps most. Choose nothing by the part `test`.
 """
 
-import argparse
 import subprocess
 from collections import Counter
 from pathlib import Path
@@ -19,6 +18,7 @@ from pipelines.job.score import score
 from pipelines.job.spec import parse_spec
 from pipelines.job.spec.changes import resolve
 from tests.benchmarks.clean_labels import find_videos
+from tests.benchmarks.harness import new_parser
 
 Row = dict[str, Any]
 KINDS = {
@@ -78,7 +78,7 @@ def report(rows: list[Row]) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("work", type=Path)
     parser.add_argument("--part", default="test", choices=["test", "tuning"])

@@ -9,8 +9,6 @@ To see a CPU without AVX-512, set ONEDNN_MAX_CPU_ISA, FBGEMM_ENABLE_INSTRUCTIONS
 and ATEN_CPU_CAPABILITY to avx2.
 """
 
-import argparse
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -23,6 +21,7 @@ from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights.registry import choose, is_present, load
 from tests.benchmarks.clean_labels import find_videos
+from tests.benchmarks.harness import new_parser, timed
 
 TEXTS = (
     "a person talks to the camera",
@@ -49,9 +48,9 @@ def compared(name: str, items: Sequence[Any], *sides: Callable[[Any], Any], step
     results, cpu_s = ([], []), [0.0, 0.0]
     for start in range(0, len(items), step):
         for side, run in enumerate(sides):
-            began = time.process_time()
-            results[side].extend(run(items[start : start + step]))
-            cpu_s[side] += time.process_time() - began
+            with timed() as cost:
+                results[side].extend(run(items[start : start + step]))
+            cpu_s[side] += cost.cpu_s
     old, new = (1000 * each / len(items) for each in cpu_s)
     print(f"{name}: {old:.0f} and {new:.0f} ms of CPU time each, {old / new:.2f} times ({len(items)})", flush=True)
     return [np.array(each) for each in results]
@@ -69,9 +68,9 @@ def flow(spans: dict[str, Any], profile: str) -> None:
     clips = [(frames := sampled(*each, 128), np.arange(len(frames)) / 2) for each in spans.items()]
     choice = choose(profile, {"flow": {"implementation": "rife"}})["flow"]
     old, new = load(choice, int8=False), load(choice)
-    began = time.process_time()
-    new.magnitudes([*{frames.shape[1:]: (frames[:2], times[:2]) for frames, times in clips}.values()])
-    print(f"compiling: {time.process_time() - began:.1f} CPU s")
+    with timed() as cost:
+        new.magnitudes([*{frames.shape[1:]: (frames[:2], times[:2]) for frames, times in clips}.values()])
+    print(f"compiling: {cost.cpu_s:.1f} CPU s")
     scores = compared("RIFE, clips", clips, lambda some: [each.score for each in old.score_many(some)], new.magnitudes)
     agreement("motion.flow", *scores)
     print(f"  median ratio {np.median(scores[1] / scores[0]):.3f}")
@@ -96,7 +95,7 @@ def clip(spans: dict[str, Any], profile: str) -> None:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("models", nargs="*", default=["flow", "clip"])
     parser.add_argument("--part", default="test")

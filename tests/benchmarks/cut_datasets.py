@@ -14,7 +14,6 @@ Files may lie elsewhere under the folder; their names count (of listed films, wh
 passed over, and so are labels without a film.
 """
 
-import hashlib
 import itertools
 import json
 import re
@@ -22,13 +21,11 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from tests.benchmarks.cut_scoring import Span
+from tests.benchmarks.harness import find_listed, read_list
 
 Labelled = tuple[Path, list[Span], list[Span]]
 """A film, its transitions, and stretches of which people would say different things: what is found there counts not."""
-LISTED = {
-    "films": Path(__file__).with_name("cut_films.json"),
-    "validation": Path(__file__).with_name("cut_films_validation.json"),
-}
+LISTED = {"films": "cut_films", "validation": "cut_films_validation"}
 
 
 def load(name: str, root: Path) -> list[Labelled]:
@@ -50,17 +47,11 @@ def load(name: str, root: Path) -> list[Labelled]:
     return found
 
 
-def _films(listed: Path, root: Path) -> list[Labelled]:
-    known = {film["sha256"]: film for film in json.loads(listed.read_text())}
+def _films(listed: str, root: Path) -> list[Labelled]:
     found = []
-    for path in sorted(path for path in root.rglob("*") if path.is_file()):
-        if film := known.pop(hashlib.sha256(path.read_bytes()).hexdigest(), None):
-            doubtful = [Span("gradual", first, stop) for first, stop in film["doubtful"]]
-            found.append((path, [Span(*each) for each in film["transitions"]], doubtful))
-    if not found:
-        raise SystemExit(f"{root}: none of the films that {listed} lists is there; it says where each is from")
-    if known:
-        print(f"{len(known)} of the listed films are not there")
+    for path, film in find_listed(read_list(listed), root).items():
+        doubtful = [Span("gradual", first, stop) for first, stop in film["doubtful"]]
+        found.append((path, [Span(*each) for each in film["transitions"]], doubtful))
     return found
 
 

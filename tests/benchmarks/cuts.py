@@ -11,14 +11,12 @@ The films are built once (about ten minutes) under --folder. Each film is given 
 share whatever else the machine does. Counting rule: cut_scoring.py.
 """
 
-import argparse
 import functools
 import os
 import statistics
 import subprocess
 import sys
 import tempfile
-import time
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -32,6 +30,7 @@ from tests.benchmarks.cut_datasets import DATASETS, LISTED, Labelled, load
 from tests.benchmarks.cut_floors import FLOORS
 from tests.benchmarks.cut_peers import PEERS
 from tests.benchmarks.cut_scoring import Counts, Kind, Span, count, coverage, match, settled
+from tests.benchmarks.harness import new_parser, print_table, timed
 from tests.media import BIKES_CUTS, Labels, film
 
 # Films of other people that are known; looked at frame by frame.
@@ -82,7 +81,7 @@ def sets(folder: Path) -> dict[str, Callable[[], list[Labelled]]]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("--folder", type=Path, default=Path(tempfile.gettempdir()) / "clipmill-cut-films")
     parser.add_argument("--dataset", choices=[*LISTED, *DATASETS], help="films that people made, instead")
     parser.add_argument("--root", type=Path, help="where the films of the dataset lie")
@@ -117,10 +116,9 @@ def main() -> None:
             if options.floors:
                 runs |= {name: functools.partial(floor, path, truth) for name, floor in FLOORS.items()}
             for name, run in runs.items():
-                wall, cpu = time.perf_counter(), time.process_time()
-                detected = run()
-                found = settled(detected, doubtful, truth)
-                wall, cpu = time.perf_counter() - wall, time.process_time() - cpu
+                with timed() as cost:
+                    detected = run()
+                    found = settled(detected, doubtful, truth)
                 pairs, surplus = match(truth, found)
                 for group in (label, "all"):
                     tally = tallies[group][name]
@@ -128,14 +126,13 @@ def main() -> None:
                         tally.counts[kind] += counts
                     tally.strict = sum(count(truth, detected).values(), tally.strict)
                     tally.pairs += pairs
-                    tally.film_s, tally.wall_s, tally.cpu_s = (
-                        tally.film_s + duration,
-                        tally.wall_s + wall,
-                        tally.cpu_s + cpu,
-                    )
+                    tally.film_s += duration
+                    tally.wall_s += cost.wall_s
+                    tally.cpu_s += cost.cpu_s
                 if options.each:
                     missed = [span for span in truth if not any(span is pair[0] for pair in pairs)]
-                    print(f"{label:9} {path.name:34} {name:10} {cpu / duration * 1000:6.1f} ms/s", missed, surplus)
+                    cpu_ms = 1000 * cost.cpu_s / duration
+                    print(f"{label:9} {path.name:34} {name:10} {cpu_ms:6.1f} ms/s", missed, surplus)
     show(tallies)
 
 
@@ -151,12 +148,13 @@ def whole_set(paths: list[Path], runs: int = 3) -> None:
     for _ in range(runs):
         ours, theirs = [], 0.0
         for quarter in range(4):
-            start = time.perf_counter()
-            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-            ours.append(time.perf_counter() - start)
-            for path in paths[quarter::4]:
-                adaptive(path)
-            theirs += time.perf_counter() - start - ours[-1]
+            with timed() as cost:
+                subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+            ours.append(cost.wall_s)
+            with timed() as cost:
+                for path in paths[quarter::4]:
+                    adaptive(path)
+            theirs += cost.wall_s
         ratios.append(theirs / statistics.mean(ours))
         each = " ".join(f"{wall:.1f}" for wall in ours)
         print(f"{len(paths)} films: clipmill cuts {each} s, AdaptiveDetector {theirs:.1f} s: {ratios[-1]:.2f}x")
@@ -165,12 +163,9 @@ def whole_set(paths: list[Path], runs: int = 3) -> None:
 
 def show(tallies: dict[str, dict[str, Tally]]) -> None:
     """Print the table; ratios are Adaptive's cost over the detector's."""
-    head = (
-        "| films | detector | all P | R | F1 | hard P | R | F1 | gradual P | R | F1 | covered | x real time | CPU s |"
-    )
-    head += " adaptive / this, wall and CPU | strict F1 |"
-    print(head)
-    print("|" + " --- |" * (head.count("|") - 1))
+    header = ["films", "detector", "all P", "R", "F1", "hard P", "R", "F1", "gradual P", "R", "F1", "covered"]
+    header += ["x real time", "CPU s", "adaptive / this, wall and CPU", "strict F1"]
+    rows = []
     for label, by_name in tallies.items():
         for name, tally in by_name.items():
             hard, gradual = tally.counts["hard"], tally.counts["gradual"]
@@ -179,7 +174,8 @@ def show(tallies: dict[str, dict[str, Tally]]) -> None:
             cells += [f"{tally.film_s / tally.wall_s:.1f}", f"{tally.cpu_s:.1f}"]
             base = by_name.get("adaptive")
             ratio = f"{base.wall_s / tally.wall_s:.2f} / {base.cpu_s / tally.cpu_s:.2f}" if base else "-"
-            print(f"| {label} | {name} | {' | '.join(cells)} | {ratio} | {tally.strict.f1:.3f} |")
+            rows.append([label, name, *cells, ratio, f"{tally.strict.f1:.3f}"])
+    print_table(header, rows)
 
 
 if __name__ == "__main__":

@@ -9,11 +9,9 @@ run here, one after the other, on the same rows; ours again with rules on plain 
 """
 
 import argparse
-import resource
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -24,6 +22,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.decisions.rules import LABELS_OF, Rules, parse_rules
+from tests.benchmarks.harness import new_parser, peak_gib, timed
 from tests.benchmarks.many_clips import write_dataset
 
 CAMERA = LABELS_OF["camera"]
@@ -51,11 +50,11 @@ def measure(root: str, quick: bool = False) -> None:
     from pipelines.catalog.dataset import Dataset
     from pipelines.catalog.decide import open_scores
 
-    begun, cpu = time.perf_counter(), time.process_time()
-    scores = open_scores(Dataset(root))
-    scores.prepare()
+    with timed() as cost:
+        scores = open_scores(Dataset(root))
+        scores.prepare()
     print(
-        f"open          {time.perf_counter() - begun:7.2f} s, {time.process_time() - cpu:.1f} s of processor; "
+        f"open          {cost.wall_s:7.2f} s, {cost.cpu_s:.1f} s of processor; "
         f"{scores.clips} clips, {len(scores.known)} scores"
     )
     for what, names in (
@@ -77,16 +76,16 @@ def measure(root: str, quick: bool = False) -> None:
             statistics(scores, resolve(scores, some_rules(i, names)))
 
         print(f"statistics    {_timed(tell, 5, 1, 's')}; rules on {what}, all statistics of every score")
-    print(f"peak memory   {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20:7.2f} GiB")
+    print(f"peak memory   {peak_gib():7.2f} GiB")
 
 
 def _timed(work: Callable[[int], None], rounds: int, per_s: int, unit: str) -> str:
     taken, spent = [], []
     for i in range(rounds):
-        begun, cpu = time.perf_counter(), time.process_time()
-        work(i)
-        taken.append(per_s * (time.perf_counter() - begun))
-        spent.append(per_s * (time.process_time() - cpu))
+        with timed() as cost:
+            work(i)
+        taken.append(per_s * cost.wall_s)
+        spent.append(per_s * cost.cpu_s)
     digits = 0 if unit == "ms" else 2
     return (
         f"{float(np.median(taken)):7.{digits}f} {unit} median, {max(taken):.{digits}f} at most (first "
@@ -98,41 +97,43 @@ def measure_pandas(root: str, rounds: int = 5) -> None:
     """The peer: the same columns as a data frame, the same masks and groups."""
     import pandas as pd
 
-    begun = time.perf_counter()
-    columns = ["duration_s", "motion_coarse", "camera", "text_area"]
-    pieces = []
-    for path in sorted(Path(root, "clips").glob("*.parquet")):
-        table = pq.read_table(path, columns=columns)
-        lists = table["text_area"].combine_chunks()
-        area = np.full((len(lists), 3), np.nan, np.float32)
-        area[np.asarray(lists.is_valid())] = np.asarray(lists.drop_null().flatten()).reshape(-1, 3)
-        frame = table.drop_columns(["text_area"]).to_pandas()
-        frame["camera"] = frame["camera"].astype("category")
-        frame["text_any"], frame["text_all"], frame["text_mean"] = area.max(1), area.min(1), area.mean(1)
-        pieces.append(frame)
-    data = pd.concat(pieces, ignore_index=True)
-    data["camera"] = data["camera"].astype("category")
-    print(f"pandas open   {time.perf_counter() - begun:7.2f} s")
+    with timed() as cost:
+        columns = ["duration_s", "motion_coarse", "camera", "text_area"]
+        pieces = []
+        for path in sorted(Path(root, "clips").glob("*.parquet")):
+            table = pq.read_table(path, columns=columns)
+            lists = table["text_area"].combine_chunks()
+            area = np.full((len(lists), 3), np.nan, np.float32)
+            area[np.asarray(lists.is_valid())] = np.asarray(lists.drop_null().flatten()).reshape(-1, 3)
+            frame = table.drop_columns(["text_area"]).to_pandas()
+            frame["camera"] = frame["camera"].astype("category")
+            frame["text_any"], frame["text_all"], frame["text_mean"] = area.max(1), area.min(1), area.mean(1)
+            pieces.append(frame)
+        data = pd.concat(pieces, ignore_index=True)
+        data["camera"] = data["camera"].astype("category")
+    print(f"pandas open   {cost.wall_s:7.2f} s")
     taken, spent = [], []
     for i in range(rounds):
-        begun, cpu = time.perf_counter(), time.process_time()
-        motion, area = data["motion_coarse"], data[f"text_{('any', 'all', 'mean')[i % 3]}"]
-        low = motion.quantile((10 + i) / 100, interpolation="lower")
-        mask = (motion < low).astype(np.uint8) | (motion > 2.0 + 0.1 * i).astype(np.uint8) * 2
-        mask |= motion.isna().astype(np.uint8) * 4 | (~data["camera"].isin(CAMERA[: 1 + i % 5])).astype(np.uint8) * 8
-        mask |= (area > 0.02 + 0.01 * i).astype(np.uint8) * 16
-        data.groupby(mask)["duration_s"].agg(["count", "sum"])
-        taken.append(time.perf_counter() - begun)
-        spent.append(time.process_time() - cpu)
+        with timed() as cost:
+            motion, area = data["motion_coarse"], data[f"text_{('any', 'all', 'mean')[i % 3]}"]
+            low = motion.quantile((10 + i) / 100, interpolation="lower")
+            mask = (motion < low).astype(np.uint8) | (motion > 2.0 + 0.1 * i).astype(np.uint8) * 2
+            mask |= (
+                motion.isna().astype(np.uint8) * 4 | (~data["camera"].isin(CAMERA[: 1 + i % 5])).astype(np.uint8) * 8
+            )
+            mask |= (area > 0.02 + 0.01 * i).astype(np.uint8) * 16
+            data.groupby(mask)["duration_s"].agg(["count", "sum"])
+        taken.append(cost.wall_s)
+        spent.append(cost.cpu_s)
     print(
         f"pandas what-if{1000 * float(np.median(taken)):7.0f} ms median; "
         f"{1000 * float(np.median(spent)):.0f} ms of processor"
     )
-    print(f"pandas memory {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20:7.2f} GiB")
+    print(f"pandas memory {peak_gib():7.2f} GiB")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("--clips", type=int, default=10_000_000)
     parser.add_argument("--keep", help="write the dataset here and leave it, or use the one that is here")
     parser.add_argument("--no-peer", action="store_true", help="leave pandas out")

@@ -9,7 +9,6 @@ closer of two filters.
 
 import io
 import shutil
-import sys
 from pathlib import Path
 
 import av
@@ -21,7 +20,7 @@ import clipmill
 from curation.clips.delivery import Box
 from curation.video.color import interpreted
 from pipelines.export.trainers import _framing
-from tests.benchmarks.cost import of_command
+from tests.benchmarks.harness import new_parser, of_command
 
 CLIPS = 20  # the first by id, which is a hash
 FPS = 16
@@ -66,7 +65,12 @@ def psnr_db(clip: clipmill.Clip, stored: list[av.VideoFrame], path: Path) -> flo
     return float(np.mean(found))
 
 
-def main(videos: Path, work: Path) -> None:
+def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("videos", type=Path)
+    parser.add_argument("work", type=Path)
+    options = parser.parse_args()
+    videos, work = options.videos.resolve(), options.work.resolve()
     dataset, exported = work / "dataset", work / "exported"
     if not dataset.exists():
         of_command("curate", videos, "-o", dataset, "--set", "shards.write=false")
@@ -86,4 +90,4 @@ def main(videos: Path, work: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(*(Path(each).resolve() for each in sys.argv[1:]))
+    main()

@@ -13,7 +13,6 @@ model: nats a token); and the share of the stage's time that goes into the model
 key frames are sent these and decode nothing.
 """
 
-import argparse
 import io
 import tempfile
 import time
@@ -31,6 +30,7 @@ import torch
 
 from curation.video.clip_frames import sample_clip
 from curation.weights.compat import ensure_torchvision
+from tests.benchmarks.harness import new_parser
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
 from tests.media import film
 
@@ -191,7 +191,7 @@ def measure(row: Row, device: str) -> tuple[float, float, np.ndarray]:
 
 def main(argv: Sequence[str] | None = None) -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("--device", default="cuda")
     parser.add_argument("--size", choices=("published", "tiny"), default="published")
     parser.add_argument("--clips", type=int, help="64 by default; 3 of the tiny ones")

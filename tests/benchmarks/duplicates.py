@@ -9,7 +9,6 @@ between 0.93 and 1. Fingerprints are random and never match. `check` compares a 
 step by itself to get its own peak memory; `search` includes reading the Parquet files, but not writing them back.
 """
 
-import argparse
 import hashlib
 import time
 from pathlib import Path
@@ -26,6 +25,7 @@ from curation.scorers.duplicates.fingerprint import SIZE
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.store.commit import ROWS_PER_FILE, compact
 from pipelines.job.store.duplicates import _find
+from tests.benchmarks.harness import new_parser, peak_gib, timed
 
 DIMENSIONS, THRESHOLD, PER_SOURCE = 512, 0.93, 10
 SPECTRUM = (np.arange(1, DIMENSIONS + 1) ** -0.35).astype(np.float32)
@@ -88,11 +88,11 @@ def write(dataset: Dataset, vectors: np.ndarray, rows: range, first_part: int) -
 
 
 def search(dataset: Dataset, work: Path) -> None:
-    began, wall, steps = time.process_time(), time.monotonic(), {}
-    complete = _find(dataset, True, lambda step, *_: steps.update({step: time.process_time() - began}))
-    peak = int(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0]) / 2**20
-    print(f"{time.process_time() - began:.0f} s of CPU time, {time.monotonic() - wall:.0f} s", end="")
-    print(f" by the clock, peak {peak:.2f} GiB; done after", {step: round(at) for step, at in steps.items()})
+    began, steps = time.process_time(), {}
+    with timed() as cost:
+        complete = _find(dataset, True, lambda step, *_: steps.update({step: round(time.process_time() - began)}))
+    print(f"{cost.cpu_s:.0f} s of CPU time, {cost.wall_s:.0f} s by the clock, peak {peak_gib():.2f} GiB")
+    print("steps done after", steps)
     compact(dataset, complete)
     found = dataset.clips(["clip_id", "nearest_clip", "duration_s"])
     found = found.append_column("length", pc.round(found["duration_s"], 1))
@@ -125,7 +125,7 @@ def grow(dataset: Dataset, work: Path, clips: int) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("work", type=Path)
     parser.add_argument("steps", nargs="+", choices=["make", "search", "check", "grow"])
     parser.add_argument("--clips", type=int, default=1_000_000)

@@ -1,12 +1,12 @@
-"""Quality and cost of `export --even-motion`: python -m tests.benchmarks.even_motion VIDEO...
+"""Quality and cost of `export --even-motion`.
+
+    python -m tests.benchmarks.even_motion VIDEO...
 
 Quality: every other frame of 41 from the middle of a video is rebuilt from its neighbours, which is twice the gap that
 an export bridges. Cost: CPU time to export the first 33 frames at 16 fps, with and without the option.
 Each video needs at least 81 frames and 2.2 s.
 """
 
-import sys
-import time
 from pathlib import Path
 
 import cv2
@@ -18,6 +18,7 @@ from curation.clips.clip import Stretch
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from pipelines.export.trainers.sizes import best
+from tests.benchmarks.harness import new_parser, timed
 
 
 def halfway(before: np.ndarray, after: np.ndarray) -> np.ndarray:
@@ -25,10 +26,13 @@ def halfway(before: np.ndarray, after: np.ndarray) -> np.ndarray:
     return cv2.cvtColor(interpolate(first, second, 0.5), cv2.COLOR_YCrCb2RGB)
 
 
-def main(videos: list[str]) -> None:
+def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("videos", type=Path, nargs="+")
+    videos = parser.parse_args().videos
     print("video, fps, size; median PSNR of previous frame, blend, interpolation; CPU seconds without, with")
     medians, costs = [], []
-    for path in map(Path, videos):
+    for path in videos:
         info = probe(path)
         size, rate = best(info.display_size, 832 * 480, 16), round(1 / np.diff(info.times_s).mean())
         assert size is not None
@@ -40,9 +44,9 @@ def main(videos: list[str]) -> None:
         (clip,) = retimed(path.read_bytes(), [Stretch(0, round(2.2 * rate))], rate_fps=rate, size=size, sound=False)
         cpu_s = []
         for even in (False, True):
-            began = time.process_time()
-            list(retimed(clip, [Stretch(0, 33)], rate_fps=16, size=size, sound=False, even_motion=even))
-            cpu_s.append(time.process_time() - began)
+            with timed() as cost:
+                list(retimed(clip, [Stretch(0, 33)], rate_fps=16, size=size, sound=False, even_motion=even))
+            cpu_s.append(cost.cpu_s)
         medians.append(np.median(psnr, axis=0))
         costs.append(cpu_s)
         print(path.name, rate, size, medians[-1].round(1), np.round(cpu_s, 2))
@@ -51,4 +55,4 @@ def main(videos: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main()

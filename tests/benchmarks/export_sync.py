@@ -8,7 +8,6 @@ frame minus the source time of the audio in its own middle. The decision `defaul
 """
 
 import json
-import sys
 from pathlib import Path
 
 import av
@@ -20,6 +19,7 @@ from curation.fetch.location import local_path
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.trainers.run import Order, preview
 from pipelines.export.trainers.write import Record
+from tests.benchmarks.harness import new_parser
 
 RATE_HZ = 16000
 SEARCH_S = 0.25
@@ -62,7 +62,11 @@ def source_time_s(piece: np.ndarray, at_s: float, source: np.ndarray, expected_s
 
 
 def main() -> None:
-    dataset, folder = Dataset(sys.argv[1]), Path(sys.argv[2])
+    parser = new_parser(__doc__)
+    parser.add_argument("dataset", type=Dataset)
+    parser.add_argument("folder", type=Path)
+    options = parser.parse_args()
+    dataset, folder = options.dataset, options.folder
     record = Record(**json.loads((folder / ".clipmill.json").read_text()))
     lengths = tuple({bucket.frames for bucket in record.buckets})
     order = Order(record.trainer, model=record.model, caption="none", trigger="any", lengths=lengths)

@@ -10,9 +10,6 @@ With VIDEOS, a folder of these videos, the clips are captioned again (20 CPU min
 labelled ones are printed. 8-bit arithmetic depends on the CPU, so some may.
 """
 
-import hashlib
-import json
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -24,12 +21,13 @@ from curation.video.clip_frames import reduced
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights.registry import choose, load
+from tests.benchmarks.harness import find_listed, new_parser, read_list
 
 MODELS = {"before": "smolvlm2_500m", "after": "smolvlm2_500m_cautious"}
 
 
 def caption_again(folder: Path, clips: list[dict[str, Any]]) -> None:
-    paths = {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in folder.rglob("*") if path.is_file()}
+    paths = {clip["sha256"]: path for path, clip in find_listed(clips, folder).items()}
     for side, name in MODELS.items():
         roles = {f"caption_{kind}": {"implementation": name} for kind in ("spatial", "temporal")}
         choices = choose("small", roles)
@@ -57,9 +55,11 @@ def report(side: str, captions: list[dict[str, Any]]) -> None:
 
 
 def main() -> None:
-    clips = json.loads(Path(__file__).with_suffix(".json").read_text())
-    if len(sys.argv) > 1:
-        caption_again(Path(sys.argv[1]), clips)
+    parser = new_parser(__doc__)
+    parser.add_argument("videos", type=Path, nargs="?")
+    clips = read_list("false_captions")
+    if videos := parser.parse_args().videos:
+        caption_again(videos, clips)
     for side in MODELS:
         report(side, [clip[side] for clip in clips])
     changes = [bool(clip["after"]["false"]) - bool(clip["before"]["false"]) for clip in clips]

@@ -9,10 +9,8 @@ trainer: from the start of Python to the first decoded batch. The shards are lin
 shards: an export with the layout `append`, and the same after 1 % more clips in a new file.
 """
 
-import argparse
 import json
 import os
-import resource
 import subprocess
 import sys
 import tempfile
@@ -24,6 +22,8 @@ from pathlib import Path
 import numpy as np
 import psutil
 import pyarrow as pa
+
+from tests.benchmarks.harness import new_parser, peak_gib, timed
 
 SHARD_CLIPS = 1000
 RULES = {"motion.coarse": {"min": 0.2}, "text_area": {"max": 0.07}}
@@ -101,16 +101,16 @@ def first_batch(folder: str) -> Figures:
     motion_map(data, None)
     assert len(next(load_batches(data.dataset, first_step=0, last_step=1, micro_batch=8))) == 8
     cpu_s = time.process_time()
-    return {"CPU s": cpu_s, "CPU s after imports": cpu_s - imported_s, "GiB": _peak_gib()}
+    return {"CPU s": cpu_s, "CPU s after imports": cpu_s - imported_s, "GiB": peak_gib()}
 
 
 def trainer(clips: int) -> Figures:
     with tempfile.TemporaryDirectory() as folder:
         write_shards(Path(folder), clips)
-        began = time.monotonic()
         child = [sys.executable, "-m", __spec__.name, "first-batch", folder]
-        figures = json.loads(subprocess.run(child, check=True, stdout=subprocess.PIPE).stdout)
-        return {"s": time.monotonic() - began} | figures
+        with timed() as cost:
+            figures = json.loads(subprocess.run(child, check=True, stdout=subprocess.PIPE).stdout)
+        return {"s": cost.wall_s} | figures
 
 
 def shards(clips: int) -> None:
@@ -132,20 +132,16 @@ def shards(clips: int) -> None:
         spent = []
         for _ in range(2):
             open_clips(folder).decide({"motion.coarse": {"min": 0.0}})
-            began = time.process_time()
-            index = export(folder, "default", layout="append")
-            spent.append(time.process_time() - began)
+            with timed() as cost:
+                index = export(folder, "default", layout="append")
+            spent.append(cost.cpu_s)
             print(f"{index['clips']} clips in {len(index['shardlist'])} shards: {spent[-1]:.2f} CPU s")
             last.write_bytes(parquet_bytes(later))
-        print(f"1 % more clips take {100 * spent[1] / spent[0]:.1f} % of the CPU time; peak {_peak_gib():.2f} GiB")
-
-
-def _peak_gib() -> float:
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
+        print(f"1 % more clips take {100 * spent[1] / spent[0]:.1f} % of the CPU time; peak {peak_gib():.2f} GiB")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("what", choices=["dashboard", "trainer", "shards", "first-batch"])
     parser.add_argument("folders", nargs="*", type=Path)
     parser.add_argument("--clips", type=int)

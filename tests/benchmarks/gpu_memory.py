@@ -10,7 +10,6 @@ that would stay on the host count too. Left out: the CUDA context, kernel worksp
 
 from __future__ import annotations
 
-import argparse
 import gc
 import tempfile
 import weakref
@@ -38,6 +37,7 @@ from model.training.config_file import parse_config
 from model.training.launch import process_group
 from model.training.run import memory_of
 from model.training.stage import StageTrainer
+from tests.benchmarks.harness import new_parser
 from tests.benchmarks.svd_directory import VAE, VISION
 from tests.model.fake_tensors import WithoutData
 
@@ -145,7 +145,7 @@ def lora() -> Iterator[tuple[str, float]]:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("what", choices=("sample", "lora"))
     for name, counted in {"sample": sample, "lora": lora}[parser.parse_args().what]():
         print(f"{name:30} {counted:5.1f} GiB (counted)", flush=True)

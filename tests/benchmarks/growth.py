@@ -38,6 +38,7 @@ from pipelines.job.status.live import Progress
 from pipelines.job.store import _clip_files, commit, small_sources
 from pipelines.job.store.commit import Committer, compact
 from pipelines.job.store.duplicates import near_duplicates_of
+from tests.benchmarks.harness import new_parser, timed
 from tests.curation.clips.deliveries import cropped
 from tests.media import film
 
@@ -124,7 +125,7 @@ def reads_to_open(dataset: Dataset) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("--sources", type=int, default=500)
     parser.add_argument("--clips", type=int, default=10, help="of each source")
     parser.add_argument("--clip-bytes", type=int, default=200_000)
@@ -150,10 +151,11 @@ def main() -> None:
                 print("  " + ", ".join(f"{step} {seconds:.2f}" for step, seconds in spent.items()), flush=True)
             print(reads_to_open(Dataset(folder)))
     path = Path(film("bikes.mp4"))
-    info, began = probe(path), time.process_time()
-    cropped(path.read_bytes(), (0, 2, info.width, info.height - 2))
+    info = probe(path)
+    with timed() as cost:
+        cropped(path.read_bytes(), (0, 2, info.width, info.height - 2))
     pixels = info.width * info.height * info.frames
-    print(f"re-encoding for a crop: {(time.process_time() - began) / pixels * 1e9:.1f} ns a pixel")
+    print(f"re-encoding for a crop: {cost.cpu_s / pixels * 1e9:.1f} ns a pixel")
 
 
 if __name__ == "__main__":

@@ -6,9 +6,7 @@ The effects are laid over up to three hard cuts of each video of cut_films_valid
 clean_videos.json. Videos that the networks were trained on, and the test videos, are left out.
 """
 
-import hashlib
 import json
-import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -21,6 +19,7 @@ from curation.cuts.learning.films import FILMS
 from curation.cuts.pairs import HEIGHT, WIDTH, luma, thumb
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
+from tests.benchmarks.harness import find_listed, new_parser, read_list
 
 SIDE = 24  # frames on each side of a cut
 CUTS_PER_VIDEO = 3
@@ -79,19 +78,16 @@ def is_found(thumbs: np.ndarray) -> bool:
     return any(cut.start - 4 <= SIDE <= cut.end + 4 for cut in transitions(thumbs, 25, 0.5)[0])
 
 
-def main(folder: Path) -> None:
-    def listed(path: Path) -> dict[str, dict]:
-        return {video["sha256"]: video for video in json.loads(path.read_text())}
-
-    here = Path(__file__).parent
-    tuning = {name: video for name, video in listed(here / "clean_videos.json").items() if video["part"] == "tuning"}
-    videos = tuning | listed(here / "cut_films_validation.json")
-    wanted = videos.keys() - listed(FILMS).keys() - listed(here / "cut_films.json").keys()
+def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("folder", type=Path)
+    folder = parser.parse_args().folder
+    tuning = [video for video in read_list("clean_videos") if video["part"] == "tuning"]
+    left_out = {video["sha256"] for video in json.loads(FILMS.read_text()) + read_list("cut_films")}
+    wanted = [video for video in tuning + read_list("cut_films_validation") if video["sha256"] not in left_out]
     found, cuts = Counter[str](), Counter[str]()
-    for path in sorted(folder.iterdir()):
-        if (name := hashlib.sha256(path.read_bytes()).hexdigest()) not in wanted:
-            continue
-        info, video = probe(path), videos[name]
+    for path, video in find_listed(wanted, folder).items():
+        info = probe(path)
         joins = [each[1:] for each in video.get("transitions", ())]
         joins += [
             np.searchsorted(info.times_s + 0.4 / float(info.nominal_rate), each)
@@ -107,4 +103,4 @@ def main(folder: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main()

@@ -6,7 +6,6 @@ Edits are made in decoded frames, in the longest shot of each video's first 300 
 """
 
 import itertools
-import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,6 +20,7 @@ from curation.errors import CannotScore
 from curation.scorers.niqe.measure import LiveNiqe, NiqeQuality
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
+from tests.benchmarks.harness import new_parser
 from tests.curation.scorers.test_niqe import worse
 
 RATE_FPS = 25
@@ -41,7 +41,10 @@ def edits(shots: list[np.ndarray]) -> Iterator[tuple[str, np.ndarray, int]]:
         yield "dissolve of 100 frames", np.vstack([a[:60], mixed, b[100:160]]), 110
 
 
-def main(folder: Path) -> None:
+def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("folder", type=Path)
+    folder = parser.parse_args().folder
     noticed: dict[tuple[str, str], list[bool]] = defaultdict(list)
     shots, models = [], (NiqeQuality(), LiveNiqe())
     for path in sorted(folder.iterdir()):
@@ -67,4 +70,4 @@ def main(folder: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main()

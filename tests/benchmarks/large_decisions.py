@@ -9,9 +9,7 @@ command runs in a process of its own without Ray, so its time and peak memory ar
 "driver" is the CPU time outside the tasks, which a cluster would not divide.
 """
 
-import argparse
 import multiprocessing
-import resource
 import shutil
 import time
 from collections.abc import Callable
@@ -24,6 +22,7 @@ from pipelines.catalog import parted_scores
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.clips import Clips
 from pipelines.report.page import write_report
+from tests.benchmarks.harness import new_parser, peak_gib, timed
 from tests.benchmarks.many_clips import write_dataset
 
 NAME = "benchmark"
@@ -59,11 +58,9 @@ def _timed(work: Callable[..., None], *arguments: Any) -> Cost:
         in_tasks.append(time.thread_time() - began)
         return result
 
-    clock, cpu = time.perf_counter(), time.process_time()
-    with patch.object(parted_scores, "run", task):
+    with timed() as cost, patch.object(parted_scores, "run", task):
         work(*arguments)
-    cpu, peak = time.process_time() - cpu, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
-    return Cost(time.perf_counter() - clock, cpu, cpu - sum(in_tasks), peak)
+    return Cost(cost.wall_s, cost.cpu_s, cost.cpu_s - sum(in_tasks), peak_gib())
 
 
 def measured(label: str, work: Callable[..., None], *arguments: Any) -> Cost:
@@ -86,7 +83,7 @@ def both_steps(root: Path, clips: int, rules: Any) -> list[Cost]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("what", choices=("scale", "growth", "balance"))
     parser.add_argument("folders", type=Path, nargs="+")
     parser.add_argument("--clips", type=int)

@@ -10,7 +10,6 @@ timed on empty files, the training of the search's clusters on random vectors, a
 short shards of one tiny video. Pin it to one core (`taskset -c 0`), as `clipmill plan` counts one.
 """
 
-import argparse
 import hashlib
 import shutil
 import time
@@ -42,6 +41,7 @@ from pipelines.job.status.live import Progress
 from pipelines.job.store import _clip_files, commit, duplicates
 from pipelines.job.store.commit import ROWS_PER_FILE
 from tests.benchmarks import many_clips
+from tests.benchmarks.harness import new_parser, peak_gib
 from workers import tasks
 
 PER_VIDEO, SEGMENTS, CLUSTERS = 2, 50_000, 1024
@@ -62,9 +62,9 @@ def timed(step: str, clips: int, unit: str = "clip") -> Iterator[None]:
     before, began = IN_TASKS[0], time.process_time()
     yield
     in_tasks = IN_TASKS[0] - before
-    driver, peak = time.process_time() - began - in_tasks, Path("/proc/self/status").read_text().split("VmHWM:")[1]
+    driver = time.process_time() - began - in_tasks
     each = f"driver {1e6 * driver / clips:.2f}, tasks {1e6 * in_tasks / clips:.2f} us a {unit}"
-    print(f"  {step}: {each}; peak so far {int(peak.split()[0]) / 2**20:.2f} GiB", flush=True)
+    print(f"  {step}: {each}; peak so far {peak_gib():.2f} GiB", flush=True)
 
 
 def spec_of(root: Path) -> Spec:
@@ -179,7 +179,7 @@ def shards(root: Path) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("work", type=Path, help="a new folder, which is deleted afterwards")
     parser.add_argument("--clips", type=int, default=1_200_000)
     options = parser.parse_args()

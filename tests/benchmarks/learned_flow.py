@@ -1,23 +1,25 @@
 """Size at which RIFE's flow runs: error on known warps of real frames against CPU time, beside Farneback.
 
-python tests/benchmarks/learned_flow.py
+python -m tests.benchmarks.learned_flow
 """
-
-import time
 
 import cv2
 import numpy as np
 import torch
-from motion_resolution import cases, measure
 
 from curation.scorers.learned_flow.rife import RifeMotion
 from curation.scorers.motion.coarse_flow import farneback
+from tests.benchmarks.harness import new_parser
+from tests.benchmarks.motion_resolution import cases, measure
 
 
 def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("--every", type=int, default=3, help="use one in so many pairs of frames")
+    every = parser.parse_args().every
     cv2.setNumThreads(1)
     torch.set_num_threads(1)
-    made = cases()[::3]
+    made = cases()[::every]
     print(f"{len(made)} pairs; end-point error in px of the 16-px field")
     rife = RifeMotion()
 
@@ -30,7 +32,6 @@ def main() -> None:
     for short_side in (64, 96, 128, 160, 192, 256):
         measure(f"RIFE at {short_side} px", made, short_side, flow)
     measure("peer: curation.scorers.motion.coarse_flow.farneback, 64", made, 64, farneback)
-    print(f"{time.process_time():.0f} CPU s in all")
 
 
 if __name__ == "__main__":

@@ -11,7 +11,6 @@ Steps: ours, baseline, one_tile, merge, report. `ours=16` or `baseline=temporal=
 
 import functools
 import json
-import sys
 import time
 from pathlib import Path
 from types import SimpleNamespace
@@ -25,6 +24,7 @@ from curation._released.model_stages import CaptionStage
 from curation.scorers.captions.local import finished, question
 from curation.weights.compat import ensure_torchvision
 from curation.weights.registry import choose, load
+from tests.benchmarks.harness import new_parser, timed
 
 MODEL = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
 CLIPS, BATCH = 40, 8
@@ -54,12 +54,14 @@ class Benchmark:
         merger, column = load(choice), f"merged_{choice.implementation.name}"
         spatial, temporal = map(self._read, KINDS)
         while videos := self._missing(column, self.videos)[:BATCH]:
-            began = time.process_time()
-            pairs = [(spatial[each.name][0], temporal[each.name][0]) for each in videos]
-            answers = (
-                merger.merge(pairs, [*map(self._frames, videos)]) if hasattr(merger, "takes") else merger.merge(pairs)
-            )
-            cpu_s = (time.process_time() - began) / len(videos)
+            with timed() as cost:
+                pairs = [(spatial[each.name][0], temporal[each.name][0]) for each in videos]
+                answers = (
+                    merger.merge(pairs, [*map(self._frames, videos)])
+                    if hasattr(merger, "takes")
+                    else merger.merge(pairs)
+                )
+            cpu_s = cost.cpu_s / len(videos)
             for video, answer in zip(videos, answers, strict=True):
                 self._save(column, video, answer.text, cpu_s, answer.reason)
 
@@ -92,9 +94,10 @@ class Benchmark:
     def _captioned(self, videos: list[Path]) -> tuple[list[dict[str, Any]], float]:
         """Rows, and CPU seconds a clip for both captions together."""
         clips = [SimpleNamespace(row={}, frames=self._frames(video), data=b"") for video in videos]
-        stage, began = our_stage(), time.process_time()
-        stage.apply(clips)
-        return [clip.row for clip in clips], (time.process_time() - began) / len(clips)
+        stage = our_stage()
+        with timed() as cost:
+            stage.apply(clips)
+        return [clip.row for clip in clips], cost.cpu_s / len(clips)
 
     def _frames(self, video: Path) -> list[np.ndarray]:
         path = self.cache / f"{video.name}.npy"
@@ -151,9 +154,14 @@ def plain(frames: list[np.ndarray], kind: str, tiles: bool) -> tuple[str, float]
 
 
 if __name__ == "__main__":
+    parser = new_parser(__doc__)
+    parser.add_argument("videos", type=Path)
+    parser.add_argument("cache", type=Path)
+    parser.add_argument("steps", nargs="*")
+    options = parser.parse_args()
     torch.set_num_threads(1)
-    benchmark = Benchmark(Path(sys.argv[1]), Path(sys.argv[2]))
+    benchmark = Benchmark(options.videos, options.cache)
     baselines = ("baseline", "baseline=temporal=2", "one_tile=spatial=8", "one_tile=temporal=8")
-    for step in sys.argv[3:] or ("ours", *baselines, "merge", "report"):
+    for step in options.steps or ("ours", *baselines, "merge", "report"):
         method, *arguments = step.split("=")  # merge=smollm2_135m_bf16 tries another merger
         getattr(benchmark, method)(*arguments)

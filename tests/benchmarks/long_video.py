@@ -10,7 +10,6 @@ Two controls follow. Separate jobs, one on each core, show the most that this ma
 which the video is not split shows what the ranges cost, and whether they change a clip.
 """
 
-import argparse
 import os
 import resource
 import shutil
@@ -28,6 +27,7 @@ import numpy as np
 import psutil
 
 from pipelines.catalog.dataset import Dataset
+from tests.benchmarks.harness import new_parser
 from tests.pipelines.job.jobs import content
 
 _PIECE_S = 40
@@ -128,17 +128,18 @@ def compare_clips(split: Path, whole: Path) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("videos", type=Path)
     parser.add_argument("work", type=Path)
     parser.add_argument("--cores", type=int, default=2)
+    parser.add_argument("--seconds", type=int, default=600, help="of the long video; the short one has a tenth")
     options = parser.parse_args()
     work, cores = options.work, sorted(os.sched_getaffinity(0))[: options.cores]
     work.mkdir(parents=True, exist_ok=True)
-    short, long = work / "1-minute.mp4", work / "10-minutes.mp4"
+    short, long = (work / f"{seconds}-s.mp4" for seconds in (options.seconds // 10, options.seconds))
     if not long.exists():
-        join(options.videos, long, 600)
-    ffmpeg("-i", long, "-t", 60, "-c", "copy", short)
+        join(options.videos, long, options.seconds)
+    ffmpeg("-i", long, "-t", options.seconds // 10, "-c", "copy", short)
 
     def show(run: str, times: Times, one_core_s: float) -> None:
         others_s, speed = times.machine_s - times.cpu_s, one_core_s / times.wall_s

@@ -10,7 +10,6 @@ With --lean a clip takes a tenth of the bytes: it has the scores of `LEAN` and o
 synthetic clip has an embedding, a fingerprint, a transcript or a near-duplicate.
 """
 
-import argparse
 import hashlib
 import io
 import tarfile
@@ -28,6 +27,7 @@ from curation.dataset.segment import parquet_bytes
 from curation.dataset.storage import Storage
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.rules import LABELS_OF
+from tests.benchmarks.harness import new_parser
 from tests.synthetic import jpeg, mp4
 
 ROWS_PER_FILE = 122_880
@@ -163,7 +163,7 @@ def _write(path: Path, columns: dict[str, Any], wanted: pa.Schema) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("root", type=Path)
     parser.add_argument("--clips", type=int, default=10_000_000)
     parser.add_argument("--lean", action="store_true", help="five scores and one caption")

@@ -12,7 +12,6 @@ With --coordinators: a job on a real Ray, from reading the list to the last comm
 coordinators are real, but answer for their workers at once, so that two cores give thousands of sources a second.
 """
 
-import argparse
 import multiprocessing
 import tempfile
 import time
@@ -34,6 +33,7 @@ from pipelines.job.sources.survey import survey
 from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import ROWS_PER_FILE, Committer
+from tests.benchmarks.harness import new_parser, peak_gib
 from tests.benchmarks.instant import Instant
 
 
@@ -87,7 +87,7 @@ def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:
     left = found.pending - spec.resources.round
     assert sum(map(len, rounds)) == left
     lap("rounds")
-    peak = int(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+    peak = 1024 * peak_gib()
     parts = ", ".join(f"{name} {seconds:.1f}" for name, seconds in times.items())
     answers.put(f"{found.pending} of {found.sources} pending: starts after {started:.1f} s ({parts}), {peak:.0f} MiB")
 
@@ -116,7 +116,7 @@ def coordinate(folder: Path, sources: int, coordinators: int) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("--sources", type=int, default=10_000_000)
     parser.add_argument("--coordinators", type=int)
     options = parser.parse_args()

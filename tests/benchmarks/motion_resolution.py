@@ -1,6 +1,6 @@
 """Which resolution and parameters should Farneback run at? (Chose the defaults in coarse_flow.py.)
 
-    python tests/benchmarks/motion_resolution.py
+    python -m tests.benchmarks.motion_resolution
 
 Real frames of the packaged films are warped by known shifts, zooms and rotations, cropped so that nothing enters from
 outside, and given sensor noise. Printed per setting: CPU ms a pair on one thread, and the mean end-point error per
@@ -8,13 +8,13 @@ transform in px of the 16-px field. The named peer is the full-resolution flow t
 """
 
 import importlib.metadata
-import time
 
 import av
 import cv2
 import numpy as np
 
 from curation.scorers.motion.coarse_flow import farneback, reduce_field, scaled_size
+from tests.benchmarks.harness import new_parser, timed
 
 
 def frames() -> list[np.ndarray]:
@@ -64,9 +64,9 @@ def measure(label: str, made: list, short_side: int | None, flow) -> None:
         if short_side is not None:
             size = scaled_size(*before.shape, short_side)
             before, after = (cv2.resize(f, size, interpolation=cv2.INTER_AREA) for f in (before, after))
-        started = time.process_time()
-        found = flow(before, after)
-        spent += time.process_time() - started
+        with timed() as cost:
+            found = flow(before, after)
+        spent += cost.cpu_s
         field, expected = reduce_field(found), reduce_field(truth)
         field = cv2.resize(field, expected.shape[1::-1])
         errors.setdefault(name, []).append(float(np.linalg.norm(field - expected, axis=-1).mean()))
@@ -75,8 +75,11 @@ def measure(label: str, made: list, short_side: int | None, flow) -> None:
 
 
 def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("--every", type=int, default=1, help="use one in so many pairs of frames")
+    every = parser.parse_args().every
     cv2.setNumThreads(1)
-    made = cases()
+    made = cases()[::every]
     print(f"{len(made)} pairs; end-point error in px of the 16-px field")
 
     def plain(window: int, poly_n: int, poly_sigma: float):

@@ -8,7 +8,6 @@ what is counted: outcomes by reason, children that died (and of which file), fil
 Exit code 1 if a child died, hung or grew past the limit, or if a file has no reason.
 """
 
-import argparse
 import json
 import multiprocessing
 import struct
@@ -24,6 +23,7 @@ from typing import Any
 
 import numpy as np
 
+from tests.benchmarks.harness import new_parser
 from tests.media import Join, Shot, make_film
 
 Mutation = Callable[[bytearray, np.random.Generator], bytes]
@@ -215,7 +215,7 @@ def _boxes(data: bytearray, start: int, end: int) -> Iterator[tuple[int, int]]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("--files", type=int, default=10_000)
     parser.add_argument("--seed", type=int, default=0)
     options = parser.parse_args()

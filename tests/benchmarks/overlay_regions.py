@@ -6,8 +6,6 @@ TUNING holds the tuning videos of clean_videos.json, and TRAINING the videos of 
 that the network was not trained on count. Run it after training the network.
 """
 
-import argparse
-import hashlib
 import json
 import math
 from collections import Counter
@@ -22,6 +20,7 @@ from curation.scorers.overlays.bars import Box, evenly, inside_bars
 from curation.scorers.overlays.learning.footage import FPS, VIDEOS, decoded
 from curation.scorers.overlays.overlays import _CERTAIN, _FRAMES, OverlaySearch, source_layout
 from tests.benchmarks import clean_labels
+from tests.benchmarks.harness import file_hash, new_parser
 
 _PULL, _USUAL_PULL = {"bias": 0.01, "shared_mark": 0.15}, 0.6  # of a weight towards 0
 _FIXED = ("faint_line", "lone_shared_mark")  # too rare to fit; each must find a mark that the network misses
@@ -36,7 +35,7 @@ def unseen_clips(tuning: Path, training: Path) -> Iterator[tuple[Path, list[clea
         if video["sha256"] not in listed:
             yield Path(name), [clip for clip in video["clips"][:_CLIPS] if _UNBOXED.isdisjoint(clip.get("defects", ()))]
     for path in sorted(path for path in training.rglob("*") if path.is_file()):
-        video = listed.get(hashlib.sha256(path.read_bytes()).hexdigest(), {})
+        video = listed.get(file_hash(path), {})
         shots = [shot for shot in video["shots"] if "kind" not in shot] if video.get("held_out") else []
         yield path, [shot | {"logo": shot.get("marks", []) + shot.get("text", [])} for shot in shots]
 
@@ -79,7 +78,7 @@ def fitted(cues: np.ndarray, true: np.ndarray, counts: np.ndarray) -> np.ndarray
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("tuning", type=Path)
     parser.add_argument("training", type=Path)
     options, search = parser.parse_args(), OverlaySearch(Network())

@@ -15,7 +15,6 @@ runs with the CPU build of today's torch (Python 3.11):
     sed -i 's/except RuntimeError/except (RuntimeError, ValueError)/' video2dataset/dataloader/custom_wds.py
 """
 
-import argparse
 import io
 import json
 import os
@@ -28,11 +27,11 @@ from typing import Any
 import av
 
 from pipelines.catalog.dataset import Dataset
-from tests.benchmarks.cost import Cost, measured, of_command, of_decoding
+from tests.benchmarks.harness import Cost, new_parser, of_command, of_decoding, timed
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--python", help="of the environment that holds video2dataset")
     options = parser.parse_args()
@@ -64,7 +63,8 @@ def _peer(python: str, videos: list[Path], precision: str) -> tuple[Cost, float]
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
         (root / "films.csv").write_text("videoLoc\n" + "".join(f'"{path}"\n' for path in videos))
-        cost = measured(lambda: _video2dataset(python, root, precision))
+        with timed() as cost:
+            _video2dataset(python, root, precision)
         return cost, sum(_tar_s(path) for path in (root / "v2d").glob("*.tar"))
 
 

@@ -14,8 +14,6 @@ that everything fits together, and nothing of quality. Needs 19 GB of disk.
 
 from __future__ import annotations
 
-import argparse
-import resource
 import subprocess
 import sys
 import time
@@ -25,6 +23,7 @@ import torch
 from torch import nn
 
 from curation.weights.compat import ensure_torchvision
+from tests.benchmarks.harness import new_parser, peak_gib, timed
 from tests.model.tasks import published_directory
 
 ensure_torchvision()
@@ -44,8 +43,11 @@ SEED = 23
 STEPS = ("build", "ours", "diffusers", "compare")
 
 
-def build(work: Path) -> None:
+def build(work: Path, tiny: bool) -> None:
     """The published sizes are the defaults of diffusers' classes; the encoder is OpenCLIP ViT-H/14's image tower."""
+    if tiny:
+        published_directory.save(work / "published", **published_directory.TINY)
+        return
     sizes = published_directory.save(
         work / "published",
         unet={"num_frames": 14, "num_attention_heads": (5, 10, 20, 20)},
@@ -122,11 +124,12 @@ def compare(work: Path) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("work", type=Path)
     parser.add_argument("--size", default="256x128")
     parser.add_argument("--frames", type=int, default=14)
     parser.add_argument("--steps", type=int, default=3)
+    parser.add_argument("--tiny", action="store_true", help="small parts, to see that this command works")
     parser.add_argument("--only", choices=STEPS, help="one step, in this process")
     args = parser.parse_args()
     width, height = map(int, args.size.split("x"))
@@ -138,15 +141,14 @@ def main() -> None:
         return
     args.work.mkdir(parents=True, exist_ok=True)
     run = {
-        "build": lambda: build(args.work),
+        "build": lambda: build(args.work, args.tiny),
         "ours": lambda: ours(args.work, (width, height), args.steps, args.frames),
         "diffusers": lambda: theirs(args.work, (width, height), args.steps, args.frames),
         "compare": lambda: compare(args.work),
     }
-    start = time.process_time()
-    run[args.only]()
-    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
-    print(f"{args.only}: {time.process_time() - start:.0f} CPU s, peak {peak:.1f} GiB", flush=True)
+    with timed() as cost:
+        run[args.only]()
+    print(f"{args.only}: {cost.cpu_s:.0f} CPU s, peak {peak_gib():.1f} GiB", flush=True)
 
 
 if __name__ == "__main__":

@@ -28,6 +28,7 @@ from model.network.activation_memory import count_activations
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.config import ComputeConfig
 from model.training.cost import Shape, activation_bytes
+from tests.benchmarks.harness import new_parser
 
 
 def diffusers_unet(config: UNetConfig) -> Any:
@@ -211,7 +212,7 @@ def loader(args: argparse.Namespace) -> dict[str, Any]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("what", choices=["speed", "memory", "loader"])
     parser.add_argument("--repeats", type=int, default=7)
     parser.add_argument("--threads", type=int, default=1)

@@ -13,12 +13,10 @@ Latents are those of one Haar level, 12 channels: a network of 32 channels has t
 
 from __future__ import annotations
 
-import argparse
 import io
 import json
 import logging
 import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import islice
@@ -43,6 +41,7 @@ from model.training.precompute import precompute
 from model.training.run import run
 from model.training.stage_data import stage_data
 from model.training.validation import psnr
+from tests.benchmarks.harness import new_parser, timed
 from tests.model.training.training_shards import encode, write_shard
 
 HEIGHT, WIDTH, FRAMES = 24, 32, 4
@@ -272,7 +271,7 @@ def pan(folder: Path, shards: str, steps: int) -> dict[str, float]:
 
 def main() -> None:
     experiments = {"overfit": (overfit, 1500), "image-start": (image_start, 200), "pan": (pan, 1600)}
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("experiment", choices=experiments)
     parser.add_argument("--shards", default="demo-out/shards/default")
     parser.add_argument("--steps", type=int, help="fewer or more than the experiment's own")
@@ -281,10 +280,9 @@ def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
     torch.set_num_threads(1)
     experiment, steps = experiments[asked.experiment]
-    with tempfile.TemporaryDirectory() as made:
-        started, used = time.perf_counter(), time.process_time()
+    with tempfile.TemporaryDirectory() as made, timed() as cost:
         result = experiment(asked.folder or Path(made), asked.shards, asked.steps or steps)
-        times = {"wall_s": time.perf_counter() - started, "cpu_s": time.process_time() - used}
+    times = {"wall_s": cost.wall_s, "cpu_s": cost.cpu_s}
     print(json.dumps({k: v if isinstance(v, bool) else round(v, 4) for k, v in (result | times).items()}, indent=1))
     raise SystemExit(0 if result["it_learns"] else 1)
 

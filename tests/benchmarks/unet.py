@@ -22,6 +22,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from curation.weights.compat import ensure_torchvision
 from model.network.activation_memory import ActivationBytes, count_activations, training_activations
 from model.network.unet import UNetConfig, VideoUNet
+from tests.benchmarks.harness import new_parser
 
 ensure_torchvision()
 
@@ -169,7 +170,7 @@ def show(name: str, checkpointing: bool, found: ActivationBytes) -> None:
 
 def main() -> None:
     cuda = torch.cuda.is_available()
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("--memory", action="store_true", help="count activations; default size: svd at 14x576x1024")
     parser.add_argument("--size", choices=SIZES)
     parser.add_argument("--mode", choices=["sample", "train"], default="sample")

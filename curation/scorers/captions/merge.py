@@ -26,9 +26,7 @@ from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, name_of
 
 PROMPT_VERSION = 2
-"""Of the prompt and of how it is answered. By tests/benchmarks/caption_merge.py SmolLM2-135M in 4 bits got 13 of 20
-pairs of captions through the check in version 1, some of them nonsense; in version 2 it is 20, and 25 of 28 held-out
-pairs. As published it is 19 and 27, in three fifths of the time."""
+"""Of the prompt and of how it is answered."""
 TASK = "Merge the two captions of a video clip into one sentence that keeps the facts of both."
 # Examples do more for a small model than instructions: SmolLM2-135M comments on the captions without them.
 # They keep the words of the captions and join them in few ways, so that it can follow.

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.benchmarks import cut_datasets
 from tests.benchmarks.cut_datasets import load
 from tests.benchmarks.cut_scoring import Span, settled
 
@@ -47,7 +46,7 @@ def test_a_folder_without_the_set_says_how_it_is_laid_out(tmp_path: Path) -> Non
     write(tmp_path, {"videos/a.mp4": ""})
     with pytest.raises(SystemExit, match="1 films and 0 lists of labels"):
         load("rai", tmp_path)
-    with pytest.raises(SystemExit, match="says where each is from"):
+    with pytest.raises(SystemExit, match="fetch --help"):
         load("films", tmp_path)
 
 
@@ -55,8 +54,8 @@ def test_listed_films_are_known_by_what_is_in_them(tmp_path: Path, monkeypatch: 
     write(tmp_path, {"any-name.webm": "a film"})
     film = {"sha256": hashlib.sha256(b"a film").hexdigest(), "doubtful": [[300, 320]]}
     film["transitions"] = [["hard", 100, 100], ["gradual", 201, 210]]
-    monkeypatch.setitem(cut_datasets.LISTED, "films", tmp_path / "list.json")
-    (tmp_path / "list.json").write_text(json.dumps([film]))
+    monkeypatch.setenv("CLIPMILL_BENCHMARK_LISTS", str(tmp_path))
+    (tmp_path / "cut_films.json").write_text(json.dumps([film]))
     ((path, spans, doubtful),) = load("films", tmp_path)
     assert (path.name, spans) == ("any-name.webm", [HARD, DISSOLVE])
     beside = Span("hard", 324, 324)

@@ -5,6 +5,30 @@ from typing import Any
 
 import torch
 
+TINY = {
+    "unet": {
+        "block_out_channels": (32, 32, 64, 64),
+        "num_attention_heads": (1, 1, 2, 2),
+        "layers_per_block": 1,
+        "cross_attention_dim": 32,
+        "addition_time_embed_dim": 32,
+        "projection_class_embeddings_input_dim": 96,
+        "num_frames": 14,
+        "sample_size": 96,
+    },
+    "vae": {"block_out_channels": (32, 32, 32, 32), "layers_per_block": 1},
+    "vision": {
+        "hidden_size": 32,
+        "intermediate_size": 64,
+        "num_hidden_layers": 1,
+        "num_attention_heads": 2,
+        "image_size": 224,
+        "patch_size": 56,
+        "projection_dim": 32,
+    },
+}
+"""The arguments of `save` for small parts."""
+
 
 def save(directory: Path, *, unet: dict[str, Any], vae: dict[str, Any], vision: dict[str, Any]) -> dict[str, int]:
     """Make each part from its configuration, with the published scheduler. Returns the parts' numbers of parameters."""

@@ -27,29 +27,7 @@ def published(tmp_path_factory):
     """A directory with the names and layout of the published SVD, every part made and saved by its own library: real
     config keys and four levels, narrow channels, random weights. No clipmill.json."""
     directory = tmp_path_factory.mktemp("published") / "svd"
-    published_directory.save(
-        directory,
-        unet={
-            "block_out_channels": (32, 32, 64, 64),
-            "num_attention_heads": (1, 1, 2, 2),
-            "layers_per_block": 1,
-            "cross_attention_dim": 32,
-            "addition_time_embed_dim": 32,
-            "projection_class_embeddings_input_dim": 96,
-            "num_frames": 14,
-            "sample_size": 96,
-        },
-        vae={"block_out_channels": (32, 32, 32, 32), "layers_per_block": 1},
-        vision={
-            "hidden_size": 32,
-            "intermediate_size": 64,
-            "num_hidden_layers": 1,
-            "num_attention_heads": 2,
-            "image_size": 224,
-            "patch_size": 56,
-            "projection_dim": 32,
-        },
-    )
+    published_directory.save(directory, **published_directory.TINY)
     assert not (directory / "clipmill.json").exists()
     return directory
 

@@ -1,0 +1,128 @@
+"""What the benchmarks share: options, labelled videos, timing and tables."""
+
+import argparse
+import contextlib
+import hashlib
+import json
+import os
+import resource
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import psutil
+
+Video = dict[str, Any]
+"""An entry of a list: the `source` address, the `sha256` of the file, and its labels."""
+
+_RESAMPLES = 2000
+
+
+def new_parser(docstring: str | None) -> argparse.ArgumentParser:
+    """A parser whose `--help` prints the benchmark's docstring."""
+    return argparse.ArgumentParser(description=docstring, formatter_class=argparse.RawDescriptionHelpFormatter)
+
+
+def read_list(name: str) -> list[Video]:
+    """A list of this folder, such as `clean_videos`. $CLIPMILL_BENCHMARK_LISTS names a folder with other labels."""
+    folder = Path(os.environ.get("CLIPMILL_BENCHMARK_LISTS", Path(__file__).parent))
+    return json.loads((folder / f"{name}.json").read_text())
+
+
+def file_hash(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def find_listed(videos: Iterable[Video], *folders: Path) -> dict[Path, Video]:
+    """The listed videos by their paths, once each. Files are recognized by their hashes, under any name."""
+    wanted = {video["sha256"]: video for video in videos}
+    files = [path for folder in folders for path in sorted(folder.absolute().rglob("*")) if path.is_file()]
+    found = {path: video for path in files if (video := wanted.pop(file_hash(path), None))}
+    if not found:
+        where = ", ".join(map(str, folders))
+        raise SystemExit(f"{where}: none of the listed videos is there; see python -m tests.benchmarks.fetch --help")
+    if wanted:
+        print(f"{len(wanted)} of the listed videos are missing")
+    return found
+
+
+@dataclass
+class Cost:
+    wall_s: float = 0.0
+    cpu_s: float = 0.0
+
+
+@contextlib.contextmanager
+def timed() -> Iterator[Cost]:
+    """The cost of a block, filled in at its end. It includes the descendants that their parents waited for."""
+    cost, began_s, cpu_before_s = Cost(), time.perf_counter(), _cpu_s()
+    yield cost
+    cost.wall_s = time.perf_counter() - began_s
+    cost.cpu_s = _cpu_s() - cpu_before_s
+
+
+def _cpu_s() -> float:
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.process_time() + children.ru_utime + children.ru_stime
+
+
+def of_command(*arguments: object, environment: Mapping[str, str] | None = None) -> Cost:
+    """The cost of a clipmill command. Its descendants are also polled, because Ray does not wait for its own."""
+    command = [Path(sys.executable).with_name("clipmill"), *map(str, arguments)]
+    polled_s: dict[int, float] = {}
+    own_before_s = time.process_time()
+    with timed() as cost:
+        root = psutil.Popen(command, stdout=subprocess.DEVNULL, env=environment)
+        while root.poll() is None:
+            with contextlib.suppress(psutil.Error):
+                for process in (root, *root.children(recursive=True)):
+                    polled_s[process.pid] = sum(process.cpu_times()[:2])
+            time.sleep(0.25)
+    if root.returncode:
+        raise SystemExit(f"clipmill {arguments[0]} ended with {root.returncode}")
+    polling_s = time.process_time() - own_before_s
+    return Cost(cost.wall_s, max(cost.cpu_s - polling_s, sum(polled_s.values())))
+
+
+def of_decoding(paths: Iterable[str | Path]) -> Cost:
+    """One decode of each video, single-threaded and without audio, which would both add CPU time."""
+    ffmpeg = ["ffmpeg", "-nostdin", "-v", "quiet", "-threads", "1", "-i"]
+    with timed() as cost:
+        for path in paths:
+            subprocess.run([*ffmpeg, path, "-an", "-f", "null", "-"], check=True)
+    return cost
+
+
+def peak_gib() -> float:
+    """The peak resident memory of this process. That of `getrusage` would start from its parent's."""
+    kib = Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0]
+    return int(kib) / 2**20
+
+
+def interval(counts: np.ndarray) -> tuple[float, float]:
+    """The 95 % interval of a ratio of sums, by resampling the rows. Each has the count and the total of one video."""
+    counts = counts[counts[:, 1] > 0]
+    sums = counts[np.random.default_rng(0).integers(len(counts), size=(_RESAMPLES, len(counts)))].sum(1)
+    low, high = np.percentile(sums[:, 0] / sums[:, 1], (2.5, 97.5))
+    return float(low), float(high)
+
+
+def with_interval(counts: Sequence[float], totals: Sequence[float], digits: int) -> str:
+    """The ratio of the two sums and its `interval`, as text."""
+    if not np.sum(totals):
+        return "-"
+    low, high = interval(np.column_stack([counts, totals]))
+    return f"{np.sum(counts) / np.sum(totals):.{digits}f} ({low:.{digits}f}-{high:.{digits}f})"
+
+
+def print_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    """In Markdown, for docs/results.md. Each row is printed as soon as `rows` yields it."""
+    print(f"| {' | '.join(header)} |\n|{'---|' * len(header)}")
+    for row in rows:
+        print(f"| {' | '.join(map(str, row))} |", flush=True)
