@@ -26,7 +26,7 @@ def clip_media(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
 
     Raises CannotDecode with a reason of `ERRORS`.
     """
-    parts = [_stored_media(dataset, part) for part in stored_parts(row)]
+    parts = stored_media(dataset, row)
     if len(parts) == 1:
         return parts[0]
     from curation.clips.join import joined  # brings the codecs, which deciding does not need
@@ -34,11 +34,16 @@ def clip_media(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
     return joined(parts)
 
 
+def stored_media(dataset: Dataset, row: Mapping[str, Any]) -> list[bytes]:
+    """The mp4 of each stored clip that a clip is made of. Raises as `clip_media`."""
+    return [_stored_media(dataset, part) for part in stored_parts(row)]
+
+
 def frame_times(dataset: Dataset, *rows: Mapping[str, Any]) -> list[float]:
     """Seconds at which each frame of `clip_media` begins, and the last one ends. Raises CannotDecode."""
     from curation.clips.join import frame_edges
 
-    return frame_edges([_stored_media(dataset, part) for row in rows for part in stored_parts(row)])
+    return frame_edges([data for row in rows for data in stored_media(dataset, row)])
 
 
 def clip_thumbnail(dataset: Dataset, row: Mapping[str, Any]) -> bytes:

@@ -5,17 +5,20 @@ from functools import partial
 
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.media import BLOCK, checked_member, clip_media
+from pipelines.catalog.media import BLOCK, checked_member, stored_media
 from pipelines.export.shards._samples import Sample
+from workers.rendering import rendered
 from workers.tasks import in_threads, threads
+from workers.watchdog import Limits
 
 _READ_BYTES = 64 << 20  # media fetched at once: enough to keep an object store busy, little enough for memory
 
 
-def fetch(dataset: Dataset, samples: list[Sample]) -> Generator[bytes | Exception, None, None]:
+def fetch(dataset: Dataset, samples: list[Sample], limits: Limits) -> Generator[bytes | Exception, None, None]:
     """Each sample's clip, or why it cannot be had. Re-encodes on all CPUs."""
     only_copies = all(each.delivery.is_stored for each in samples)
-    return in_threads(partial(_delivered, dataset), _pieces(dataset, samples), 1 if only_copies else threads())
+    deliver = partial(_delivered, dataset, limits)
+    return in_threads(deliver, _pieces(dataset, samples), 1 if only_copies else threads())
 
 
 def _pieces(dataset: Dataset, samples: list[Sample]) -> Iterator[tuple[Sample, bytes | Exception]]:
@@ -35,16 +38,15 @@ def _pieces(dataset: Dataset, samples: list[Sample]) -> Iterator[tuple[Sample, b
         start = end
 
 
-def _delivered(dataset: Dataset, sample: Sample, piece: bytes | Exception) -> bytes | Exception:
+def _delivered(dataset: Dataset, limits: Limits, sample: Sample, piece: bytes | Exception) -> bytes | Exception:
     try:
         if sample.delivery.span:  # its row points to no member: it may be made of several
-            data: bytes | Exception = clip_media(dataset, sample.row)
+            stored = stored_media(dataset, sample.row)
         else:
             data = piece if isinstance(piece, Exception) else checked_member(sample.row, bytes(piece))
-        if isinstance(data, Exception) or sample.delivery.is_stored:
-            return data
-        from curation.clips.render import render  # the codecs, which copying does not need
-
-        return render(data, sample.delivery)
+            if isinstance(data, Exception):
+                return data
+            stored = [data]
+        return rendered(stored, sample.delivery, limits)[0]
     except CannotDecode as error:
         return error

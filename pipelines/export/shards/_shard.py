@@ -20,6 +20,7 @@ from pipelines.export.shards._media import fetch
 from pipelines.export.shards._samples import POINTERS, Sample
 from pipelines.export.shards._spilled import Spilled
 from pipelines.export.shards.layout import SOURCES
+from workers.watchdog import Limits
 
 _SELECTED_BY = {
     "rate_fps": pa.float64(), "width": pa.int32(), "height": pa.int32(), "motion_coarse": pa.float64(),
@@ -54,6 +55,7 @@ def write_shard(
     stem: str,
     spilled: Spilled,
     verify: bool,
+    limits: Limits,
     written: Callable[[int], None] = lambda clips: None,
 ) -> tuple[dict[str, Any], Errors]:
     """Write one shard and its index unless both are there. Returns its entry of index.json, and rows of `ERRORS`."""
@@ -70,7 +72,7 @@ def write_shard(
     # Clips move when small films come to share a file. Earlier releases wrote down where they were.
     done = _complete(dataset, stem, (digest.hexdigest(), older.hexdigest()), verify)
     if done is None:
-        done = _write(dataset, stem, samples, digest.hexdigest(), errors, written)
+        done = _write(dataset, stem, samples, digest.hexdigest(), limits, errors, written)
     return done, errors
 
 
@@ -115,7 +117,13 @@ def _intact(dataset: Dataset, name: str, rows: list[dict[str, Any]]) -> bool:
 
 
 def _write(
-    dataset: Dataset, stem: str, samples: list[Sample], digest: str, errors: Errors, written: Callable[[int], None]
+    dataset: Dataset,
+    stem: str,
+    samples: list[Sample],
+    digest: str,
+    limits: Limits,
+    errors: Errors,
+    written: Callable[[int], None],
 ) -> dict[str, Any]:
     storage = dataset.storage
     rows: list[dict[str, Any]] = []
@@ -124,7 +132,7 @@ def _write(
     with (
         storage.new_file(f"{stem}.tar") as file,
         tarfile.open(fileobj=_Counting(file), mode="w|", format=tarfile.USTAR_FORMAT) as tar,  # type: ignore[call-overload]
-        closing(fetch(dataset, samples)) as fetched,
+        closing(fetch(dataset, samples, limits)) as fetched,
     ):
         for sample, data in zip(samples, fetched, strict=True):
             clip_id = sample.row["clip_id"]

@@ -54,6 +54,7 @@ from curation.moved import former
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.media import MediaChanged as MediaChanged
 from pipelines.catalog.media import clip_media as clip_media
+from pipelines.export.limits import rendering_limits
 from pipelines.export.shards._loader_config import OVERRIDE
 from pipelines.export.shards._plans import Plans, folder_of
 from pipelines.export.shards._samples import RELATIVE, SampleFormat
@@ -73,9 +74,7 @@ ERRORS: pa.Schema = pa.schema(
     [
         pa.field("clip_id", pa.string()),
         pa.field("media_file", pa.string()),
-        pa.field(
-            "reason", pa.string(), metadata={"doc": "media_missing, media_changed, media_unreadable, undecodable"}
-        ),
+        pa.field("reason", pa.string(), metadata={"doc": "such as media_missing, undecodable or timeout"}),
         pa.field("message", pa.string(), metadata={"doc": "the reason for a person"}),
     ],
     metadata={"clipmill_schema": str(schema.VERSION)},
@@ -130,6 +129,7 @@ def export(
     top = f"shards/{name}"
     storage = where.storage
     append = appends(storage, name, layout)
+    limits = rendering_limits(where)
     video = chosen_format(
         storage, top, codec=codec, size=size, fps=fps, even_motion=even_motion, header_crop=header_crop
     )
@@ -165,7 +165,7 @@ def export(
             )
             planned[split] = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify)
         for split, folder in folders.items():
-            calls = ((storage.uri, f"{folder}/{number:06d}", some, verify) for number, some in planned[split])
+            calls = ((storage.uri, f"{folder}/{number:06d}", some, verify, limits) for number, some in planned[split])
             about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
             made = each(write_shard, calls, local=partial(write_shard, written=written), number=about)
             with _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):

@@ -22,12 +22,12 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from curation.clips.render import render_pieces
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.media import clip_media
+from pipelines.catalog.media import stored_media
 from pipelines.catalog.spreadsheet import cells
+from pipelines.export.limits import rendering_limits
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._input_columns import write_input_columns
 from pipelines.export.trainers._owners import Owner, clip_id_of
@@ -36,7 +36,9 @@ from pipelines.export.trainers._shared_sizes import Sizing
 from pipelines.export.trainers.plan import LeftOut, Plan, Planned
 from pipelines.export.trainers.sizes import Size
 from pipelines.export.trainers.target import AS_CUT, Bucket, Trainer
+from workers.rendering import rendered
 from workers.tasks import each, threads
+from workers.watchdog import Limits
 
 _RECORD = ".clipmill.json"
 
@@ -159,7 +161,7 @@ def write(
     here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     missing = [clip for clip in plan.clips if any(f"{bucket.name}/{name}" not in here for name, bucket in clip.files)]
     show(len(plan.clips) - len(missing), len(plan.clips))
-    common = Plan(plan.model), dataset.storage.uri, trainer, out.storage.uri
+    common = Plan(plan.model), dataset.storage.uri, trainer, out.storage.uri, rendering_limits(dataset)
     calls = ((clip, *common, here & {f"{bucket.name}/{name}" for name, bucket in clip.files}) for clip in missing)
     with closing(each(_write_task, calls, local_threads=threads())) as results:
         for number, failed in enumerate(results, len(plan.clips) - len(missing) + 1):
@@ -211,16 +213,18 @@ def final_captions(plan: Plan, trainer: Trainer, folder: Path | str) -> dict[str
     return found
 
 
-def _write_task(clip: Planned, plan: Plan, root: str, trainer: Trainer, folder: str, here: set[str]) -> LeftOut | None:
+def _write_task(
+    clip: Planned, plan: Plan, root: str, trainer: Trainer, folder: str, limits: Limits, here: set[str]
+) -> LeftOut | None:
     """`_write_clip` on any node of a cluster."""
     out = Destination(folder)
     if out.storage.is_local and not out.storage.exists(_RECORD):
         raise DatasetError(f"{folder} is not shared by all nodes: export to shared storage or a URL, or omit --address")
-    return _write_clip(clip, plan, Dataset(root), trainer, out, here)
+    return _write_clip(clip, plan, Dataset(root), trainer, out, limits, here)
 
 
 def _write_clip(
-    clip: Planned, plan: Plan, dataset: Dataset, trainer: Trainer, out: Destination, here: set[str]
+    clip: Planned, plan: Plan, dataset: Dataset, trainer: Trainer, out: Destination, limits: Limits, here: set[str]
 ) -> LeftOut | None:
     """Write the pieces of a clip that are not `here`. Returns why, if it cannot be had."""
     row = clip.row
@@ -230,7 +234,7 @@ def _write_clip(
         missing = [number for number, name in enumerate(names) if name not in here]
         if delivery.pieces:
             delivery = replace(delivery, pieces=tuple(delivery.pieces[number] for number in missing))
-        for number, made in zip(missing, render_pieces(clip_media(dataset, row), delivery), strict=True):
+        for number, made in zip(missing, rendered(stored_media(dataset, row), delivery, limits), strict=True):
             out.put(f"{names[number]}.mp4", made)
     except CannotDecode as error:
         return LeftOut(row["clip_id"], row["source_uri"], row["start_s"], row["duration_s"], str(error))

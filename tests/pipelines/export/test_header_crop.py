@@ -57,7 +57,10 @@ def test_shards_that_a_release_cropped_in_the_header_are_resumed_verified_and_re
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as released:
-        released.setattr("curation.clips.render.render", lambda data, plan: cropped(data, plan.box, header_crop=True))
+        released.setattr(
+            "pipelines.export.shards._media.rendered",
+            lambda stored, plan, limits: [cropped(stored[0], plan.box, header_crop=True)],
+        )
         exported(root)
     (root / "shards/default/index.json").unlink()
     assert exported(root) == exported(root, "--verify") == [(224, 256)] * 4

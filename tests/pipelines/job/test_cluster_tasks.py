@@ -104,7 +104,7 @@ def test_export_writes_the_same_files_on_a_cluster(tmp_path: Path, ray_cluster, 
 
 def test_a_node_that_does_not_see_the_export_folder_says_so(tmp_path: Path) -> None:
     with pytest.raises(DatasetError, match="is not shared by all nodes"):
-        _write_task(None, None, "", None, str(tmp_path / "elsewhere"), set())
+        _write_task(None, None, "", None, str(tmp_path / "elsewhere"), None, set())
 
 
 def test_deduplication_on_a_cluster_gives_what_it_gives_here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
