@@ -1,7 +1,8 @@
 """What `curate` scores after all clips are stored.
 
 Expensive scores can wait for the rules on the cheap ones. A gate cannot do that for a rule such as "drop the lowest
-25 %", whose threshold is known only at the end. And a scorer may be new or changed since an earlier run.
+25 %", whose threshold is known only at the end. And a scorer may be new or changed since an earlier run. Last,
+transcripts are matched to the language of their video.
 """
 
 from collections.abc import Iterator, Mapping
@@ -20,7 +21,7 @@ from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import with_choices
 from pipelines.job._preset_rules import find_gaps, without_gaps
-from pipelines.job._stored_clips import unscored_clips
+from pipelines.job._stored_clips import mismatched_transcripts, unscored_clips
 from pipelines.job.spec import Spec
 from pipelines.job.store.unscored import Unscored
 
@@ -52,6 +53,8 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
         yield unscored_clips(spec, dataset, only(tasks, later), [kept])
     elif resumed and spec.scores.expensive == "all":
         yield unscored_clips(spec, dataset, only(tasks, expensive_columns(tasks)), None)
+    if mismatched := mismatched_transcripts(spec, dataset, spec.crop_limit()):
+        yield mismatched
 
 
 def job_rules(spec: Spec, scores: Scores, rules: Mapping[str, Any] | None = None) -> Rules:

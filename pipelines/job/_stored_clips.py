@@ -15,6 +15,7 @@ from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
 from pipelines.job.store.scored import take_in
 from pipelines.job.store.unscored import Only, Part, StoredSegment, Unscored
+from pipelines.job.store.video_languages import mismatched_clips
 
 Decided = Iterable[pa.Table] | None
 """`clip_id` and `keep` in parts, where only kept clips count."""
@@ -34,9 +35,27 @@ def unscored_or_stale(
     )
 
 
-def _unscored(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: Decided, **crops: Any) -> Unscored:
+def mismatched_transcripts(
+    spec: Spec, dataset: Dataset, crop_limit: float | None, only_clips: Only = None
+) -> Unscored | None:
+    """The clips to transcribe again in their video's language and script, with all that is computed from the text."""
+    measures = measures_of_tasks(spec.scoring_tasks())
+    if "transcript" not in measures:
+        return None
+    clips = mismatched_clips(dataset, measures["transcript"].model)
+    if not clips.num_rows:
+        return None
+    columns = {"transcript"}
+    for column, measure in measures.items():  # each comes after its inputs
+        if columns.intersection(measure.inputs):
+            columns.add(column)
+    tasks = only(spec.scoring_tasks(), columns)
+    return _unscored(spec, dataset, tasks, None, crop_limit=crop_limit, only=only_clips, again=clips)
+
+
+def _unscored(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: Decided, **options: Any) -> Unscored:
     take_in(dataset)
-    return Unscored(dataset, measures_of_tasks(tasks), decided, spec.resources.segment, spec.extra_schema(), **crops)
+    return Unscored(dataset, measures_of_tasks(tasks), decided, spec.resources.segment, spec.extra_schema(), **options)
 
 
 def score_clips(

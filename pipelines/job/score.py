@@ -18,7 +18,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, decision_parts, read_decision
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._saved_rules import saved_rules
-from pipelines.job._stored_clips import Decided, score_clips, unscored_or_stale
+from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_clips, unscored_or_stale
 from pipelines.job.curate import Show, _compact, finish, written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
@@ -87,6 +87,9 @@ def score(
                     if unscored.parts:
                         score_clips(spec, dataset, unscored, place, progress, show)
                         update_decisions(catalog)
+                if (mismatched := mismatched_transcripts(spec, dataset, crop_limit, only)) and mismatched.parts:
+                    score_clips(spec, dataset, mismatched, place, progress, show)
+                    update_decisions(catalog)
                 dataset.storage.write("job.yaml", asked.as_yaml().encode())
                 _compact(spec, dataset, progress, show)
                 finish(spec, dataset, progress, show, rules=saved_rules(dataset, spec.decision.name))

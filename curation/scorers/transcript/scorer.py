@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scorers.speech.scorer import SPAN, Speech
+from curation.scorers.transcript.writing import MATCHED_TO, Writing
 from curation.scoring.column import Column, field
 from curation.scoring.scorer import ClipInput, Context
 
@@ -21,11 +22,13 @@ _MARGIN_S = 0.4  # around speech: the detector misses soft first and last sounds
 _BESIDE = (
     field("transcript_language", pa.string(), "ISO 639 code of the language that is spoken; null if nobody speaks"),
     field("transcript_words", pa.list_(pa.struct([("word", pa.string()), *SPAN])), "each word with its times", "s"),
+    field(MATCHED_TO, pa.string(), "language and script of its video, if it differed and was transcribed again"),
 )
 
-_MIXED_LANGUAGES = (
-    "transcript: clips of one video got different languages. Whisper often mistakes that of a short clip; "
-    "check transcript_language, or name a larger Whisper in models.roles.transcript"
+_MATCHED = f"transcript: some clips were transcribed again in their video's language and script (see {MATCHED_TO})"
+_OTHER_LANGUAGE = (
+    "transcript: some clips keep another language or script than the rest of their video, because Whisper is sure of "
+    f"it; compare their transcripts with the column {MATCHED_TO}"
 )
 
 logger = logging.getLogger(__name__)
@@ -46,7 +49,6 @@ class Transcript(BuiltIn):
 
     def setup(self, context: Context) -> None:
         self._model = context.models["transcript"]
-        self._latest: tuple[str | None, str] | None = None  # source and language of the last clip with speech
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
@@ -56,28 +58,25 @@ class Transcript(BuiltIn):
             return CannotScore(reason, "it is not known where somebody speaks")
         spans = [(each["start_s"], each["end_s"]) for each in clip.row["speech_times"]]
         samples, rate = clip.audio[0], clip.sample_rate
+        video = Writing.parse(clip.row[MATCHED_TO]) if clip.row.get(MATCHED_TO) else None
         texts, words, languages = [], [], Counter[str]()
         for window in _windows(spans):
             places = _places(window, rate, len(samples))
-            heard = self._model.transcribe(samples[places])
+            heard = self._model.transcribe(samples[places], video)
             for word, *heard_s in heard.words:
                 start_s, end_s = places[np.minimum(np.multiply(heard_s, rate).astype(int), len(places) - 1)] / rate
                 words.append({"word": word} | _in_speech(start_s, end_s, window))
             texts.append(heard.text)
             languages[heard.language] += len(heard.words)
         language = languages.most_common(1)[0][0] if words else None
-        if language is not None:
-            self._warn_if_changed(clip.row.get("source_id"), language)
+        text = " ".join(filter(None, texts))
+        if video and language:
+            logger.warning(_OTHER_LANGUAGE if Writing.of(text, language).differs_from(video) else _MATCHED)
         return {
-            "transcript": " ".join(filter(None, texts)),
+            "transcript": text,
             "transcript_language": language,
             "transcript_words": words,
         }
-
-    def _warn_if_changed(self, source_id: str | None, language: str) -> None:
-        if self._latest is not None and self._latest[0] == source_id and self._latest[1] != language:
-            logger.warning(_MIXED_LANGUAGES)
-        self._latest = source_id, language
 
 
 def _windows(spans: Spans) -> Iterator[Spans]:

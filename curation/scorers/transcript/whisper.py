@@ -3,6 +3,7 @@
 import zlib
 from bisect import bisect_right
 from collections.abc import Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -12,12 +13,17 @@ from numpy.typing import NDArray
 from curation.errors import CannotScore
 from curation.scorers.speech.silero import RATE
 from curation.scorers.transcript.words import WORD
+from curation.scorers.transcript.writing import Writing, are_close, script_of
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
-_TOKENS_PER_S = 60  # ends a loop early; scripts such as Telugu take up to three tokens a character
+_TOKENS_PER_S = 60  # ends a loop early; synthesized Telugu takes up to 31, and Malayalam 44
 _MOST_TOKENS = 440  # the decoder holds 448
 _PAUSE_SAMPLES = RATE // 10
+_SCRIPT_ATTEMPTS = 3  # kept from Urdu's letters, it may write Hindi in Latin ones
+_SURE_FROM = {2.0: 0.99, 5.0: 0.9}
+"""From so many seconds of audio, the probability of a language that outweighs the rest of the video. Set by judgment:
+Whisper base has given a wrong language 0.98 for 3.6 s of synthesized speech."""
 _LOOPING_RATIO = 2.4  # text that compresses better repeats itself (the paper, section 4.5)
 
 
@@ -27,6 +33,14 @@ class Heard(NamedTuple):
     text: str
     language: str
     words: list[tuple[str, float, float]]
+
+
+class _Decoded(NamedTuple):
+    """`is_complete`: the model has ended the text, not the limit of tokens."""
+
+    text: str
+    words: list[tuple[str, float, float]]
+    is_complete: bool
 
 
 class Whisper:
@@ -56,41 +70,82 @@ class Whisper:
                 [layer, head] for layer in range(layers // 2, layers) for head in range(heads)
             ]
         multilingual = getattr(generation, "is_multilingual", False)
-        self._languages = {number: token for token, number in generation.lang_to_id.items()} if multilingual else {}
+        languages = generation.lang_to_id if multilingual else {}
+        self._language_tokens = {name.strip("<|>"): token for name, token in languages.items()}
 
-    def transcribe(self, samples: NDArray[np.float32]) -> Heard:
-        """Up to 30 s of mono samples at 16 kHz. Raises CannotScore: `unintelligible`."""
-        if (heard := self._heard(samples)) is not None:
+    def transcribe(self, samples: NDArray[np.float32], video: Writing | None = None) -> Heard:
+        """Up to 30 s of mono samples at 16 kHz. Raises CannotScore: `unintelligible`.
+
+        `video`: how the rest of the video is written. The text follows it, unless it is clearly another language.
+        """
+        encoded = self._encoded(samples)
+        language = _chosen_language(self._language_probabilities(encoded), video, len(samples) / RATE)
+        return self._in_parts(samples, encoded, video if video and video.language == language else Writing(language))
+
+    def _in_parts(self, samples: NDArray[np.float32], encoded: dict[str, Any], writing: Writing) -> Heard:
+        """Halves, in the language of the whole, if the text is longer than the decoder holds."""
+        most_tokens = min(_MOST_TOKENS, round(_TOKENS_PER_S * (1 + len(samples) / RATE)))
+        if (heard := self._heard(encoded | {"max_new_tokens": most_tokens}, writing)) is not None:
             return heard
-        if _most_tokens(samples) < _MOST_TOKENS:
+        if most_tokens < _MOST_TOKENS:
             raise CannotScore("unintelligible", "Whisper writes more than anybody can say")
-        pause = _pause_near_middle(samples)  # the text is longer than the decoder holds
-        first, second = self.transcribe(samples[:pause]), self.transcribe(samples[pause:])
+        pause = _pause_near_middle(samples)
+        first, second = (self._in_parts(half, self._encoded(half), writing) for half in np.split(samples, [pause]))
         later = [(word, start_s + pause / RATE, end_s + pause / RATE) for word, start_s, end_s in second.words]
-        language = max(first, second, key=lambda each: len(each.words)).language
-        return Heard(f"{first.text} {second.text}".strip(), language, first.words + later)
+        return Heard(f"{first.text} {second.text}".strip(), writing.language, first.words + later)
 
-    def _heard(self, samples: NDArray[np.float32]) -> Heard | None:
-        """None if the text was cut off at the limit of tokens."""
+    def _encoded(self, samples: NDArray[np.float32]) -> dict[str, Any]:
+        """The arguments of `generate` that describe the audio."""
+        given = self._processor(samples, sampling_rate=RATE, return_attention_mask=True, return_tensors="pt")
+        given = given.to(self._model.device)
+        self._model.set_attn_implementation("sdpa")  # `generate` switches to a slower one, which only the decoder needs
+        outputs = self._model.get_encoder()(given.input_features)
+        return {"encoder_outputs": outputs, "attention_mask": given.attention_mask}
+
+    def _language_probabilities(self, encoded: dict[str, Any]) -> dict[str, float]:
         import torch
 
-        given = self._processor(samples, sampling_rate=RATE, return_attention_mask=True, return_tensors="pt")
-        given, model = given.to(self._model.device), self._model
-        with torch.inference_mode():
-            model.set_attn_implementation("sdpa")  # `generate` switches to a slower kind, which only the decoder needs
-            options: dict[str, Any] = {"encoder_outputs": model.get_encoder()(given.input_features)}
-            if self._languages:
-                options |= {"language": self._languages[int(model.detect_language(**options))], "task": "transcribe"}
-            options["attention_mask"] = given.attention_mask
-            options["max_new_tokens"] = _most_tokens(samples)
-            for against_loops in ({}, {"no_repeat_ngram_size": 4}):
-                text, words, is_complete = self._decoded(options | against_loops)
-                if not _repeats_itself(text):
-                    return Heard(text, options.get("language", "en").strip("<|>"), words) if is_complete else None
+        if not self._language_tokens:
+            return {"en": 1.0}
+        start = torch.tensor([[self._model.generation_config.decoder_start_token_id]], device=self._model.device)
+        logits = self._model(encoder_outputs=encoded["encoder_outputs"], decoder_input_ids=start).logits[0, -1]
+        probabilities = logits[list(self._language_tokens.values())].softmax(0).tolist()
+        return dict(zip(self._language_tokens, probabilities, strict=True))
+
+    def _heard(self, options: dict[str, Any], writing: Writing) -> Heard | None:
+        """None if the text was cut off at the limit of tokens."""
+        if self._language_tokens:
+            options = options | {"language": f"<|{writing.language}|>", "task": "transcribe"}
+        suppressed = list(self._model.generation_config.suppress_tokens or ())
+        for _ in range(_SCRIPT_ATTEMPTS):
+            decoded = self._without_loops(options | {"suppress_tokens": suppressed})
+            written = Writing.of(decoded.text, writing.language)
+            if not written.differs_from(writing):
+                break
+            suppressed += self._tokens_in(written)
+        return Heard(decoded.text, writing.language, decoded.words) if decoded.is_complete else None
+
+    def _tokens_in(self, writing: Writing) -> list[int]:
+        """The tokens with a letter of its script."""
+        return [
+            token
+            for token, text in enumerate(self._vocabulary)
+            if any(script_of(character, writing.language) == writing.script for character in text)
+        ]
+
+    @cached_property
+    def _vocabulary(self) -> list[str]:
+        tokenizer = self._processor.tokenizer
+        return [tokenizer.decode([token]) for token in range(tokenizer.eos_token_id)]
+
+    def _without_loops(self, options: dict[str, Any]) -> _Decoded:
+        for against_loops in ({}, {"no_repeat_ngram_size": 4}):
+            decoded = self._decoded(options | against_loops)
+            if not _repeats_itself(decoded.text):
+                return decoded
         raise CannotScore("unintelligible", "Whisper repeats itself")
 
-    def _decoded(self, options: dict[str, Any]) -> tuple[str, list[tuple[str, float, float]], bool]:
-        """The text, its words, and whether the model ended it."""
+    def _decoded(self, options: dict[str, Any]) -> _Decoded:
         tokenizer = self._processor.tokenizer
         made = self._model.generate(
             **options, return_timestamps=False, return_token_timestamps=True, force_unique_generate_call=True
@@ -104,11 +159,16 @@ class Whisper:
         for word in WORD.finditer(texts[-1] if texts else ""):
             first, last = (places[bisect_right(lengths, at)] for at in (word.start(), word.end() - 1))
             words.append((word[0], ends_s[first - 1] if first > places[0] else 0.0, ends_s[last]))
-        return texts[-1].strip() if texts else "", words, len(places) < options["max_new_tokens"]
+        return _Decoded(texts[-1].strip() if texts else "", words, tokens[-1] == tokenizer.eos_token_id)
 
 
-def _most_tokens(samples: NDArray[np.float32]) -> int:
-    return min(_MOST_TOKENS, round(_TOKENS_PER_S * (1 + len(samples) / RATE)))
+def _chosen_language(probabilities: dict[str, float], video: Writing | None, speech_s: float) -> str:
+    """Told a language that is not spoken, Whisper translates. So a clip that clearly has another one keeps it."""
+    own = max(probabilities, key=probabilities.__getitem__)
+    if video is None or video.language not in probabilities:
+        return own
+    is_sure = any(speech_s >= least_s and probabilities[own] >= least for least_s, least in _SURE_FROM.items())
+    return own if is_sure and not are_close(own, video.language) else video.language
 
 
 def _repeats_itself(text: str) -> bool:

@@ -80,6 +80,7 @@ class Unscored:
         crop_limit: float | None = None,
         with_stale: bool = False,
         only: Only = None,
+        again: pa.Table | None = None,
     ) -> None:
         """Look at all clips.
 
@@ -91,13 +92,15 @@ class Unscored:
             crop_limit: of the decision whose crops the scorers are to see.
             with_stale: a score that saw another crop or time range counts as lacking.
             only: leave all other clips alone.
+            again: only the clips with these `clip_id` count, and they lack all that is wanted. Their scorers find the
+                table's other columns in their rows.
         """
         self._dataset, self._wanted, self._most_bytes = dataset, wanted, most_bytes
         self.crop_limit = crop_limit
         self._schema = merged_schema([dataset.clip_schema(), schema])
         self._checked = [score for score in recorded(self._schema) if with_stale and score in wanted]
         self._with_stale, self._corrections = with_stale, CorrectedRows(dataset)
-        self._only = only
+        self._only, self._again = only, again
         self._with_typed_caption = Edits(dataset).refresh().captions()["clip_id"] if only == "uncaptioned" else None
         decided = [decision] if isinstance(decision, pa.Table) else decision
         self._decision = None if decided is None else RowsByFile(dataset, decided)
@@ -132,6 +135,8 @@ class Unscored:
         left_out = {"gate", *written_columns(part.columns)}  # no old value stays
         if not any("embedding" in self._wanted[column].inputs for column in part.columns):
             left_out.add("embedding")  # most of a row's bytes
+        if self._again is not None:
+            left_out.difference_update(self._again.column_names)
         sent = [name for name in self._schema.names if name not in left_out]
         for table, lacks, _ in self._tables(tuple(sent)):
             table = table.select([*sent, "film_frames"])
@@ -169,7 +174,7 @@ class Unscored:
         for name in self._dataset.part_files("clips"):
             table = self._dataset.clip_part(name, list(dict.fromkeys(columns)), self._schema)
             table = self._corrections.applied(table)
-            table = self._asked_for(self._committed(table))
+            table = self._to_score_again(self._asked_for(self._committed(table)))
             left_out, dropped = Counter[str](), np.zeros(table.num_rows, bool)
             if self._decision is not None:
                 ids, keep = (each.combine_chunks() for each in self._decision.of(name).select(["clip_id", "keep"]))
@@ -205,6 +210,15 @@ class Unscored:
         for name in _CAPTIONS:
             has_caption = pc.or_(has_caption, pc.not_equal(table[name].fill_null(""), ""))
         return table.filter(pc.invert(has_caption))
+
+    def _to_score_again(self, table: pa.Table) -> pa.Table:
+        if self._again is None:
+            return table
+        places = pc.index_in(table["clip_id"], value_set=self._again["clip_id"].combine_chunks())
+        table, given = table.filter(places.is_valid()), self._again.take(places.drop_null())
+        replaced = {f"{column}_model": pa.nulls(table.num_rows, pa.string()) for column in self._wanted}
+        replaced |= {name: given[name] for name in given.column_names}
+        return pa.table([replaced.get(name, table[name]) for name in table.column_names], table.schema)
 
     def _committed(self, table: pa.Table) -> pa.Table:
         """The clips whose sources count, with the `film_frames` of these."""

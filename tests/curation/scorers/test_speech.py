@@ -1,16 +1,15 @@
 """Speech detection, splitting in pauses, and what the transcript's model gets to hear."""
 
 import itertools
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
 from curation.errors import CannotScore
 from curation.scorers.built_in import SCORERS
-from curation.scorers.transcript.scorer import Transcript
-from curation.scorers.transcript.whisper import Heard, Whisper
+from curation.scorers.transcript.whisper import Heard, Whisper, _chosen_language
 from curation.scorers.transcript.words import clip_transcript, language_name, words_between
+from curation.scorers.transcript.writing import Writing
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import plan
 from curation.scoring.runner import in_this_process
@@ -30,7 +29,7 @@ class Listener:
     def __init__(self):
         self.heard_s = []
 
-    def transcribe(self, samples):
+    def transcribe(self, samples, video):
         self.heard_s.append(len(samples) / 16000)
         words = [("la", start, start + 1) for start in range(int(self.heard_s[-1]))]
         return Heard(" ".join(word for word, *_ in words), "en", words)
@@ -142,24 +141,43 @@ def test_text_without_spaces_gets_none():
 
 
 def test_a_text_that_the_decoder_cannot_hold_is_heard_in_parts_or_not_stored(monkeypatch):
-    """In the model's place: one that is cut off above 8 s, then one that always is."""
+    """In the model's place: one that is cut off above 8 s and takes less for Tamil, then one that always is cut off."""
     whisper, samples = Whisper.__new__(Whisper), np.ones(12 * 16000, np.float32)
     samples[5 * 16000 : 5 * 16000 + 1600] = 0
-    word = Heard("la", "te", [("la", 0, 1)])
-    monkeypatch.setattr(whisper, "_heard", lambda some: word if len(some) < 8 * 16000 else None)
+
+    def heard(options, writing):
+        return Heard("la", writing.language, [("la", 0, 1)]) if options["seconds"] < 8 else None
+
+    monkeypatch.setattr(whisper, "_encoded", lambda some: {"seconds": len(some) / 16000})
+    monkeypatch.setattr(whisper, "_language_probabilities", lambda some: {"te" if some["seconds"] > 8 else "ta": 1})
+    monkeypatch.setattr(whisper, "_heard", heard)
     assert whisper.transcribe(samples) == Heard("la la", "te", [("la", 0, 1), ("la", 5.05, 6.05)])
-    monkeypatch.setattr(whisper, "_heard", lambda some: None)
+    monkeypatch.setattr(whisper, "_heard", lambda *_: None)
     with pytest.raises(CannotScore, match="more than anybody can say"):
         whisper.transcribe(samples)
 
 
-@pytest.mark.parametrize(("sources", "warnings"), [("aa", 1), ("ab", 0)])
-def test_different_languages_in_one_video_are_warned_of(caplog, sources, warnings):
-    languages = iter(["hi", "ur"])
-    scorer = Transcript()
-    model = SimpleNamespace(transcribe=lambda samples: Heard("la", next(languages), [("la", 0, 1)]))
-    scorer.setup(Context(models={"transcript": model}))
-    for source in sources:
-        row = {"source_id": source, "speech_times": [{"start_s": 0.0, "end_s": 1.0}]}
-        scorer.score([SimpleNamespace(row=row, audio=np.zeros((1, 16000), np.float32), sample_rate=16000)])
-    assert caplog.text.count("different languages") == warnings
+@pytest.mark.parametrize(
+    ("own", "probability", "seconds", "chosen"),
+    [("en", 0.6, 9, "hi"), ("en", 0.98, 3, "hi"), ("en", 0.98, 9, "en"), ("en", 0.999, 3, "en"), ("ur", 1, 9, "hi")],
+)
+def test_a_clip_takes_its_videos_language_unless_it_clearly_has_another(own, probability, seconds, chosen):
+    assert _chosen_language({own: probability, "hi": 1 - probability}, Writing("hi"), seconds) == chosen
+
+
+@pytest.mark.parametrize(
+    ("text", "language", "script"),
+    [
+        ("Ово је OK.", "sr", "Cyrillic"),
+        ("Ovo je još bolje.", "sr", "Latin"),
+        ("我们去这个学校", "zh", "Simplified"),
+        ("我們用iPhone去這個學校", "zh", "Traditional"),
+        ("你好", "zh", None),
+        ("東京へ行きます。", "ja", "Japanese"),
+        ("मैं घर जा रहा हूँ", "hi", "Devanagari"),
+        ("1, 2, 3!", "en", None),
+    ],
+)
+def test_a_text_has_the_script_of_most_of_its_letters(text, language, script):
+    writing = Writing.of(text, language)
+    assert writing == Writing.parse(str(writing)) == (language, script)
