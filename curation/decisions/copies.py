@@ -40,8 +40,8 @@ def worse_copies(scores: Scores, competing: ClipSet, crop: bool) -> ClipSet:
     worse = []
     if (competes := competing.has(places)).any():
         quality = scores.once(("quality of copies", crop), lambda: _quality(scores, places, crop))
-        pixels, size, is_plain, is_mute = quality
-        order = np.lexsort((places, -size, -pixels, is_mute, is_plain, groups))
+        pixels, size, is_plain, lacks_audio = quality
+        order = np.lexsort((places, -size, -pixels, lacks_audio, is_plain, groups))
         order = order[competes[order]]
         is_best = np.append(True, np.diff(groups[order]) != 0)
         worse.append(places[order[~is_best & (is_plain[order] != 0)]])
@@ -59,12 +59,12 @@ def _quality_in(part: PartScores, wanted: ClipSet, crop: bool) -> np.ndarray:
     sides = ("width.cropped", "height.cropped") if crop else ("width", "height")
     width, height, size = (part.column(part.score(name).name)[wanted.where] for name in (*sides, "media_size"))
     is_plain = part.once("uncorrected", lambda: np.asarray(part.stored(["correction"])["correction"].is_null(), bool))
-    return np.array([width * height, size, is_plain[wanted.where], _is_mute(part)[wanted.where]], np.float64)
+    lacks_audio = is_mute(part.stored(["has_audio", "silence"]))
+    return np.array([width * height, size, is_plain[wanted.where], lacks_audio[wanted.where]], np.float64)
 
 
-def _is_mute(part: PartScores) -> np.ndarray:
-    """A track whose silence was not measured counts as audible."""
-    clips = part.stored(["has_audio", "silence"])
+def is_mute(clips: pa.Table) -> np.ndarray:
+    """Whether each has no audio track, or a silent one. A track whose `silence` was not measured counts as audible."""
     has_audio = np.asarray(clips["has_audio"].fill_null(False), bool)
     return np.asarray(~has_audio | (np.asarray(clips["silence"].fill_null(0)) >= 1))
 

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
+from curation.decisions.copies import is_mute
 from curation.scorers.duplicates.fingerprint import COPY, SAME
 from curation.scorers.duplicates.groups import threshold_of
 from pipelines.job.store._similar import Space
@@ -20,7 +21,7 @@ _FOUND = {"near_duplicate": "similarity", "duplicate_of": "kept_id", "nearest_cl
 """The columns that depend on other clips, and what the driver calls their new values."""
 _READ = (
     *("clip_id", "source_id", "duration_s", "width", "height", "picture_area", "gate", "embedding_scored_on"),
-    *(*_FOUND, "near_duplicate_error", "near_duplicate_model", "nearest_by"),
+    *("has_audio", "silence", *_FOUND, "near_duplicate_error", "near_duplicate_model", "nearest_by"),
     *(f"{space.column}_{what}" for space in SPACES for what in ("model", "error")),
 )
 _NONE = pa.scalar(None, pa.string())
@@ -48,6 +49,7 @@ def facts(root: str, files: Sequence[str]) -> pa.Table:
         "has_error": pc.is_valid(own["near_duplicate_error"]),
         "threshold": _by_model(clips["embedding_model"], threshold_of, pa.float32()).fill_null(COPY),
         "is_embedded": pc.is_valid(clips["embedding_model"]),  # those that the cheap filters dropped are not
+        "is_mute": is_mute(clips),
         "length": pc.round(clips["duration_s"], 1),  # a copy's differs by a frame
         "pixels": pc.multiply(pc.fill_null(clips["picture_area"], 1), pc.multiply(clips["width"], clips["height"])),
     }

@@ -1,6 +1,6 @@
 """Near-duplicates of a whole dataset: the columns that compaction adds to the clips.
 
-    near_duplicate        similarity to the most similar clip that ranks before this one (longer, then larger)
+    near_duplicate        similarity to the most similar clip that ranks before this one (audible, longer, larger)
     nearest_clip          that clip
     duplicate_of          where the similarity reaches the threshold: the clip that is kept instead
     near_duplicate_error  for a clip whose embedding or fingerprint failed
@@ -48,7 +48,7 @@ _NAMED_AND_GONE = """
 _RANKED = """
     CREATE TABLE ranks AS SELECT row_number() OVER () - 1 AS rank, * FROM (
         SELECT row, clip_id, is_changed, threshold FROM clips WHERE is_compared
-        ORDER BY is_embedded DESC, length DESC, pixels DESC, clip_id
+        ORDER BY is_embedded DESC, is_mute, length DESC, pixels DESC, clip_id
     );
     CREATE VIEW ranked AS SELECT rank, facts.* FROM facts JOIN ranks ON facts.rowid = ranks.row
 """

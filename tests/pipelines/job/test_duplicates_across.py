@@ -80,6 +80,18 @@ def test_the_longest_of_alike_clips_is_kept_across_sources(tmp_path: Path) -> No
     assert dataset.sources()["images_s"].to_pylist() == [1.0] * 4
 
 
+def test_a_clip_with_audio_is_kept_before_longer_mute_ones(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    audio = {SOURCES[1]: {"has_audio": True, "silence": 0.2}, SOURCES[2]: {"has_audio": True, "silence": 1.0}}
+
+    def with_audio(source: str, k: int, plain=clip) -> FinishedClip:
+        return FinishedClip(plain(source, k).row | audio.get(source, {"has_audio": False}), b"mp4", b"")
+
+    monkeypatch.setitem(globals(), "clip", with_audio)
+    kept = {row["clip_id"]: row["duplicate_of"] for row in work(tmp_path, SOURCES, job()).clips().to_pylist()}
+    audible = f"{SOURCES[1]}-0"
+    assert [kept[f"{source}-0"] for source in SOURCES] == [audible, None, audible, audible]
+
+
 def test_sources_that_come_later_give_the_same_dataset(tmp_path: Path) -> None:
     spec = job()
     whole = stored(work(tmp_path / "whole", SOURCES, spec))
