@@ -10,11 +10,11 @@ from curation.decisions.lacking import measures_of_tasks
 from curation.scoring.plan import Task, expensive_columns, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.execution.work import on_clips, why_failed
-from pipelines.job.execution.workplace import Workplace
+from pipelines.job.execution.workplace import Work, Workplace
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
 from pipelines.job.store.scored import take_in
-from pipelines.job.store.unscored import Only, Part, StoredSegment, Unscored
+from pipelines.job.store.unscored import Only, StoredSegment, Unscored
 from pipelines.job.store.video_languages import mismatched_clips
 
 Decided = Iterable[pa.Table] | None
@@ -72,28 +72,51 @@ def score_clips(
     progress.video_s, progress.earlier_s = 0.0, progress.elapsed_s
     progress.sources = sum(part.clips for part in unscored.parts)
     progress.bytes = sum(part.bytes for part in unscored.parts)
-    running: dict[str, StoredSegment] = {}
-
-    def items(part: Part) -> Iterator[tuple[str, pa.Table]]:
-        for segment in unscored.segments(part, expensive_columns(spec.scoring_tasks()).issuperset(part.columns)):
-            running[segment.name] = segment
-            yield segment.name, segment.message
-
     for part in unscored.parts:
         work = on_clips(spec, only(spec.scoring_tasks(), part.columns), dataset.storage.uri, unscored.crop_limit)
         place.check(work.tasks)
         show(progress)
-        for kind, name, note in place.run(work, items(part), part.clips, progress.bytes):
-            if kind in ("receipt", "report", "crashed", "out_of_memory", "timeout") and (
-                segment := running.pop(name, None)
-            ):
-                if kind != "receipt":
-                    reason = note.get("reason") or f"{kind}: {why_failed(kind, spec.resources, 'a batch of clips')}"
-                    write_scored(dataset.storage, name, unscored.failed(segment, part, reason), segment.source_ids, {})
+        is_expensive = expensive_columns(spec.scoring_tasks()).issuperset(part.columns)
+        waiting: Iterable[StoredSegment] = unscored.segments(part, across_sources=is_expensive)
+        while waiting:
+            one_source_each: list[StoredSegment] = []
+            for segment, failure in _outcomes(spec, place, work, waiting, part.clips, progress, show):
+                if failure and len(set(segment.source_ids)) > 1:  # one video must not fail the clips of the others
+                    one_source_each += unscored.by_source(segment)
+                    continue
+                if failure:
+                    failed = unscored.failed(segment, part, failure)
+                    write_scored(dataset.storage, segment.name, failed, segment.source_ids, {})
                     progress.failed += len(segment.clip_ids)
                 progress.sources_done += len(segment.clip_ids)
                 progress.bytes_done += segment.bytes
-            show(progress)
+            waiting = one_source_each
     progress.stage = "compacting"
     show(progress)
     take_in(dataset)
+
+
+def _outcomes(
+    spec: Spec,
+    place: Workplace,
+    work: Work,
+    segments: Iterable[StoredSegment],
+    clips: int,
+    progress: Progress,
+    show: Callable[[Progress], None],
+) -> Iterator[tuple[StoredSegment, str | None]]:
+    """Score the segments. Yields each when it is over, with why it has failed, or None if its scores are stored."""
+    running: dict[str, StoredSegment] = {}
+
+    def items() -> Iterator[tuple[str, pa.Table]]:
+        for segment in segments:
+            running[segment.name] = segment
+            yield segment.name, segment.message
+
+    for kind, name, note in place.run(work, items(), clips, progress.bytes):
+        if kind == "receipt" and name in running:
+            yield running.pop(name), None
+        elif kind in ("report", "crashed", "out_of_memory", "timeout") and name in running:
+            reason = note.get("reason") or f"{kind}: {why_failed(kind, spec.resources, 'a batch of clips')}"
+            yield running.pop(name), reason
+        show(progress)

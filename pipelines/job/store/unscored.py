@@ -56,6 +56,7 @@ class StoredSegment:
     bytes: int
     message: pa.Table
     source_ids: tuple[str, ...] = ()
+    rows: tuple[dict[str, Any], ...] = ()
 
 
 class Unscored:
@@ -154,6 +155,11 @@ class Unscored:
             if held:
                 yield _segment(held, self._schema)
 
+    def by_source(self, segment: StoredSegment) -> list[StoredSegment]:
+        """The same clips, in a segment for each source."""
+        sources = dict.fromkeys(segment.source_ids)
+        return [_packed([row for row in segment.rows if row["source_id"] == each], self._schema) for each in sources]
+
     def models(self, part: Part, choices: Mapping[str, Choice]) -> dict[str, Choice]:
         """The choices that a part needs."""
         roles = roles_of(part.columns, self._wanted, choices)
@@ -239,6 +245,10 @@ def _segment(rows: list[dict[str, Any]], schema: pa.Schema) -> StoredSegment:
     for row in rows:
         if correction := correction_of(row):
             row["clip_id"] = scoring_id(row["clip_id"], correction.key)
+    return _packed(rows, schema)
+
+
+def _packed(rows: list[dict[str, Any]], schema: pa.Schema) -> StoredSegment:
     source, first = rows[0]["source_id"], rows[0]["clip_id"]
     name = f"clips/{SCORED}{source}-{first}.parquet"
     note = {"source_id": source, "index": 0, "film_frames": rows[0]["film_frames"]}
@@ -250,4 +260,5 @@ def _segment(rows: list[dict[str, Any]], schema: pa.Schema) -> StoredSegment:
         bytes=sum(row["media_size"] for row in rows),
         message=message("segment", name, note, clips),
         source_ids=tuple(row["source_id"] for row in rows),
+        rows=tuple(rows),
     )

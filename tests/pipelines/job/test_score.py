@@ -18,6 +18,7 @@ import pipelines.job.curate
 from curation.dataset import schema
 from curation.dataset.segment import FinishedClip, parquet_bytes
 from curation.decisions.lacking import Measure
+from curation.scoring.plan import given_by
 from curation.stored_clip import StoredClipStage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import bounds_of, decide, open_scores, outdated, read_decision
@@ -222,6 +223,19 @@ def test_clips_that_cannot_be_scored_say_why_and_are_tried_again(
     here.deadly = lambda name: False
     score(spec)
     assert dataset.clips()["motion_coarse_error"].null_count == len(rows(dataset))
+
+
+def test_a_video_that_kills_its_worker_does_not_fail_those_in_its_batch(
+    here: InProcess, dataset: Dataset, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pipelines.job.score.finish", lambda *_, **__: None)
+    monkeypatch.setattr("pipelines.job.store.unscored._FEWEST_AT_ONCE", 64)
+    monkeypatch.setattr("pipelines.job._stored_clips.expensive_columns", given_by)  # so that videos share a batch
+    assert len(pc.unique(dataset.clips()["media_file"])) == 1
+    fatal = dataset.clips()["source_id"][0].as_py()
+    here.deadly = lambda name: fatal in name  # a batch is named after its first video
+    score(job(dataset.storage.local(), **MOTION))
+    assert all((row["motion_coarse"] is None) == (row["source_id"] == fatal) for row in rows(dataset).values())
 
 
 def refused(*arguments: object) -> str:
