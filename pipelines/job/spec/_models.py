@@ -165,8 +165,10 @@ class Models(_Section):
         found = choose(self.profile, given, needs_flow=needs_flow)
         found.pop("text", None)
         local = {role: choice for role, choice in found.items() if choice.implementation.loads == LOCAL_CAPTIONER}
+        # Who turns captions off to finish a job need not delete the captioner's settings.
+        captions_are_off = any(self.roles[role].implementation == "off" for role in self.roles if "caption" in role)
         if self.captioner is not None:
-            if not local:
+            if not local and not captions_are_off:
                 raise ValueError("captioner: no role uses it; add e.g. roles: {caption_short: transformers}")
             found |= {role: self.captioner.chosen(choice) for role, choice in local.items()}
         for role in local:
@@ -176,7 +178,7 @@ class Models(_Section):
         if served and self.chat is None:
             raise ValueError(f"roles.{next(iter(served))}: chat needs models.chat with base_url and model")
         if self.chat is not None:
-            if not served:
+            if not served and not captions_are_off:
                 raise ValueError("chat: no role uses it; add e.g. roles: {caption_short: chat, caption_long: chat}")
             found |= {role: self.chat.chosen(choice) for role, choice in served.items()}
         return found

@@ -82,7 +82,7 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
             if differing:
                 raise Refused(
                     f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
-                    "choose another output folder, or run that job's spec"
+                    f"choose another output folder, or run that job's spec{_without_captions(former, spec)}"
                 )
             if former and spec.clips.min < former_min_s:
                 note_lowered(storage, former, spec.clips.min)
@@ -101,6 +101,17 @@ def _parsed(theirs: Any) -> Spec | None:
         return parse_spec(theirs, "job.yaml")
     except SpecError:
         return None
+
+
+def _without_captions(former: Spec | None, spec: Spec) -> str:
+    """How to resume the job without the captioners that this spec lacks; empty if it lacks none."""
+    theirs = former.models.choices() if former else {}
+    lacking = [role for role in theirs if role.startswith("caption_") and role not in spec.models.choices()]
+    if not lacking:
+        return ""
+    return ". To resume it without captions, add to its command: " + " ".join(
+        f"--set models.roles.{role}=off" for role in lacking
+    )
 
 
 def _scoring_command(spec: Spec, theirs: Any, differing: list[str]) -> str | None:

@@ -114,8 +114,9 @@ def test_how_a_job_runs_and_what_is_decided_may_change_between_runs(tmp_path: Pa
 def test_a_job_may_go_on_with_models_turned_off_but_not_with_others(tmp_path: Path) -> None:
     out = str(tmp_path / "out")
     open_output(spec(output=out, models={"profile": "small"}))
-    with pytest.raises(Refused, match="another job"):
-        open_output(spec(output=out))  # the profile was forgotten
+    for other in ({}, {"models": {"profile": "offline"}}):  # a profile that was forgotten, and one with other models
+        with pytest.raises(Refused, match=r"another job .* without captions, .* models\.roles\.caption_spatial=off"):
+            open_output(spec(output=out, **other))
     roles = {"caption_spatial": "off", "caption_temporal": "off"}
     with pytest.raises(Refused, match="another job"):
         open_output(spec(output=out, models={"profile": "small", "roles": roles | {"similarity": "conse"}}))
@@ -126,6 +127,18 @@ def test_a_job_may_go_on_with_models_turned_off_but_not_with_others(tmp_path: Pa
     open_output(without_captions)
     with pytest.raises(Refused, match="add them with: clipmill score"):
         open_output(spec(output=out, models={"profile": "small"}))
+
+
+@pytest.mark.parametrize(
+    ("implementation", "settings"),
+    [("chat", {"chat": {"base_url": "http://x/v1", "model": "y"}}), ("transformers", {"captioner": {"model": "a/b"}})],
+)
+def test_captions_are_turned_off_without_deleting_their_settings(tmp_path: Path, implementation, settings) -> None:
+    out = str(tmp_path / "out")
+    open_output(spec(output=out, models={"roles": {"caption_short": implementation}} | settings))
+    without_captions = spec(output=out, models={"roles": {"caption_short": "off"}} | settings)
+    assert roles_turned_off(without_captions) == ["caption_short"]
+    open_output(without_captions)
 
 
 def test_a_job_of_a_release_that_knew_fewer_keys_is_the_same_job(tmp_path: Path) -> None:
