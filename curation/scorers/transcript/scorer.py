@@ -27,7 +27,7 @@ _BESIDE = (
 
 _MATCHED = f"transcript: some clips were transcribed again in their video's language and script (see {MATCHED_TO})"
 _OTHER_LANGUAGE = (
-    "transcript: some clips keep another language or script than the rest of their video, because Whisper is sure of "
+    "transcript: some clips keep another language or script than the rest of their video, because Whisper insists on "
     f"it; compare their transcripts with the column {MATCHED_TO}"
 )
 

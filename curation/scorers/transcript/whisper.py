@@ -3,6 +3,7 @@
 import zlib
 from bisect import bisect_right
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -79,8 +80,11 @@ class Whisper:
         `video`: how the rest of the video is written. The text follows it, unless it is clearly another language.
         """
         encoded = self._encoded(samples)
-        language = _chosen_language(self._language_probabilities(encoded), video, len(samples) / RATE)
-        return self._in_parts(samples, encoded, video if video and video.language == language else Writing(language))
+        probabilities = self._language_probabilities(encoded)
+        if video and _follows_video(probabilities, video.language, len(samples) / RATE):
+            with suppress(CannotScore):  # a text in another language is better than none
+                return self._in_parts(samples, encoded, video)
+        return self._in_parts(samples, encoded, Writing(max(probabilities, key=probabilities.__getitem__)))
 
     def _in_parts(self, samples: NDArray[np.float32], encoded: dict[str, Any], writing: Writing) -> Heard:
         """Halves, in the language of the whole, if the text is longer than the decoder holds."""
@@ -162,13 +166,11 @@ class Whisper:
         return _Decoded(texts[-1].strip() if texts else "", words, tokens[-1] == tokenizer.eos_token_id)
 
 
-def _chosen_language(probabilities: dict[str, float], video: Writing | None, speech_s: float) -> str:
+def _follows_video(probabilities: dict[str, float], language: str, speech_s: float) -> bool:
     """Told a language that is not spoken, Whisper translates. So a clip that clearly has another one keeps it."""
     own = max(probabilities, key=probabilities.__getitem__)
-    if video is None or video.language not in probabilities:
-        return own
     is_sure = any(speech_s >= least_s and probabilities[own] >= least for least_s, least in _SURE_FROM.items())
-    return own if is_sure and not are_close(own, video.language) else video.language
+    return language in probabilities and (own == language or are_close(own, language) or not is_sure)
 
 
 def _repeats_itself(text: str) -> bool:

@@ -7,7 +7,7 @@ import pytest
 
 from curation.errors import CannotScore
 from curation.scorers.built_in import SCORERS
-from curation.scorers.transcript.whisper import Heard, Whisper, _chosen_language
+from curation.scorers.transcript.whisper import Heard, Whisper
 from curation.scorers.transcript.words import clip_transcript, language_name, words_between
 from curation.scorers.transcript.writing import Writing
 from curation.scoring.finished_clip import FinishedClip
@@ -162,7 +162,21 @@ def test_a_text_that_the_decoder_cannot_hold_is_heard_in_parts_or_not_stored(mon
     [("en", 0.6, 9, "hi"), ("en", 0.98, 3, "hi"), ("en", 0.98, 9, "en"), ("en", 0.999, 3, "en"), ("ur", 1, 9, "hi")],
 )
 def test_a_clip_takes_its_videos_language_unless_it_clearly_has_another(own, probability, seconds, chosen):
-    assert _chosen_language({own: probability, "hi": 1 - probability}, Writing("hi"), seconds) == chosen
+    whisper = hearing({own: probability, "hi": 1 - probability})
+    assert whisper.transcribe(np.ones(seconds * 16000, np.float32), Writing("hi")).language == chosen
+
+
+def test_a_clip_keeps_its_text_if_none_comes_in_its_videos_language():
+    whisper = hearing({"en": 0.6, "hi": 0.4}, cut_off_in="hi")
+    assert whisper.transcribe(np.ones(16000, np.float32), Writing("hi")).language == "en"
+
+
+def hearing(probabilities, cut_off_in=None):
+    """A Whisper without a network."""
+    whisper = Whisper.__new__(Whisper)
+    whisper._encoded, whisper._language_probabilities = lambda _: {}, lambda _: probabilities
+    whisper._heard = lambda _, writing: None if writing.language == cut_off_in else Heard("la", writing.language, [])
+    return whisper
 
 
 @pytest.mark.parametrize(
