@@ -6,6 +6,7 @@ It is a process of its own, since NiceGUI keeps one set of pages for each proces
 import json
 import re
 import sys
+import time
 from pathlib import Path
 
 from fastapi import Request
@@ -17,6 +18,7 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
+from tests.pipelines.export.long_clips import long_dataset
 from tests.pipelines.fake_ray import FakeRay
 from tests.released.list_names import routes_of
 
@@ -40,6 +42,7 @@ def main(folder: Path) -> None:
             http.get("/d/job/live", headers=headers)
             (page,) = set(Client.instances) - before
             found["page_may_change"][user] = Client.instances[page].request.scope["may_change"]
+        found["export"] = export_on_the_page(http, tokens, long_dataset(folder / "data/job"))
         writing = [route for route in routes_of(app) if not route.startswith(("GET ", "OPTIONS "))]
         for route in sorted(writing, key=lambda route: route.startswith("DELETE ")):
             method, path = re.sub(r"\{[^}]*\}", "job", route).split()
@@ -48,6 +51,17 @@ def main(folder: Path) -> None:
                 for user, headers in tokens.items()
             }
     print(json.dumps(found))
+
+
+def export_on_the_page(http: TestClient, tokens: dict[str, dict[str, str]], dataset: Path) -> dict[str, object]:
+    """A reader previews an export with one size, and the owner writes it."""
+    form = {"model": "wan", "sizes": "1", "frames": "33"}
+    plan = http.get("/d/job/export/plan", params=form, headers=tokens["reader"]).json()
+    status = http.post("/d/job/export/write", params=form, json={"key": plan["key"]}, headers=tokens["owner"]).json()
+    while status.get("running"):
+        time.sleep(0.05)
+        status = http.get("/d/job/export/write", headers=tokens["reader"]).json()
+    return plan | status | {"written": len(list(dataset.glob("exports/default/musubi-tuner-wan/*/*.mp4")))}
 
 
 def unchecked(request: Request) -> Response:

@@ -32,3 +32,10 @@ def test_every_route_that_writes_refuses_all_but_the_owner_and_admins(answers: d
 
 def test_the_buttons_of_a_page_may_write_only_for_the_owner_and_admins(answers: dict[str, Any]) -> None:
     assert answers["page_may_change"] == {"reader": False, "stranger": False, "owner": True, "admin": True}
+
+
+def test_the_owner_writes_the_export_that_the_page_previews(answers: dict[str, Any]) -> None:
+    export = answers["export"]
+    assert "--max-sizes 1" in export["command"]
+    assert not export["failed"]
+    assert export["written"] == export["files"] > 0
