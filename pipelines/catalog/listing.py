@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from curation.clips.correction import CORRECTION
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
 from curation.decisions.columns import BOOLEAN, Column, precision
-from curation.decisions.decide import marked, outcome, repairs
+from curation.decisions.decide import Outcome, marked, outcome, repairs
 from curation.decisions.reasons import OCCASIONAL, Bound, judged_score, passes_and_breaks
 from curation.decisions.rules import Rule
 from curation.decisions.score_table import ScoreTable, high_column
@@ -280,9 +280,12 @@ def of_source(scores: ScoreTable, source: str) -> np.ndarray:
     return np.asarray(scores.source == np.uint64(number))
 
 
-def verdicts(scores: ScoreTable, bounds: Sequence[Bound]) -> dict[str, int]:
-    """The number of clips that are kept, are dropped, are kept and repaired, and have each reason."""
-    result = outcome(scores, bounds)
+def verdicts(scores: ScoreTable, bounds: Sequence[Bound], result: Outcome | None = None) -> dict[str, int]:
+    """The number of clips that are kept, are dropped, are kept and repaired, and have each reason.
+
+    `result` is the outcome of the bounds, if the caller has it already.
+    """
+    result = result or outcome(scores, bounds)
     counts = {"kept": result.kept[0], "dropped": result.all[0] - result.kept[0]}
     counts["repaired"] = int(np.count_nonzero(_with_verdict(scores, bounds, "repaired")))
     return counts | {each.text: result.total(result.has([each]))[0] for each in result.reasons}

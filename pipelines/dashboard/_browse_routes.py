@@ -164,7 +164,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     def scoring_command(request: Request, name: str, action: _scoring.Action) -> dict[str, str]:
         with opened(name) as data:
             decision = read_view(data, request.query_params).saved
-            return _scoring.described(_scoring.score_command(data.dataset, decision, action), runs_jobs)
+            return _scoring.described(data.dataset, decision, action, runs_jobs)
 
     @router.post("/browse/scoring")
     def score(request: Request, name: str, asked: _Scoring) -> dict[str, Any]:
@@ -173,12 +173,14 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             raise HTTPException(403, "this dashboard does not start jobs; run the command instead")
         with opened(name) as data, data.lock:
             is_running = name in runs and runs[name].is_running
-            if asked.action == "stop" and is_running:
-                runs[name].stop()
-            elif asked.action != "stop" and not is_running:
+            if asked.action == "stop":
+                if is_running:
+                    runs[name].stop()
+            elif is_running:
+                raise HTTPException(409, f"{runs[name].activity} is still running; wait for it, or stop it")
+            else:
                 decision = read_view(data, request.query_params).saved
-                command = _scoring.score_command(data.dataset, decision, asked.action)
-                runs[name] = _scoring.ScoringRun(data.dataset, command)
+                runs[name] = _scoring.ScoringRun(data.dataset, decision, asked.action)
         return scoring(request, name)
 
     @router.post("/browse/image")

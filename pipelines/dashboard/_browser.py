@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.columns import Column, suggested
+from curation.decisions.decide import outcome
 from curation.decisions.reasons import Bound, choices, crop_limit
 from curation.decisions.score_table import ScoreTable, high_column
 from curation.scorers.transcript.words import clip_transcript
@@ -25,7 +26,7 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
 from pipelines.catalog.edits import TAGS
 from pipelines.catalog.find import read_columns
-from pipelines.catalog.reason_words import filter_words, menu_words, reasons_words, videos_without_clips
+from pipelines.catalog.reason_words import drops, filter_words, reason_words, reasons_words, videos_without_clips
 from pipelines.catalog.timeline import short_shots, timeline
 from pipelines.dashboard import _sources
 from pipelines.dashboard.datasets import OpenDataset
@@ -172,7 +173,7 @@ class Browser:
     def summary(self, key: str) -> dict[str, Any]:
         """What surrounds the grid: counts, and the options of its menus."""
         result, changes = self.result(key), self.edits.changes
-        undone, verdicts = {each.undoes for each in changes}, listing.verdicts(self.scores, self.bounds)
+        undone = {each.undoes for each in changes}
         return {
             "listing": key,
             "total": len(result.places),
@@ -184,13 +185,23 @@ class Browser:
             "cutoff": result.cutoff,
             "decision": self.view.saved,
             "decisions": self.data.decisions(),
-            "verdicts": [
-                (name, words, verdicts[name]) for name, words in menu_words(list(verdicts), self.scores.known).items()
-            ],
+            "verdicts": self._verdict_menu(),
             "without_clips": videos_without_clips(self.scores),
             "tags": self.edits.tags(),
             "history": [asdict(each) | {"undone": each.number in undone} for each in changes[:-31:-1]],
         }
+
+    def _verdict_menu(self) -> list[tuple[str, str, int]]:
+        """Each verdict with its words and its number of clips. Reasons that read the same are one, as on Decide."""
+        known, result = self.scores.known, outcome(self.scores, self.bounds)
+        counts = listing.verdicts(self.scores, self.bounds, result)
+        by_reasons = []
+        for drop in drops(result, known):
+            names = [reason.text for reason in drop.reasons]
+            by_reasons.append((listing.ANY_OF.join(names), drop.words, drop.clips))
+            for name in names:
+                del counts[name]
+        return [(name, reason_words(name, known), clips) for name, clips in counts.items()] + by_reasons
 
     def columns(self) -> list[dict[str, Any]]:
         """What can be sorted and filtered by: measured scores and common columns first."""

@@ -28,6 +28,7 @@ from pipelines.job.status.live import read_live
 from pipelines.job.store.lowered_minimum import NAME as LOWERED
 
 Action = Literal["caption", "score", "short"]
+_ACTIVITIES: dict[Action, str] = {"caption": "captioning", "score": "scoring", "short": "adding short shots"}
 SHORT_MIN_S = 1.0
 """The `clips.min` that Browse offers. Wan's shortest useful piece, 17 frames at 16 fps, takes a little more."""
 _MOST_CLIPS = 100_000  # all captions are read after every edit, which must not hold up the grid
@@ -64,7 +65,7 @@ def outstanding(browser: Browser) -> dict[str, int]:
     return {"uncaptioned": int(uncaptioned.sum()), "stale": sum(bool(each and each.stale) for each in corrections)}
 
 
-def score_command(dataset: Dataset, decision: str | None, action: Action) -> list[str]:
+def _command(dataset: Dataset, decision: str | None, action: Action) -> list[str]:
     """Raises DatasetError if it needs a saved decision, and there is none."""
     if action == "short":
         return ["clipmill", "curate", "--add", "-o", str(dataset), "--set", f"clips.min={SHORT_MIN_S:g}s"]
@@ -75,20 +76,25 @@ def score_command(dataset: Dataset, decision: str | None, action: Action) -> lis
     return ["clipmill", "score", str(dataset), "--decision", decision, "--only", "corrected"]
 
 
-def described(command: list[str], runs_here: bool) -> dict[str, str]:
-    """The command, and a `note` if the user must know something before it runs."""
-    note = _SHORT_SHOTS if "curate" in command else _NEW_CAPTIONER if "--set" in command else ""
+def described(dataset: Dataset, decision: str | None, action: Action, runs_here: bool) -> dict[str, str]:
+    """The action's command, and a `note` if the user must know something before it runs."""
+    command, note = _command(dataset, decision, action), ""
     if not runs_here:
         note = "This dashboard does not start jobs. Run this command, then load the page again."
+    elif action == "short":
+        note = _SHORT_SHOTS
+    elif action == "caption" and "--set" in command:
+        note = _NEW_CAPTIONER
     return {"command": shlex.join(command), "note": note}
 
 
 class ScoringRun:
     """One `clipmill` process. It outlives the tab that started it, and ends with the dashboard."""
 
-    def __init__(self, dataset: Dataset, command: list[str]) -> None:
+    def __init__(self, dataset: Dataset, decision: str | None, action: Action) -> None:
+        command = _command(dataset, decision, action)
         self._dataset, self._began, self._stopped = dataset, False, False
-        self._name = "adding short shots" if "curate" in command else "scoring"
+        self.activity = _ACTIVITIES[action]
         self._log = tempfile.TemporaryFile("w+", errors="replace")  # noqa: SIM115
         program = [sys.executable, "-m", "pipelines.commands.main", *command[1:]]
         self._process = subprocess.Popen(program, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=self._log)
@@ -107,14 +113,15 @@ class ScoringRun:
         if self.is_running:
             return {"job": self._progress()}
         if self._stopped:
-            return {"ended": {"failed": False, "message": f"{self._name} was stopped; start it again to resume"}}
+            return {"ended": {"failed": False, "message": f"{self.activity} was stopped; start it again to resume"}}
         self._log.seek(0)
         log = self._log.read().strip()
         if self._process.returncode == 0:
             summary = ". ".join(re.findall(r"short shots: (.*?)(?:; keep any with: .*)?$", log, re.MULTILINE))
-            return {"ended": {"failed": False, "message": summary or f"{self._name} has finished"}}
+            return {"ended": {"failed": False, "message": summary or f"{self.activity} has finished"}}
         last_line = log.rpartition("\n")[2].removeprefix("clipmill: ")
-        return {"ended": {"failed": True, "message": f"{self._name} failed: {last_line or self._process.returncode}"}}
+        why = last_line or self._process.returncode
+        return {"ended": {"failed": True, "message": f"{self.activity} failed: {why}"}}
 
     def _progress(self) -> dict[str, Any]:
         live = read_live(self._dataset.storage)
@@ -124,5 +131,6 @@ class ScoringRun:
             }
         self._began = True
         done, total = formatting.count(live.sources_done), formatting.count(live.sources)
-        words = f"{live.stage.capitalize()}: {done} of {total} {live.unit[:-1] if live.sources == 1 else live.unit}"
+        stage = self.activity if live.stage in ("scoring", "curating") else live.stage
+        words = f"{stage.capitalize()}: {done} of {total} {live.unit[:-1] if live.sources == 1 else live.unit}"
         return {"words": words, "done": live.sources_done, "total": live.sources}

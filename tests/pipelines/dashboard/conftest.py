@@ -1,18 +1,23 @@
 """One server for all tests of the dashboard."""
 
 import math
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pyarrow.parquet as pq
 import pytest
+from fastapi import FastAPI
 from playwright.sync_api import Browser, BrowserContext, Page
 
 from pipelines.catalog.decide import decide
+from pipelines.dashboard._browse_routes import browse_routes
+from pipelines.dashboard.datasets import Registry
+from pipelines.dashboard.files import routes
 from tests.pipelines.catalog.copied import copied_dataset
 from tests.pipelines.catalog.topics import topic_dataset
-from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, watched
+from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, serving_app, watched
 from tests.pipelines.export.cropping import flawed_dataset
 from tests.pipelines.many_files import huge_dataset
 from tests.synthetic import make_dataset
@@ -112,3 +117,37 @@ def page(window: BrowserContext, server: str) -> Iterator[Page]:
         found.mouse.move(0, 0)
         found.set_viewport_size(SCREEN)
         found.emulate_media(color_scheme="light")
+
+
+@pytest.fixture(scope="module")
+def address(folder: Path) -> Iterator[str]:
+    """Of Browse alone, for the datasets in a module's own `folder`."""
+    app, registry = FastAPI(), Registry(lambda: {each.name: str(each) for each in folder.iterdir() if each.is_dir()})
+    app.include_router(routes(registry))
+    app.include_router(browse_routes(registry, "", "", runs_jobs=True))
+    with serving_app(app) as found:
+        yield found
+
+
+@pytest.fixture
+def out(folder: Path, tmp_path: Path) -> Path:
+    """A copy of the dataset `template` there."""
+    return shutil.copytree(folder / "template", folder / tmp_path.name)
+
+
+@pytest.fixture(scope="module")
+def laptop_tab(one_browser: Browser) -> Iterator[Page]:
+    tab = one_browser.new_page(viewport={"width": 1366, "height": 768})
+    tab.set_default_timeout(WAIT_MS)
+    yield tab
+    tab.close()
+
+
+@pytest.fixture
+def laptop(laptop_tab: Page, address: str) -> Iterator[Page]:
+    """One tab for a module's tests, emptied after each, as `page` is."""
+    with watched(laptop_tab, address) as found:
+        yield found
+        found.unroute_all(behavior="ignoreErrors")
+        found.goto(f"{address}/d/template/clip/none.jpg")
+        found.mouse.move(0, 0)

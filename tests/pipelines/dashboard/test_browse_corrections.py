@@ -3,25 +3,19 @@
 import base64
 import io
 import re
-import shutil
 import threading
-from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
 import pytest
 import yaml
-from fastapi import FastAPI
 from PIL import Image
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Page, expect
 
 import clipmill
-from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.datasets import Registry
-from pipelines.dashboard.files import routes
 from tests import chat_server
 from tests.pipelines.catalog.test_corrections import HEIGHT, SPEC, WIDTH, exported, numbers_of, shown, write_video
-from tests.pipelines.dashboard.pages import WAIT_MS, Network, fetch, serving_app, watched
+from tests.pipelines.dashboard.pages import WAIT_MS, Network, fetch
 from tests.pipelines.job.in_process import in_process
 
 SCREENSHOT = """video => {
@@ -42,30 +36,13 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return made
 
 
-@pytest.fixture(scope="module")
-def address(folder: Path) -> Iterator[str]:
-    app, registry = FastAPI(), Registry(lambda: {each.name: str(each) for each in folder.iterdir() if each.is_dir()})
-    app.include_router(routes(registry))
-    app.include_router(browse_routes(registry, "", "", runs_jobs=True))
-    with serving_app(app) as found:
-        yield found
-
-
 @pytest.fixture
-def out(folder: Path, tmp_path: Path) -> Path:
-    return shutil.copytree(folder / "template", folder / tmp_path.name)
-
-
-@pytest.fixture
-def page(one_browser: Browser, address: str, out: Path) -> Iterator[Page]:
+def page(laptop: Page, address: str, out: Path) -> Page:
     """With the second clip, frames 20 to 39, in the editor."""
-    with watched(one_browser.new_page(viewport={"width": 1366, "height": 768}), address) as tab:
-        tab.set_default_timeout(WAIT_MS)
-        tab.goto(f"{address}/d/{out.name}/browse")
-        tab.locator(".frame").nth(1).click()
-        expect(tab.locator("#range-words")).to_have_text("in 0, out 19 · 20 of 20 frames")
-        yield tab
-    tab.close()
+    laptop.goto(f"{address}/d/{out.name}/browse")
+    laptop.locator(".frame").nth(1).click()
+    expect(laptop.locator("#range-words")).to_have_text("in 0, out 19 · 20 of 20 frames")
+    return laptop
 
 
 def on_screen(page: Page) -> int:
@@ -270,9 +247,11 @@ def test_only_kept_clips_are_captioned_and_corrected_ones_are_scored_again(page:
         }
         (out / "job.yaml").write_text(yaml.safe_dump(spec))
         page.get_by_role("button", name="Caption them").click()
-        expect(page.locator("#scoring")).to_contain_text(re.compile(r"Scoring: \d of 2 clips"), timeout=3 * WAIT_MS)
+        expect(page.locator("#scoring")).to_contain_text(re.compile(r"Captioning: \d of 2 clips"), timeout=3 * WAIT_MS)
+        refused = page.request.post(page.url.partition("?")[0] + "/scoring", data={"action": "short"})
+        assert "captioning is still running" in refused.json()["detail"]
         seen.set()
-        expect(page.locator("#toast")).to_contain_text("scoring has finished", timeout=3 * WAIT_MS)
+        expect(page.locator("#toast")).to_contain_text("captioning has finished", timeout=3 * WAIT_MS)
     caption = "Stripes flicker above a red gradient."
     expect(page.locator(".tile .caption")).to_have_text([caption, "", caption])
     expect(page.locator(".offer:visible")).to_have_count(0)
@@ -284,3 +263,12 @@ def test_a_scoring_job_that_fails_says_why(page: Page, out: Path) -> None:
     page.get_by_role("button", name="Score again").click()
     expect(page.locator("#toast")).to_contain_text(re.compile("scoring failed: .*colour"))
     expect(page.get_by_role("button", name="Score again")).to_be_visible()
+
+
+def test_reasons_that_read_the_same_are_one_verdict(laptop: Page, address: str) -> None:
+    rules = '{"graphics":{"max":-1},"title_card":{"max":-1}}'
+    laptop.goto(f"{address}/d/template/browse?rules={rules}")
+    menu = laptop.get_by_label("Verdict")
+    expect(menu.locator("option")).to_have_text(["Kept and dropped", "Dropped (3)", "Title card (3)"])
+    laptop.goto(f"{address}/d/template/browse?rules={rules}&verdict=graphics above")
+    expect(menu.locator(":checked")).to_have_text("Title card, by graphics (3)")

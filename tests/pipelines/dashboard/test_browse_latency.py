@@ -1,20 +1,15 @@
 """Browse's keys when the server is slow or fails: each reaches the clip that it was meant for, or none."""
 
-import shutil
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from fastapi import FastAPI
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Page, expect
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import decide, read_decision
-from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard._browser import PAGE
-from pipelines.dashboard.datasets import Registry
-from tests.pipelines.dashboard.pages import WAIT_MS, Network, serving_app, watched
+from tests.pipelines.dashboard.pages import Network
 from tests.synthetic import exchange_scores, make_dataset
 
 LAST = PAGE - 1  # of the tiles that are loaded at first
@@ -31,28 +26,12 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return made
 
 
-@pytest.fixture(scope="module")
-def address(folder: Path) -> Iterator[str]:
-    app, registry = FastAPI(), Registry(lambda: {each.name: str(each) for each in folder.iterdir()})
-    app.include_router(browse_routes(registry, "", ""))
-    with serving_app(app) as found:
-        yield found
-
-
 @pytest.fixture
-def out(folder: Path, tmp_path: Path) -> Path:
-    return shutil.copytree(folder / "template", folder / tmp_path.name)
-
-
-@pytest.fixture
-def page(one_browser: Browser, address: str, out: Path) -> Iterator[Page]:
-    with watched(one_browser.new_page(viewport={"width": 1366, "height": 768}), address) as tab:
-        tab.set_default_timeout(WAIT_MS)
-        tab.goto(f"{address}/d/{out.name}/browse?size=420&sort=as stored")
-        tab.locator(".tile .caption:not(:empty)").first.wait_for()
-        tab.locator(".tile").first.focus()
-        yield tab
-    tab.close()
+def page(laptop: Page, address: str, out: Path) -> Page:
+    laptop.goto(f"{address}/d/{out.name}/browse?size=420&sort=as stored")
+    laptop.locator(".tile .caption:not(:empty)").first.wait_for()
+    laptop.locator(".tile").first.focus()
+    return laptop
 
 
 def edited(out: Path) -> dict[int, str]:
