@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import click
 import numpy as np
 
-from curation.dataset.schema import CAPTIONS, clip_caption
+from curation.dataset.schema import CAPTIONS, clip_caption, scores_of
 from curation.decisions.reasons import Bound, choices, reasons, why
 from curation.decisions.score_table import ScoreTable
 from curation.fetch.member import file_name
@@ -109,6 +109,7 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
         return
     numbers, text = listing.sort_values(scores, chosen.found, sort)
     shown, manual, tests = places[: most or None].tolist(), choices(chosen.bounds), reasons(scores, chosen.bounds)
+    known = scores_of(scores.clip_schema)
     for start in range(0, len(shown), 4096):
         some = shown[start : start + 4096]
         rows = chosen.edits.overlay(read_columns(scores, some, [*_SHOWN, *text, *_TEXTS]))
@@ -121,7 +122,8 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
             if text or numbers is not None:
                 clip[sort if sort not in ("", "caption") else "similarity"] = value
             lead = f"{score(value):>8}  " if text or numbers is not None else ""
-            click.echo(json.dumps(clip, allow_nan=False) if as_json else lead + _line(clip, row["clip_id"] in manual))
+            verdict = reasons_words(dropped, known) or ("kept by hand" if row["clip_id"] in manual else "kept")
+            click.echo(json.dumps(clip, allow_nan=False) if as_json else lead + _line(clip, verdict))
     more = f"; the first {len(shown)} are shown (-n 0 shows all)" * (len(shown) < len(places))
     click.echo(f"{counted(len(places))}, {clock(scores.columns.us[places].sum() / 1e6)}{more}", err=True)
 
@@ -130,8 +132,7 @@ def _plain(number: np.floating) -> float | None:
     return float(str(number)) if np.isfinite(number) else None
 
 
-def _line(clip: dict[str, Any], manual: bool) -> str:
-    verdict = reasons_words(clip["reasons"]) or ("kept by hand" if manual else "kept")
+def _line(clip: dict[str, Any], verdict: str) -> str:
     origin = f"{file_name(clip['source_uri'])}  {clock(clip['start_s'])} + {clock(clip['duration_s'])}"
     spoken = f"“{clip['transcript']}”" if clip.get("transcript") else ""
     caption = " ".join(f"{clip['caption'] or ''} {spoken}".split())

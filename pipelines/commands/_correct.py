@@ -7,6 +7,7 @@ import click
 import pyarrow.compute as pc
 
 from curation.clips.correction import correction_of
+from curation.dataset.schema import scores_of
 from pipelines.catalog import correcting
 from pipelines.catalog.clips import Clips, open_clips
 from pipelines.catalog.decide import read_rows
@@ -92,4 +93,5 @@ def _report(clips: Clips, done: correcting.Corrected) -> None:
 def _verdict(clips: Clips, decision: str, clip_id: str) -> str:
     rows = read_rows(clips.dataset, decision).filter(pc.field("clip_id") == clip_id).to_pylist()
     reasons = rows[0]["reasons"] if rows else []
-    return f"{decision}: dropped ({reasons_words(reasons)})" if reasons else f"{decision}: kept"
+    words = reasons_words(reasons, scores_of(clips.dataset.clip_schema()))
+    return f"{decision}: dropped ({words})" if reasons else f"{decision}: kept"

@@ -93,7 +93,9 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
                     ui.link("Find similar clips", f"{browse}&like={clip_id}")
                 ui.link("Back to deciding", f"/d/{dataset.name}?{view.query()}")
             html('<h2 style="margin-top:16px">In its source</h2>')
-            html(part("timeline", found.around, row["clip_id"], found.length_s, link, view.query()))
+            html(
+                part("timeline", found.around, row["clip_id"], found.length_s, link, view.query(), dataset.scores.known)
+            )
             here = next(i for i, each in enumerate(found.around) if each["clip_id"] == row["clip_id"])
             html(part("clips", found.around[max(0, here - 2) : here] + found.around[here + 1 : here + 3], link))
         with ui.element("section").classes("panel"):

@@ -247,7 +247,7 @@ class DecidePage:
         self.summary.content = part("summary", what, figures.steps_of_share(rows), rows)
         self.funnel.content = figure("funnel", rows)
         self.joint_panel.set_visibility(len(self.what.joint["filters"]) > 1)
-        self.joint.content = figure("matrix", self.what.joint)
+        self.joint.content = figure("matrix", self.what.joint, self.data.scores.known)
         bounds = {bound.rule.score: bound for bound in self.what.bounds}
         drops = {row["filter"]: row for row in self.what.filters if not row["unscored"]}
         for name, card in self.cards.items():

@@ -29,8 +29,8 @@ def read_statistics(dataset: OpenDataset, view: View) -> Told:
 
 def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
     """Build the page."""
-    found = told.found
-    rows = figures.funnel(found["funnel"]["steps"], dataset.scores.known)
+    found, known = told.found, dataset.scores.known
+    rows = figures.funnel(found["funnel"]["steps"], known)
     cards = [{"name": name, **card} for name, card in found["scores"].items()]
     about = f"Decision {view.saved}." if view.saved else "The rules in this link, which are not saved."
     facts = [
@@ -45,9 +45,9 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
             html(figure("yield_bar", figures.steps_of_share(rows))).style("margin-top: 16px")
         with ui.element("section").classes("panel"):
             html("<h2>What each filter takes</h2>")
-            html(f'<div class="scroll">{part("filters", found["filters"])}</div>')
+            html(f'<div class="scroll">{part("filters", found["filters"], known)}</div>')
         if len(found["joint"]["filters"]) > 1:
-            html(section("joint", found))
+            html(section("joint", found, known))
         with ui.element("section").classes("panel"):
             html("<h2>Before and after</h2>")
             html(part("about", "Every score's distribution: grey all clips, colour those that the decision keeps."))

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.clips.remaining import StoredClip
-from curation.dataset.schema import MIN_CLIP, SOURCES
+from curation.dataset.schema import MIN_CLIP, SOURCES, scores_of
 from curation.dataset.timings import add_timings
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import rows_in_sql
@@ -160,6 +160,7 @@ def _summary(dataset: Dataset, decision: str, before_s: float) -> str:
     if not (dropped := number(con, "SELECT count(*) FROM dropped")):
         return said
     sql = "SELECT reason FROM (SELECT unnest(reasons) AS reason FROM dropped) GROUP BY ALL ORDER BY count(*) DESC, 1"
-    reasons = dict.fromkeys(reason_words(reason) for (reason,) in con.execute(sql).fetchall())
+    known = scores_of(dataset.clip_schema())
+    reasons = dict.fromkeys(reason_words(reason, known) for (reason,) in con.execute(sql).fetchall())
     way_out = shlex.join(["clipmill", "dashboard", str(dataset)])
     return f"{said}. The filters drop {count(dropped)} of the new ones ({some_of(reasons)}); keep any with: {way_out}"

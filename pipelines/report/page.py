@@ -117,6 +117,7 @@ def render(
             name=name,
             version=version("clipmill"),
             found=found,
+            known=scores.known,
             funnel=rows,
             parts=figures.steps_of_share(rows),
             cards=cards,

@@ -65,6 +65,15 @@ def test_scorers_get_what_they_declare_and_share_the_decode(curate, monkeypatch)
     assert column(clips, "size") == column(clips, "media_size")
 
 
+def test_a_scorers_words_reach_the_report_and_the_command_line(curate, tmp_path):
+    frames = quick(lambda duration_s: round(25 * duration_s), "n", words=clipmill.Words("frame count", low="too few"))
+    clips = curate(frames, decision={"rules": {"n": {"min": 33}, "duration_s": {"max": 1.4}}})
+    assert '<th scope="col">Frame count</th>' in (tmp_path / "out/report.html").read_text()
+    shortest = column(clips, "clip_id")[0]
+    for command in (["browse", clips.path], ["edit", "crop", clips.path, shortest, "none"]):
+        assert "too few" in CliRunner().invoke(main, list(map(str, command))).output
+
+
 def test_other_rates_and_sizes_are_decoded_from_the_clip(curate):
     count = lambda frames: len(frames)  # noqa: E731
     clips = curate(quick(count, "every", frames=Frames(25)), quick(count, "large", frames=Frames(short_side=720)))
