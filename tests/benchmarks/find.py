@@ -8,13 +8,10 @@ lengthens. Recall is the share of the 20 nearest clips, by the embeddings as the
 clips need 1.2 GB of disk.
 """
 
-import argparse
 import os
-import resource
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -27,9 +24,10 @@ from curation.dataset.schema import CLIPS, SOURCES
 from curation.scorers.embedding.conse import ConseSimilarity
 from pipelines.catalog import vectors
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import open_clip_table
 from pipelines.catalog.find import Finder, Question, told
+from pipelines.catalog.snapshot import Snapshot
 from pipelines.job.store.commit import ROWS_PER_FILE
+from tests.benchmarks import harness
 
 SIZE, CLUSTERS, NEAREST = 384, 2000, 20
 SUBJECTS = ["dog", "cat", "car", "tree", "boat", "man", "woman", "child"]
@@ -65,19 +63,14 @@ def write_dataset(root: Path, clips: int) -> None:
 
 
 def timed(name: str, work: Callable[[], Any]) -> Any:
-    began, used = time.perf_counter(), _processor_s()
-    found = work()
-    print(f"{name:42} {time.perf_counter() - began:8.3f} s {_processor_s() - used:8.3f} s of processors", flush=True)
+    with harness.timed() as cost:
+        found = work()
+    print(f"{name:42} {cost.wall_s:8.3f} s {cost.cpu_s:8.3f} s of CPU time", flush=True)
     return found
 
 
-def _processor_s() -> float:
-    """Of this process and of those that it has waited for."""
-    return sum(sum(resource.getrusage(whose)[:2]) for whose in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
-
-
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = harness.new_parser(__doc__)
     parser.add_argument("--clips", type=int, default=1_000_000)
     parser.add_argument("--folder", type=Path, help="where the clips are kept for the next run")
     arguments = parser.parse_args()
@@ -93,11 +86,11 @@ def main() -> None:
 
 def measure(root: Path, clips: int) -> None:
     dataset, examples = Dataset(root), [f"{number:032x}" for number in range(0, clips, clips // 10)]
-    table = timed("open it", lambda: open_clip_table(dataset))
+    table = timed("open it", lambda: Snapshot(dataset).read_table())
     finder = Finder(dataset, table, print)
     timed("first question: embeddings are read", lambda: finder.find(Question(like=examples[:1]), NEAREST))
-    print(f"peak memory {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20:.2f} GiB")
-    again = timed("open it again", lambda: Finder(dataset, open_clip_table(dataset), print))
+    print(f"peak memory {harness.peak_gib():.2f} GiB")
+    again = timed("open it again", lambda: Finder(dataset, Snapshot(dataset).read_table(), print))
     for words in ("a dog near the river", "boat"):
         timed(f"by words: {words}", lambda words=words: again.find(Question(words), NEAREST))
     for example in examples[:3]:

@@ -28,7 +28,7 @@ def new_parser(docstring: str | None) -> argparse.ArgumentParser:
     return argparse.ArgumentParser(description=docstring, formatter_class=argparse.RawDescriptionHelpFormatter)
 
 
-def read_list(name: str) -> list[Video]:
+def read_list(name: str) -> Any:
     """A list of this folder, such as `clean_videos`. $CLIPMILL_BENCHMARK_LISTS names a folder with other labels."""
     folder = Path(os.environ.get("CLIPMILL_BENCHMARK_LISTS", Path(__file__).parent))
     return json.loads((folder / f"{name}.json").read_text())

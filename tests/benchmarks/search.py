@@ -7,10 +7,6 @@ each film counts, by three of its frames, as in a dataset. The sentence about it
 these. Recall at 1 and at 10: the share of the sentences whose own clip is the first of all, or among the first ten.
 """
 
-import argparse
-import hashlib
-import json
-import time
 from pathlib import Path
 
 import av
@@ -21,8 +17,8 @@ import torch
 from curation.scorers.duplicates.groups import clip_vectors
 from curation.source import KEY_SHORT_SIDE_PX
 from curation.weights.registry import choose, load
+from tests.benchmarks.harness import find_listed, new_parser, read_list, timed
 
-LISTED = Path(__file__).with_name("search_films.json")
 MODELS = ("conse", "clip_vit_b32_openai")
 
 
@@ -47,29 +43,24 @@ def measure(name: str, clips: list[list[np.ndarray]], sentences: list[str]) -> N
     model = load(choose("off", {"similarity": {"implementation": name}})["similarity"])
     texts = model.embed_texts(sentences)
     model.embed_images(clips[0])  # the first call of a network sets it up
-    began = time.process_time()
-    pictures = clip_vectors(np.stack([model.embed_images(clip) for clip in clips]))
-    seconds = (time.process_time() - began) / len(clips)
+    with timed() as cost:
+        pictures = clip_vectors(np.stack([model.embed_images(clip) for clip in clips]))
     likeness = texts @ pictures.T
     ranks = (likeness > likeness.diagonal()[:, None]).sum(axis=1)
     recalls = "  ".join(f"R@{most} {(ranks < most).mean():.2f}" for most in (1, 10))
-    print(f"{name:22}{recalls}   {seconds:.3f} processor seconds a clip")
+    print(f"{name:22}{recalls}   {cost.cpu_s / len(clips):.3f} s of CPU time a clip")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("models", nargs="*", default=MODELS, metavar="MODEL", help="implementations of the similarity")
     arguments = parser.parse_args()
     torch.set_num_threads(1)
-    listed = {film["sha256"]: film for film in json.loads(LISTED.read_text())}
-    files = [path for path in sorted(arguments.folder.rglob("*")) if path.is_file()]
-    there = {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in files}
-    known = [film for sha256, film in listed.items() if sha256 in there]
-    clips = [frames(there[film["sha256"]], film["at_s"]) for film in known]
-    print(f"{len(known)} of the {len(listed)} films are there")
+    videos = find_listed(read_list("search_films"), arguments.folder)
+    clips = [frames(path, video["at_s"]) for path, video in videos.items()]
     for name in arguments.models:
-        measure(name, clips, [film["caption"] for film in known])
+        measure(name, clips, [video["caption"] for video in videos.values()])
 
 
 if __name__ == "__main__":

@@ -7,9 +7,6 @@ FOLDER holds the videos of `clean_videos.json`. Of each, the first two seconds o
 of them match none. The cut-offs were chosen on the part `tuning`.
 """
 
-import argparse
-import hashlib
-import json
 from pathlib import Path
 
 import numpy as np
@@ -18,29 +15,27 @@ import torch
 from curation.scorers.duplicates.groups import clip_vectors
 from curation.weights.registry import choose, load
 from pipelines.catalog._cutoff import cutoff
+from tests.benchmarks.clean_labels import find_videos
+from tests.benchmarks.harness import new_parser, read_list
 from tests.benchmarks.search import frames
-
-HERE = Path(__file__).parent
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--part", default="test", choices=("tuning", "test"))
     parser.add_argument("--model", default="clip_vit_b32_openai")
     args = parser.parse_args()
     torch.set_num_threads(1)
     model = load(choose("off", {"similarity": {"implementation": args.model}})["similarity"])
-    listed = {each["sha256"]: each for each in json.loads((HERE / "clean_videos.json").read_text())}
     vectors = {}
-    for path in sorted(filter(Path.is_file, args.folder.rglob("*"))):
-        video = listed.get(hashlib.sha256(path.read_bytes()).hexdigest())
-        if video and video.get("half") == args.part and video["clips"]:
+    for path, video in find_videos(args.folder, args.part, "half").items():
+        if video["clips"]:
             start, end = video["clips"][0]["span_s"]
             end = min(end, start + 2)
-            shown = frames(path, [start + 0.2, (start + end) / 2, end - 0.2])
+            shown = frames(Path(path), [start + 0.2, (start + end) / 2, end - 0.2])
             vectors[video["sha256"][:6]] = clip_vectors(model.embed_images(shown)[None])[0]
-    queries = json.loads((HERE / "search_cutoff.json").read_text())[args.part]
+    queries = read_list("search_cutoff")[args.part]
     similarity = model.embed_texts(list(queries)) @ np.stack(list(vectors.values())).T
     true = np.array([[name in matching for name in vectors] for matching in queries.values()])
     least = np.array([[cutoff(model.name, row.max(), text=True, example=False, negative=False)] for row in similarity])
