@@ -204,6 +204,24 @@ _ALL = (
         local_files=CLIP_LOCAL,
     ),
     Implementation(
+        "similarity",
+        "siglip2_b16",
+        "curation.scorers.embedding.siglip:Siglip",
+        (
+            HubWeights(
+                "google/siglip2-base-patch16-224",
+                ("config.json", "tokenizer.json", "model.safetensors"),
+                1_500_800_904,
+                "Apache-2.0",
+                revision="75de2d55ec2d0b4efc50b3e9ad70dba96a7b2fa2",
+                sha256="612923381c76ec5a9bed335d1c48827e3f2e506ac31b044b63b2031fadee6a0b",
+            ),
+        ),
+        "SigLIP 2 ViT-B/16 by Google: the best of these for search and concepts on a CPU",
+        options={"int8": True},
+        local_files=("config.json", "tokenizer.json"),
+    ),
+    Implementation(
         "aesthetic",
         "niqe",
         "curation.scorers.niqe.measure:NiqeQuality",
@@ -357,6 +375,9 @@ PROFILES: dict[str, dict[str, str]] = {
         "caption_long": "qwen3_vl_8b",
     },
 }
+
+SEARCH_MODEL = "siglip2_b16"
+"""The `similarity` model for search and concepts in a dataset that has no embeddings: tests/benchmarks/concepts.py."""
 
 SUCCESSORS = {"flow": ("rife", "raft_small_400"), "nsfw": ("open_nsfw", "falconsai_vit")}
 """By role: a model that only a third-party package offers in a form we can verify, and the published one that profiles

@@ -38,7 +38,7 @@ from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import choose, load
 from pipelines.job.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, serving
-from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip, tiny_vlm
+from tests.curation import tiny_language_model, tiny_open_clip, tiny_siglip, tiny_video_blip, tiny_vlm
 from tests.curation.scorers.test_faces import with_two_faces
 from tests.media import film_frames
 
@@ -143,6 +143,9 @@ STAGES: dict[str, Callable[[Path], Stage]] = {
     ),
     "curation.scorers.embedding.conse:ConseSimilarity": lambda at: ImageStage(similarity=play("similarity", "conse")),
     "curation.scorers.embedding.clip_embeddings:ClipSimilarity": lambda at: ImageStage(similarity=clip(at)),
+    "curation.scorers.embedding.siglip:Siglip": lambda at: ImageStage(
+        similarity=play("similarity", "siglip2_b16", tiny_siglip.folder(at))
+    ),
     "curation.scorers.niqe.measure:NiqeQuality": lambda at: ImageStage(aesthetic=play("aesthetic", "niqe")),
     "curation.scorers.niqe.measure:LiveNiqe": lambda at: ImageStage(aesthetic=play("quality", "niqe")),
     "curation.scorers.aesthetic.heads:LaionAesthetic": aesthetic,
