@@ -154,16 +154,22 @@ class Whisper:
         made = self._model.generate(
             **options, return_timestamps=False, return_token_timestamps=True, force_unique_generate_call=True
         )
-        tokens, ends_s = made["sequences"][0].tolist(), made["token_timestamps"][0].tolist()
-        places = [place for place, token in enumerate(tokens) if token < tokenizer.eos_token_id]  # the others are marks
+        tokens = made["sequences"][0].tolist()
+        ends_s = made["token_timestamps"][0].tolist()
+        # The tokens from `eos_token_id` on are special ones, such as the language.
+        places = [place for place, token in enumerate(tokens) if token < tokenizer.eos_token_id]
+        text_tokens = [tokens[place] for place in places]
         # A character can take several tokens, so each is decoded with all before it.
-        texts = [tokenizer.decode([tokens[place] for place in places[: k + 1]]) for k in range(len(places))]
-        texts = [text.replace("\ufffd", "") for text in texts]
-        lengths, words = list(map(len, texts)), []
-        for word in WORD.finditer(texts[-1] if texts else ""):
-            first, last = (places[bisect_right(lengths, at)] for at in (word.start(), word.end() - 1))
-            words.append((word[0], ends_s[first - 1] if first > places[0] else 0.0, ends_s[last]))
-        return _Decoded(texts[-1].strip() if texts else "", words, tokens[-1] == tokenizer.eos_token_id)
+        prefixes = [tokenizer.decode(text_tokens[: k + 1]).replace("\ufffd", "") for k in range(len(text_tokens))]
+        text = prefixes[-1] if prefixes else ""
+        lengths = [len(prefix) for prefix in prefixes]
+        words = []
+        for word in WORD.finditer(text):
+            first = places[bisect_right(lengths, word.start())]
+            last = places[bisect_right(lengths, word.end() - 1)]
+            start_s = ends_s[first - 1] if first > places[0] else 0.0  # a token starts where the one before it ends
+            words.append((word.group(), start_s, ends_s[last]))
+        return _Decoded(text.strip(), words, is_complete=tokens[-1] == tokenizer.eos_token_id)
 
 
 def _follows_video(probabilities: dict[str, float], language: str, speech_s: float) -> bool:

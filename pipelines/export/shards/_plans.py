@@ -85,12 +85,12 @@ class Plans:
         scores = sum((Counter(each["stale_scores"]) for each in self._facts()), Counter[str]())
         self.warnings = stale_words(self._total("stale_clips"), scores, str(dataset), name)
 
-    def _planned(self, parts: Sequence[KeptPart]) -> dict[str, Plan]:
+    def _planned(self, parts: Sequence[KeptPart]) -> dict[str, SplitPlan]:
         by_name, limit = {part.name: part for part in parts}, limit_of(self.record)
         common = _digest(self.schema.to_string(), self._stamps["edits"], limit)
         keys = {part.name: _digest(common, self._state(part)) for part in parts}
         return {
-            split: Plan(self._dataset.storage, folder_of(self.record["name"], split), split, by_name, keys, limit)
+            split: SplitPlan(self._dataset.storage, folder_of(self.record["name"], split), split, by_name, keys, limit)
             for split in splits_of(self.record) or [""]
         }
 
@@ -107,7 +107,7 @@ class Plans:
         return sum(each[key] for each in self._facts())
 
 
-class Plan:
+class SplitPlan:
     """The shards of one split.
 
     Attributes:
