@@ -87,6 +87,7 @@ def _clips(rng: np.random.Generator, index: np.ndarray, captions: bool, lean: bo
         "start_s": (index % PER_SOURCE) * 20.0,
         "duration_s": duration,
         "frames": (duration * 24).astype(np.int32),
+        "rate_fps": np.full(n, 24, np.float32),
         "width": np.array([640, 1280, 1920], np.int32)[index // PER_SOURCE % 3],
         "height": np.array([360, 720, 1080, 1920], np.int32)[index // PER_SOURCE % 4],
         "media_file": _numbered("part-", index // 1000, ".tar"),

@@ -30,7 +30,7 @@ from pipelines.job.execution.cluster import cluster
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.sources import inputs
 from pipelines.job.sources.survey import survey
-from pipelines.job.spec import parse_spec
+from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import ROWS_PER_FILE, Committer
 from tests.benchmarks.harness import new_parser, peak_gib
@@ -38,10 +38,10 @@ from tests.benchmarks.instant import Instant
 
 
 def uris(number: int) -> Iterator[list[str]]:
-    """The sources, a chunk at a time, in an order that is not theirs."""
+    """The sources, a chunk at a time, in an order that is not theirs. Their scheme leads to no host."""
     for start in range(0, number, ROWS_PER_FILE):
         ids = range(start, min(number, start + ROWS_PER_FILE))
-        yield [f"s3://films/{k * 7919 % 10007:05d}/video-{k:09d}-{k * 2654435761 % 2**32:08x}.mp4" for k in ids]
+        yield [f"memory://films/{k * 7919 % 10007:05d}/video-{k:09d}-{k * 2654435761 % 2**32:08x}.mp4" for k in ids]
 
 
 def write_lists(folder: Path, number: int) -> dict[str, Path]:
@@ -66,6 +66,12 @@ def write_done(folder: Path, number: int) -> None:
         pq.write_table(table, folder / "sources" / f"part-{part:05d}.parquet")
 
 
+def prepare_as_long_list(spec: Spec):
+    """The files of a short list would each be asked for their size."""
+    with patch.object(inputs, "LONG_LIST", 0):
+        return prepare(spec)
+
+
 def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:
     """One case; says what it took."""
     times, began = {}, time.process_time()
@@ -75,7 +81,7 @@ def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:
         times[name], began = time.process_time() - began, time.process_time()
 
     spec = parse_spec({"input": {"uris": [str(path)]}, "output": str(out), "scores": {"text": "off"}}, "benchmark")
-    dataset, named = prepare(spec)
+    dataset, named = prepare_as_long_list(spec)
     lap("list")
     found = survey(named, dataset)
     lap("survey")
@@ -99,8 +105,7 @@ def coordinate(folder: Path, sources: int, coordinators: int) -> None:
         {"input": {"uris": [str(path)]}, "output": f"{folder}/out", "scores": {"text": "off"}}, "benchmark"
     )
     began, wall = time.process_time(), time.monotonic()
-    with patch.object(inputs, "LONG_LIST", 0):  # or a short list's files would be asked for their sizes
-        dataset, named = prepare(spec)
+    dataset, named = prepare_as_long_list(spec)
     work = pending_work(spec, named, dataset, lambda _: None)
     listing, progress = time.process_time() - began, Progress(sources=sources, later=sources)
     with (

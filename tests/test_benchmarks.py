@@ -1,0 +1,215 @@
+"""Each benchmark still runs, on inputs so small that its figures mean nothing. Also the harness that they share."""
+
+import functools
+import hashlib
+import json
+import os
+import shlex
+import subprocess
+import sys
+import threading
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import cv2
+import numpy as np
+import pytest
+
+import clipmill
+from tests.benchmarks import fetch
+from tests.benchmarks.__main__ import programs
+from tests.benchmarks.harness import file_hash, find_listed
+from tests.benchmarks.many_clips import write_dataset
+from tests.media import Join, Shot, make_film
+from tests.media.sounds import SENTENCES, speech, video_with
+from tests.references import ROOT
+
+SMOKE_RUNS = {
+    # name and arguments: a part of what it prints. Folders in capitals are made by `Inputs`.
+    "ablation --clips 120 --seeds 2": "recommended",
+    "ablation_footage VIDEOS -o work --autoencoder-steps 2 --image-steps 2 --steps 40 --samples 2 --seeds 2": "curated",
+    "audio levels SPEECH": "against ebur128",
+    "audio pauses SPEECH --max-s 4": "splits are quiet",
+    "audio words LJ": "errors in",
+    "browse clips --clips 30000 --rounds 1": "by drop reason",
+    "camera VIDEOS": "first label",
+    "clean VIDEOS work": "faults of kept clips",
+    "clean_text VIDEOS": "craft",
+    "clips --seconds 1": "smart",
+    "cluster commits DATASET --sources 600": "of CPU time each",
+    "combing VIDEOS/a.mp4 --copies 1": "1 videos",
+    "copies VIDEOS work": "copies found",
+    "cpu_models VIDEOS --clips 1": "rank correlation",
+    "cuts --dataset films --root VIDEOS --detectors cascade,adaptive": "| all | cascade |",
+    "decisions --clips 2000": "pandas what-if",
+    "delivery VIDEOS work": "PSNR",
+    "device_models --device cpu --size tiny --clips 1": "clips/s",
+    "duplicates work make search check --clips 2000": "of the exact search",
+    "even_motion VIDEOS/a.mp4": "median video",
+    "export_sync DATASET EXPORT": "a.mp4, 25.00",
+    "false_captions": "became true",
+    "find --clips 2000": "recall",
+    "first_use trainer --clips 20000": "after imports",
+    "first_use shards --clips 200": "1 % more clips",
+    "first_use dashboard CLIPS CLIPS": "GiB",
+    "gpu_memory sample": "GiB (counted)",
+    "growth --sources 100 --clips 2 --clip-bytes 100 --layout append": "ns a pixel",
+    "hidden_cuts VIDEOS": "whip",
+    "large_decisions scale small large --clips 20000": "ten times the clips",
+    "large_tables work --clips 2000": "the summary of shards",
+    "learned_flow --every 100": "RIFE at 128 px",
+    "local_captioner VIDEOS cache ours=1 report": "temporal: 1 clips",
+    "long_video HD work --seconds 20": "the datasets are the same",
+    "many_clips clips --clips 100": "100 clips",
+    "many_sources --sources 20000": "parquet, resumed: 2000 of 20000 pending",
+    "middlebury_flow MIDDLEBURY": "| rife |",
+    "motion_resolution --every 100": "full resolution",
+    "msra_text MSRA": "craft",
+    "mutations --files 3": "outcomes",
+    "overlay_regions VIDEOS VIDEOS": "regions are overlays",
+    "search VIDEOS conse": "R@10 1.00",
+    "search_cutoff VIDEOS --model conse": "1 true matches",
+    "speed VIDEOS": "--preset clean",
+    "svd_directory work --tiny --size 64x64 --frames 2 --steps 1": "compare:",
+    "training loader --repeats 1": "share_of_bare_decode",
+    "training_learns overfit --shards DATASET/shards/default --steps 2": "psnr_sampled",
+    "unet --frames 2 --height 8 --width 8 --repeats 1 --dtype fp32 --tokens 1": "fp32",
+}
+
+
+class Inputs:
+    """Makes each folder when a benchmark first needs it."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+
+    def path(self, argument: str) -> str:
+        name = argument.partition("/")[0]
+        if not name.isupper():
+            return argument
+        folder = self.root / name
+        if not folder.exists():
+            folder.mkdir()
+            getattr(self, name.lower())(folder)
+        return str(self.root / argument)
+
+    def videos(self, folder: Path) -> None:
+        """Two videos with bars, a cut and audio, and lists of their labels."""
+        listed = []
+        # `ablation_footage` holds the second repository out.
+        for name, repository, pieces in (("a", "one", ("bunny", "bikes.2")), ("b", "first", ("carphone", "bikes.4"))):
+            plain, path = self.root / f"{name}.mp4", folder / f"{name}.mp4"
+            make_film(plain, [Shot(pieces[0], 125, "pan"), Shot(pieces[1], 75)], [Join("hard", 0)], size=(448, 252))
+            title = "pad=448:336:0:42,drawtext=text=CHANNEL:x=12:y=52:fontsize=24:fontcolor=white"
+            audio = ["-f", "lavfi", "-i", "anoisesrc=seed=1:duration=8"]
+            subprocess.run(["ffmpeg", "-v", "error", "-i", plain, *audio, "-vf", title, path], check=True)
+            marks = {"logo": [[2, 14, 30, 23]], "inside_bars": [0, 12.5, 100, 87.5], "camera": "horizontal"}
+            video = {"source": f"https://github.com/owner/{repository}/blob/HEAD/{name}.mp4", "sha256": file_hash(path)}
+            video |= {"part": "test" if name == "a" else "tuning", "half": "test", "kind": "stock"}
+            video |= {"clips": [{"span_s": span} | marks for span in ([0, 5], [5, 8])], "transitions_s": [[5, 5]]}
+            listed.append(video)
+        first = {"sha256": listed[0]["sha256"]}
+        lists = {
+            "clean_videos": listed,
+            "clean_text": [first | {"frame": 10, "text": marks["logo"]}],
+            "cut_films": [first | {"transitions": [["hard", 125, 125]], "doubtful": []}],
+            "cut_films_validation": [],
+            "camera_labels": [],
+            "search_films": [first | {"at_s": [1, 2, 3], "caption": "A rabbit."}],
+            "search_cutoff": {"test": {"a rabbit": [first["sha256"][:6]]}},
+        }
+        for name, videos in lists.items():
+            (self.root / f"{name}.json").write_text(json.dumps(videos))
+
+    def dataset(self, folder: Path) -> None:
+        clipmill.curate(self.path("VIDEOS"), str(folder))
+
+    def export(self, folder: Path) -> None:
+        clips = clipmill.open(self.path("DATASET"), "default")
+        clips.export(str(folder), trainer="ltx", caption="none", trigger="any")
+
+    def clips(self, folder: Path) -> None:
+        write_dataset(folder, 2000)
+
+    def hd(self, folder: Path) -> None:
+        video_with(speech(*SENTENCES), folder / "a.mp4", seconds=21, options="-s 1280x720")
+
+    def speech(self, folder: Path) -> None:
+        video_with(speech(*SENTENCES), folder / "a.mp4", seconds=10)
+
+    def lj(self, folder: Path) -> None:
+        (folder / "wavs").mkdir()
+        subprocess.run(["ffmpeg", "-v", "error", "-i", self.path("SPEECH/a.mp4"), folder / "wavs/a.wav"], check=True)
+        (folder / "metadata.csv").write_text(f"a|{' '.join(SENTENCES)}\n")
+
+    def middlebury(self, folder: Path) -> None:
+        """A texture that moves two pixels to the right."""
+        images, truth = folder / "other-data/shift", folder / "other-gt-flow/shift"
+        images.mkdir(parents=True)
+        truth.mkdir(parents=True)
+        texture = cv2.resize(np.random.default_rng(0).integers(0, 256, (16, 16, 3), np.uint8), (128, 128))
+        cv2.imwrite(str(images / "frame10.png"), texture)
+        cv2.imwrite(str(images / "frame11.png"), np.roll(texture, 2, axis=1))
+        cv2.writeOpticalFlow(str(truth / "flow10.flo"), np.full((128, 128, 2), (2, 0), np.float32))
+
+    def msra(self, folder: Path) -> None:
+        sign = cv2.putText(np.full((240, 320, 3), 255, np.uint8), "EXIT", (60, 140), 0, 2.5, (0, 0, 0), 6)
+        cv2.imwrite(str(folder / "sign.JPG"), sign)
+        (folder / "sign.gt").write_text("0 0 55 80 180 70 0.0\n")
+
+
+@pytest.fixture(scope="module")
+def inputs(tmp_path_factory):
+    return Inputs(tmp_path_factory.mktemp("inputs"))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("command", SMOKE_RUNS)
+def test_a_benchmark_runs(command, inputs, tmp_path):
+    name, *arguments = shlex.split(command)
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    if "VIDEOS" in arguments:
+        environment["CLIPMILL_BENCHMARK_LISTS"] = str(inputs.root)
+    program = [sys.executable, "-m", f"tests.benchmarks.{name}", *map(inputs.path, arguments)]
+    done = subprocess.run(program, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert SMOKE_RUNS[command] in done.stdout, done.stdout + done.stderr
+    # The exit code of `training_learns` is its verdict, and no model learns in two steps.
+    assert done.returncode == 0 or name == "training_learns", done.stderr
+
+
+def test_every_benchmark_has_a_smoke_run():
+    assert set(programs()) - {"fetch"} == {command.split()[0] for command in SMOKE_RUNS}
+
+
+@pytest.fixture
+def served(tmp_path):
+    """The address of a server for the files in `tmp_path`."""
+    handler = functools.partial(SimpleHTTPRequestHandler, directory=tmp_path)
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def test_fetch_keeps_only_the_files_that_were_labelled(served, tmp_path, monkeypatch, capsys):
+    (tmp_path / "a b.mp4").write_text("a b")
+    (tmp_path / "changed.mp4").write_text("other content")
+    videos = [
+        {"source": f"{served}/{name}.mp4", "sha256": hashlib.sha256(name.encode()).hexdigest()}
+        for name in ("a b", "changed", "gone")
+    ]
+    (tmp_path / "list.json").write_text(json.dumps(videos))
+    monkeypatch.setattr(sys, "argv", ["fetch", str(tmp_path / "list.json"), str(tmp_path / "videos")])
+    with pytest.raises(SystemExit, match="1"):
+        fetch.main()
+    printed = capsys.readouterr().out
+    assert "has changed" in printed
+    assert "404" in printed
+    (kept,) = (tmp_path / "videos").iterdir()
+    assert find_listed(videos, tmp_path / "videos") == {kept: videos[0]}
+
+
+def test_a_page_on_github_gives_the_address_of_its_file():
+    page = "https://github.com/owner/name/blob/HEAD/blob/a%20b.mp4"
+    assert fetch.file_url(page) == "https://github.com/owner/name/raw/HEAD/blob/a%20b.mp4"
