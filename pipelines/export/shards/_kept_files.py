@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import tempfile
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -26,6 +28,8 @@ from pipelines.export.shards._samples import RELATIVE
 from pipelines.export.shards._survey import Survey
 from workers.tasks import threads
 
+_ROWS_IN_MEMORY = 100_000
+_FULL_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _UNREAD = ("embedding", "fingerprint")
 _NOT_IN_SAMPLES = (*_UNREAD, *RELATIVE, "place", "media_file", "media_offset", "thumbnail_offset", "thumbnail_size")
 
@@ -56,16 +60,24 @@ class KeptPart:
         columns = ["clip_id", "keep", *([COLUMN.name] if split else [])]
         ids = [chunk for each in self.decided for chunk in each.read(columns).filter(is_kept)["clip_id"].chunks]
         tables = (rows_of(file, pa.chunked_array(ids, pa.string())) for file in self.files)
-        return next(tables) if len(self.files) == 1 else _memory_mapped(tables)
+        if len(self.files) == 1 or sum(map(len, ids)) <= _ROWS_IN_MEMORY:
+            return pa.concat_tables(tables)
+        return _memory_mapped(tables)
 
 
 def _memory_mapped(tables: Iterator[pa.Table]) -> pa.Table:
     """Concatenate tables in a temporary file, since the million rows that a part can have take gigabytes."""
     first = next(tables)
     with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
-        with pa.ipc.new_file(file.name, first.schema) as writer:
-            for table in chain([first], tables):
-                writer.write_table(table)
+        try:
+            with pa.ipc.new_file(file.name, first.schema) as writer:
+                for table in chain([first], tables):
+                    writer.write_table(table)
+        except OSError as error:
+            if error.errno not in _FULL_DISK:
+                raise
+            reason = f"{os.strerror(error.errno)}; free space there, or name another folder in TMPDIR"
+            raise OSError(error.errno, reason, file.name) from error
         return pa.ipc.open_file(pa.memory_map(file.name)).read_all()
 
 

@@ -12,9 +12,10 @@ import clipmill
 from curation.dataset import shard_summary
 from model.data.table import SampleTable
 from pipelines.catalog.decide import DatasetError, decide
-from pipelines.export.shards import _plans
+from pipelines.export.shards import _kept_files, _plans
 from pipelines.export.shards.write import Exported, export
 from tests.pipelines.export.test_export import samples
+from tests.pipelines.full_disk import full_disk
 from tests.pipelines.many_files import in_files
 from tests.synthetic import exchange_scores, make_dataset
 
@@ -163,3 +164,16 @@ def test_the_trainer_gets_the_same_from_the_summary_also_after_a_removal(root: P
     check()
     clipmill.remove(root, clipmill.open(root, "default")[0].source_id)
     check()
+
+
+def test_a_part_with_many_kept_rows_maps_them_from_a_file(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    in_files(root, 10)
+    decide(str(root), RULES, "default")
+    export(str(root), "default")
+    expected = members(root / "shards/default")
+    shutil.rmtree(root / "shards")
+    monkeypatch.setattr(_kept_files, "_ROWS_IN_MEMORY", 0)
+    with full_disk(), pytest.raises(OSError, match=r"name another folder in TMPDIR: .*/clipmill-"):
+        export(str(root), "default")
+    export(str(root), "default")
+    assert members(root / "shards/default") == expected
