@@ -110,3 +110,15 @@ def test_its_choices_follow_other_spans_and_its_folder_follows_a_move(place: Pat
     assert exported - set((place / "spans-set").rglob("*.mp4"))
     assert not files_with(place / "moved", [b"the last second of 0"])
     assert not files_with(place / "spans-set", [b"the last second of 0", cropped.clip_id.encode()])
+
+
+def test_its_spans_and_new_spans_of_the_same_file_are_one_video_in_a_merge(place: Path) -> None:
+    def of_video(folder: str) -> int:
+        return sum("/0.mp4" in clip.source_uri for clip in clipmill.open(place / folder))
+
+    (place / "more.csv").write_text("uri,start,end,caption\nvideos/0.mp4,0,3,once more\n")
+    run("curate", place / "spans.yaml", "-o", place / "more", "--set", f"input.uris=[{place}/more.csv]")
+    run("merge", place / "spans", place / "more", "-o", place / "both")
+    assert of_video("both") > of_video("spans") > 0
+    run("remove", place / "both", place / "videos/0.mp4", "--yes")
+    assert [of_video(folder) for folder in ("both", "spans", "more")] == [0, 0, 0]
