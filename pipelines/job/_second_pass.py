@@ -21,6 +21,7 @@ from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import with_choices
 from pipelines.job._preset_rules import find_gaps, without_gaps
+from pipelines.job._saved_rules import SavedChanges
 from pipelines.job._stored_clips import mismatched_transcripts, unscored_clips
 from pipelines.job.spec import Spec
 from pipelines.job.store.unscored import Unscored
@@ -46,7 +47,8 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
     if later:
         scores = open_clips(dataset).catalog.now().scores
         fitted = without_gaps(spec, find_gaps(spec, scores))
-        cheap = {name: rule for name, rule in fitted.decision.rules.items() if not _is_in(name, later)}
+        every = SavedChanges(spec, dataset, scores).applied_to(fitted.decision.rules)
+        cheap = {name: rule for name, rule in every.items() if not _is_in(name, later)}
         cheap.pop(BALANCE, None)  # it draws from what all other rules keep, the expensive ones too
         rules = with_choices(dataset, job_rules(fitted, scores, cheap), spec.decision.name)
         kept = pa.Table.from_batches(decided(scores, resolve(scores, rules)), TABLE)

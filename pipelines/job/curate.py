@@ -21,7 +21,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
 from pipelines.job._replaced_clips import hold_for_new_sources
-from pipelines.job._saved_rules import with_saved_filters
+from pipelines.job._saved_rules import SavedChanges
 from pipelines.job._second_pass import deferred, job_rules, second_pass
 from pipelines.job._short_shots import ShortShots
 from pipelines.job._source_flow import SourceFlow
@@ -111,7 +111,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
         finish_removal(dataset)
         try:
             with written(dataset):
-                spec = with_saved_filters(with_inputs(spec, named, dataset), dataset)
+                spec = with_inputs(spec, named, dataset)
                 work = pending_work(spec, named, dataset, show)
                 if work.pending:
                     hold_for_new_sources(dataset, work.parts.have_spans())
@@ -218,6 +218,7 @@ def finish(
     `rules`: of the decision, where they are not to be the spec's. `on_decided` is called once it is saved.
     """
     from pipelines.catalog.cache import open_catalog
+    from pipelines.catalog.decide import locked as decisions_locked
     from pipelines.catalog.decide import write_decision
     from pipelines.catalog.parted_scores import whole_scores
     from pipelines.catalog.parts import showing
@@ -235,7 +236,14 @@ def finish(
     with catalog.lock, showing(partial(tell, "deciding")):
         scores = whole_scores(catalog, every_score=True)
         gaps = find_gaps(spec, scores) if rules is None else Gaps()
-        write_decision(dataset, scores, job_rules(without_gaps(spec, gaps), scores, rules), name)
+        if rules is None:
+            fitted = without_gaps(spec, gaps)
+            with decisions_locked(dataset):  # a person may be saving filters just now
+                changes = SavedChanges(spec, dataset, scores)
+                changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
+                progress.warn(changes.remember(write_decision(dataset, scores, changed, name)))
+        else:
+            write_decision(dataset, scores, job_rules(spec, scores, rules), name)
     record_left_out(dataset, gaps)
     progress.warn(gaps.warnings(spec))
     on_decided()

@@ -18,6 +18,7 @@ from pipelines.catalog.decide import names, read_decision, write_decision
 from pipelines.catalog.formatting import some_of
 from pipelines.catalog.given_rules import read_rules
 from pipelines.catalog.parted_scores import whole_scores
+from pipelines.job._saved_rules import filters_in
 from pipelines.job.merging._carried import Carried, digest, write_carried
 from pipelines.job.merging._members import Member, reading
 from pipelines.job.spec import Spec
@@ -102,12 +103,7 @@ def _named(decisions: Sequence[str]) -> str:
 
 def _rules(dataset: Dataset) -> dict[str, str]:
     """Return the rules of each decision as JSON, without its manual choices."""
-    found = {}
-    for name in names(dataset):
-        record = read_decision(dataset, name)
-        rules = {score: entry["rule"] for score, entry in record["rules"].items() if score != BY_HAND.name}
-        found[name] = json.dumps(rules | {"crop": record.get("crop", "off")})
-    return found
+    return {name: json.dumps(filters_in(read_decision(dataset, name))) for name in names(dataset)}
 
 
 def _rules_of_part(member: Member) -> dict[str, str]:

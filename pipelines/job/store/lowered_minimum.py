@@ -1,21 +1,19 @@
 """`.short-shots.json`: a dataset's `clips.min` was lowered, and some videos may still lack their short shots."""
 
 import json
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from curation.dataset.storage import Storage
 from pipelines.job.errors import Refused
-from pipelines.job.spec import Spec
 
 NAME = ".short-shots.json"
 
 
 class Lowered(NamedTuple):
-    """`clips.min` before and after, in seconds, and the section `decision` of the spec before."""
+    """`clips.min` before and after, in seconds."""
 
     before_s: float
     now_s: float
-    decision: dict[str, Any]
 
 
 def read_lowered(storage: Storage) -> Lowered | None:
@@ -28,7 +26,7 @@ def read_lowered(storage: Storage) -> Lowered | None:
         raise Refused(f"{storage.url(NAME)} is damaged; delete it, and lower clips.min once more") from None
 
 
-def note_lowered(storage: Storage, before: Spec, now_s: float) -> None:
+def note_lowered(storage: Storage, before_s: float, now_s: float) -> None:
     """Call this before `job.yaml` gets the lower value."""
-    lowered = read_lowered(storage) or Lowered(before.clips.min, now_s, before.decision.model_dump(mode="json"))
+    lowered = read_lowered(storage) or Lowered(before_s, now_s)
     storage.write(NAME, json.dumps(lowered._replace(now_s=now_s)._asdict()).encode())

@@ -24,6 +24,7 @@ from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import roles_turned_off
 from pipelines.job.spec.former_models import with_text_detector
 from pipelines.job.status.live import NAME as LIVE
+from pipelines.job.store.job_filters import note_earlier_filters
 from pipelines.job.store.lowered_minimum import note_lowered
 
 _SPARE_BYTES = 64 * 2**20
@@ -84,8 +85,10 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
                     f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
                     f"choose another output folder, or run that job's spec{_without_captions(former, spec)}"
                 )
-            if former and spec.clips.min < former_min_s:
-                note_lowered(storage, former, spec.clips.min)
+            if former:
+                note_earlier_filters(storage, former)
+            if spec.clips.min < former_min_s:
+                note_lowered(storage, former_min_s, spec.clips.min)
         elif storage.is_local and set(os.listdir(storage.path())) - {_LOCK}:
             raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
         storage.write("job.yaml", spec.as_yaml().encode())
