@@ -1,7 +1,7 @@
 """The parts that a merge is asked for, and whether they are all there and finished. Errors are Refused."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import count, groupby
@@ -19,6 +19,7 @@ from pipelines.job.sources.partition import Partition, read_seen
 from pipelines.job.spec import Spec, SpecError
 from pipelines.job.spec.changes import resolve
 from pipelines.job.status.live import read_live
+from pipelines.job.store.dependents import was_part
 
 
 @dataclass(frozen=True)
@@ -52,14 +53,9 @@ def open_members(
 
     `partial`: go on without those that are missing or unfinished, which are named in the second result.
     """
-    former = {}
-    for part in before.parts:
-        with reading(part.uri):
-            if (storage := Storage(part.location(output))).exists("job.yaml"):
-                former[canonical_uri(storage)] = part
-                if part.relative not in (None, Part.at(part.key, storage, output).relative):
-                    warnings.append(f"{output.root} has moved without its part {part.relative}; using {storage.root}")
-    asked = {uri: uri for uri in former} | dict(_datasets(names, output))
+    named = dict(_datasets(names, output))
+    former = dict(_former_parts(before, output, named, warnings))
+    asked = {uri: uri for uri in former} | named
     keys = count(1 + max((int(part.key) for part in before.parts), default=-1))
     members, begun, problems = [], [], []
     for uri, name in asked.items():
@@ -90,6 +86,24 @@ def open_members(
     warnings += [f"left out: {problem}" for problem in problems]
     warnings += _differing_inputs(members)
     return members, tuple(problems)
+
+
+def _former_parts(
+    before: Parts, output: Storage, named: Collection[str], warnings: list[str]
+) -> Iterator[tuple[str, Part]]:
+    """Yield the parts of the last merge that are still there, each with its canonical uri."""
+    for part in before.parts:
+        with reading(part.uri):
+            storage = Storage(part.location(output))
+            if not storage.exists("job.yaml"):
+                continue
+            uri = canonical_uri(storage)
+            if part.relative not in (None, Part.at(part.key, storage, output).relative):
+                # In a copy of the whole folder, a renamed part must not bring in the original that it was copied from.
+                if uri not in named and any(was_part(Storage(each), Dataset(output.uri), part.key) for each in named):
+                    continue
+                warnings.append(f"{output.root} has moved without its part {part.relative}; using {storage.root}")
+        yield uri, part
 
 
 def _datasets(names: Sequence[str], output: Storage) -> Iterator[tuple[str, str]]:

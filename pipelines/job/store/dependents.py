@@ -84,6 +84,11 @@ def dependents(storage: Storage) -> list[Dependent]:
     return [each for each in _entries(storage) if not each.is_found or _uses(each, storage)]
 
 
+def was_part(storage: Storage, merged: Dataset, key: str) -> bool:
+    """Whether a dataset, or the one that it was copied from, has been the part with this key. Raises Refused."""
+    return any(each.key == key and each.id == dataset_id(merged) for each in _entries(storage))
+
+
 def _entries(storage: Storage) -> Iterator[Dependent]:
     for name in (f"{_FOLDER}/{name}" for name in storage.list(_FOLDER)):
         try:

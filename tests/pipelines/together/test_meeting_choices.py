@@ -11,6 +11,7 @@ from pipelines.catalog.footage.rule import Clip, VideoChoices
 from pipelines.catalog.footage.spans import Span
 from pipelines.export.shards.write import export
 from pipelines.job.merging._choices import PartChoices
+from pipelines.job.merging.merge import Options, merge
 from pipelines.job.store.join import join
 from tests.pipelines.job.test_merge_datasets import dataset, ids, merged
 
@@ -88,3 +89,13 @@ def test_prune_spares_what_a_merged_dataset_keeps_and_a_copy_of_the_part_leaves_
     assert [each.clip_id for each in clipmill.open(str(whole)) if each.media_file == "pruned"] == [pruned]
     assert all(each.read_bytes() for each in clipmill.open(str(whole)).decision())
     assert not Dataset(str(part)).storage.exists("media/part-00000.tar")
+
+
+def test_a_part_that_is_renamed_in_a_copy_of_the_folder_does_not_bring_in_its_original(tmp_path):
+    original, copy = tmp_path / "original", tmp_path / "copy"
+    merge([str(dataset(original / "a", 1))], str(original / "all"), Options())
+    shutil.copytree(original, copy)
+    renamed = (copy / "a").rename(copy / "renamed")
+    again = merge([str(renamed)], str(copy / "all"), Options())
+    assert [part.relative for part in again.parts.parts] == ["../renamed"]
+    assert len(list(original.glob("a/dependents/*"))) == 1
