@@ -38,9 +38,10 @@ pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 SPANS = {
     ("p", 0): [(0, 30), (0, 20), (10, 30)],
     ("q", 0): [(30, 60), (40, 60), (30, 50)],
-    ("p", 1): [(0, 40), (10, 40), (0, 60), (20, 60)],
+    ("p", 1): [(0, 40), (10, 40), (0, 50), (20, 50)],
     ("q", 2): [(0, 40), (10, 50)],
 }
+SHORT = (53, 60)  # a second span of videos 1 and 2, which gives a clip only after `clips.min` is lowered
 SIZES = {"one part": (1000, 8), "many parts": (3, 1)}  # rows per file, and files of a small table
 IN_JOURNAL = ("caption", "crop", "tag")
 FIELDS = (*IN_JOURNAL, "choice", "set", "stars", "grade")
@@ -54,10 +55,12 @@ def stored_clips(video, start, end):
     return [Frames(video, *pair) for pair in pairwise(edges)]
 
 
-def run_job(videos, root, name, folder, video, span):
-    listed = root / f"{name}-{video}.csv"
-    listed.write_text(f"uri,start,end,caption\n{videos}/{video}.mp4,{span[0] / FPS},{span[1] / FPS},{LISTED}\n")
-    keys = {"clips": {"min": "1 s", "max": "2 s"}, "scores": {"text": "off", "motion": "off"}}
+def run_job(videos, root, name, folder, video, span, is_lowered=False):
+    listed, spans = root / f"{name}-{video}.csv", [span, SHORT] if video else [span]
+    lines = [f"{videos}/{video}.mp4,{start / FPS},{end / FPS},{LISTED}\n" for start, end in spans]
+    listed.write_text("".join(["uri,start,end,caption\n", *lines]))
+    keys = {"clips": {"min": "0.5 s" if is_lowered else "1 s", "max": "2 s"}}
+    keys |= {"scores": {"text": "off", "motion": "off"}}
     keys |= {"shards": {"write": False}, "decision": {"rules": {"validation_split": {"fraction": "50%"}}}}
     curate(job(listed, root / folder, **keys), add=(root / folder).exists())
 
@@ -87,7 +90,7 @@ class Sequences(RuleBasedStateMachine):
             self.oracles[name].sources.append(stored_clips(video, *SPANS[name, video][0]))
         self.oracles["all"].merge([self.oracles["p"], self.oracles["q"]])
         self.undos = {name: [] for name in self.oracles}
-        self.pruned, self.ids, self.sides, self.opened = set(), {}, {}, {}
+        self.pruned, self.lowered, self.ids, self.sides, self.opened = set(), set(), {}, {}, {}
         self.is_behind = self.is_copied = False
 
     def path(self, name):
@@ -260,12 +263,27 @@ class Sequences(RuleBasedStateMachine):
         oracle = self.oracles[name]
         if video in self.pruned:
             return
-        work = partial(run_job, self.videos, self.root, name, self.folders[name], video, span)
+        work = partial(run_job, self.videos, self.root, name, self.folders[name], video, span, name in self.lowered)
         self.interrupted(work, kill)
         for clip, row in self.rows(name).items() if kill is not None else ():
             assert row["caption_edited"] == oracle.value("caption", clip), "a killed job shows no clip without it"
         work()
         oracle.sources = [*(each for each in oracle.sources if each[0].video != video), stored_clips(video, *span)]
+        self.cut_anew(name)
+
+    @rule(name=st.sampled_from(["p", "q"]), kill=KILLS)
+    def add_short_shots(self, name, kill):
+        work = partial(clipmill.curate, [], self.path(name), add=True, clips={"min": "0.5 s"}, progress=False)
+        self.interrupted(work, kill)
+        work()
+        self.lowered.add(name)
+        self.cut_anew(name)
+
+    def cut_anew(self, name):
+        sources = self.oracles[name].sources
+        for video in {stored[0].video for stored in sources} - {0} if name in self.lowered else ():
+            if [Frames(video, *SHORT)] not in sources:
+                sources.append([Frames(video, *SHORT)])
         self.undos[name], self.is_behind = [], True
         self.check(name)
 
