@@ -13,6 +13,7 @@ from curation.decisions.rules import RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.catalog.formatting import some_of
+from pipelines.job._preset_rules import Gaps
 from pipelines.job.spec import Spec
 from pipelines.job.store.job_filters import JobFilters, asked_filters, read_job_filters, write_job_filters
 
@@ -34,7 +35,7 @@ def saved_rules(dataset: Dataset, name: str) -> dict[str, Any] | None:
 class SavedChanges:
     """The filters of the job's decision that are no longer as the job has saved them."""
 
-    def __init__(self, spec: Spec, dataset: Dataset, scores: Scores) -> None:
+    def __init__(self, spec: Spec, dataset: Dataset, scores: Scores, gaps: Gaps) -> None:
         self._storage, self._name, self._asked = dataset.storage, spec.decision.name, asked_filters(spec)
         self._before: dict[str, Any] = {}
         self._kept: dict[str, Any] = {}  # None stands for a filter that was removed
@@ -47,7 +48,11 @@ class SavedChanges:
         if last.decision != self._name:
             return
         self._before = _as_saved(spec, last.asked, scores) if last.saved is None else last.saved
-        if last.saved is None and not read_decision(dataset, self._name)["clips"]["candidates"]:
+        if last.saved is None and (last.asked.keys() - now.keys()).intersection(gaps.in_all_clips):
+            # No release could apply these rules, so the decision is that of a still earlier spec.
+            self._overruled = {name: rule for name, rule in now.items() if rule != self._before.get(name)}
+            return
+        if last.saved is None and not scores.clips:
             return  # a decision on no clip has lost the rules on scores that nothing had
         for name in now | self._before:
             if now.get(name) != self._before.get(name):

@@ -46,8 +46,9 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
         yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)
     if later:
         scores = open_clips(dataset).catalog.now().scores
-        fitted = without_gaps(spec, find_gaps(spec, scores))
-        every = SavedChanges(spec, dataset, scores).applied_to(fitted.decision.rules)
+        gaps = find_gaps(spec, scores)
+        fitted = without_gaps(spec, gaps)
+        every = SavedChanges(spec, dataset, scores, gaps).applied_to(fitted.decision.rules)
         cheap = {name: rule for name, rule in every.items() if not _is_in(name, later)}
         cheap.pop(BALANCE, None)  # it draws from what all other rules keep, the expensive ones too
         rules = with_choices(dataset, job_rules(fitted, scores, cheap), spec.decision.name)

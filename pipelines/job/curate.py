@@ -239,7 +239,7 @@ def finish(
         if rules is None:
             fitted = without_gaps(spec, gaps)
             with decisions_locked(dataset):  # a person may be saving filters just now
-                changes = SavedChanges(spec, dataset, scores)
+                changes = SavedChanges(spec, dataset, scores, gaps)
                 changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
                 progress.warn(changes.remember(write_decision(dataset, scores, changed, name)))
         else:
