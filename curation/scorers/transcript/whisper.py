@@ -2,7 +2,7 @@
 
 import zlib
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
@@ -21,7 +21,9 @@ from curation.weights.packaged import WeightsUnavailable
 _TOKENS_PER_S = 60  # ends a loop early; synthesized Telugu takes up to 31, and Malayalam 44
 _MOST_TOKENS = 440  # the decoder holds 448
 _PAUSE_SAMPLES = RATE // 10
-_SCRIPT_ATTEMPTS = 3  # kept from Urdu's letters, it may write Hindi in Latin ones
+_SCRIPT_ATTEMPTS = 2  # kept from Urdu's letters, it may write Hindi in Latin ones
+_PROMPTS = {"Simplified": "以下是普通话的句子。", "Traditional": "以下是普通話的句子。"}  # "Mandarin follows."
+_LEAST_LENGTH = 0.5  # of the first text; kept from its script, Whisper may give up after a word
 _SURE_FROM = {2.0: 0.99, 5.0: 0.9}
 """From so many seconds of audio, the probability of a language that outweighs the rest of the video. Set by judgment:
 Whisper base has given a wrong language 0.98 for 3.6 s of synthesized speech."""
@@ -120,14 +122,28 @@ class Whisper:
         """None if the text was cut off at the limit of tokens."""
         if self._language_tokens:
             options = options | {"language": f"<|{writing.language}|>", "task": "transcribe"}
+        decoded = self._without_loops(options)
+        if Writing.of(decoded.text, writing.language).differs_from(writing):
+            attempts = self._attempts_at_script(options, writing, decoded.text)
+            decoded = next((each for each in attempts if _can_replace(each, decoded, writing)), decoded)
+        return Heard(decoded.text, writing.language, decoded.words) if decoded.is_complete else None
+
+    def _attempts_at_script(self, options: dict[str, Any], writing: Writing, text: str) -> Iterator[_Decoded]:
+        """Chinese follows a prompt. Otherwise, each attempt is kept from the scripts that came before it."""
+        if writing.script in _PROMPTS:
+            prompt = self._processor.get_prompt_ids(_PROMPTS[writing.script], "pt").to(self._model.device)
+            most_tokens = min(options["max_new_tokens"], _MOST_TOKENS - len(prompt))
+            yield self._decoded(options | {"prompt_ids": prompt, "max_new_tokens": most_tokens})
+            return
         suppressed = list(self._model.generation_config.suppress_tokens or ())
         for _ in range(_SCRIPT_ATTEMPTS):
-            decoded = self._without_loops(options | {"suppress_tokens": suppressed})
-            written = Writing.of(decoded.text, writing.language)
+            written = Writing.of(text, writing.language)
             if not written.differs_from(writing):
-                break
+                return
             suppressed += self._tokens_in(written)
-        return Heard(decoded.text, writing.language, decoded.words) if decoded.is_complete else None
+            decoded = self._decoded(options | {"suppress_tokens": suppressed})
+            yield decoded
+            text = decoded.text
 
     def _tokens_in(self, writing: Writing) -> list[int]:
         """The tokens with a letter of its script."""
@@ -156,8 +172,9 @@ class Whisper:
         )
         tokens = made["sequences"][0].tolist()
         ends_s = made["token_timestamps"][0].tolist()
+        after_prompt = range(len(options.get("prompt_ids", ())), len(tokens))
         # The tokens from `eos_token_id` on are special ones, such as the language.
-        places = [place for place, token in enumerate(tokens) if token < tokenizer.eos_token_id]
+        places = [place for place in after_prompt if tokens[place] < tokenizer.eos_token_id]
         text_tokens = [tokens[place] for place in places]
         # A character can take several tokens, so each is decoded with all before it.
         prefixes = [tokenizer.decode(text_tokens[: k + 1]).replace("\ufffd", "") for k in range(len(text_tokens))]
@@ -177,6 +194,12 @@ def _follows_video(probabilities: dict[str, float], language: str, speech_s: flo
     own = max(probabilities, key=probabilities.__getitem__)
     is_sure = any(speech_s >= least_s and probabilities[own] >= least for least_s, least in _SURE_FROM.items())
     return language in probabilities and (own == language or are_close(own, language) or not is_sure)
+
+
+def _can_replace(attempt: _Decoded, first: _Decoded, writing: Writing) -> bool:
+    """Whether an attempt is in the wanted script, and has not lost what was said."""
+    is_whole = attempt.is_complete and len(attempt.text) >= _LEAST_LENGTH * len(first.text)
+    return is_whole and Writing.of(attempt.text, writing.language) == writing and not _repeats_itself(attempt.text)
 
 
 def _repeats_itself(text: str) -> bool:

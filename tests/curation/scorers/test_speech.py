@@ -1,13 +1,14 @@
 """Speech detection, splitting in pauses, and what the transcript's model gets to hear."""
 
 import itertools
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
 from curation.errors import CannotScore
 from curation.scorers.built_in import SCORERS
-from curation.scorers.transcript.whisper import Heard, Whisper
+from curation.scorers.transcript.whisper import Heard, Whisper, _Decoded
 from curation.scorers.transcript.words import clip_transcript, language_name, words_between
 from curation.scorers.transcript.writing import Writing
 from curation.scoring.finished_clip import FinishedClip
@@ -169,6 +170,18 @@ def test_a_clip_takes_its_videos_language_unless_it_clearly_has_another(own, pro
 def test_a_clip_keeps_its_text_if_none_comes_in_its_videos_language():
     whisper = hearing({"en": 0.6, "hi": 0.4}, cut_off_in="hi")
     assert whisper.transcribe(np.ones(16000, np.float32), Writing("hi")).language == "en"
+
+
+@pytest.mark.parametrize(
+    ("attempt", "is_complete", "taken"),
+    [("Добар дан.", True, True), ("Добар дан", False, False), ("Да.", True, False), ("1, 2, 3, 4.", True, False)],
+)
+def test_only_a_whole_text_in_the_videos_script_replaces_the_first(attempt, is_complete, taken):
+    whisper, texts = Whisper.__new__(Whisper), iter([("Dobar dan.", [], True), (attempt, [], is_complete)])
+    whisper._model = SimpleNamespace(generation_config=SimpleNamespace(suppress_tokens=None))
+    whisper._language_tokens, whisper._vocabulary = {}, ["dan", "дан"]
+    whisper._decoded = lambda options: _Decoded(*next(texts))
+    assert whisper._heard({}, Writing("sr", "Cyrillic")).text == (attempt if taken else "Dobar dan.")
 
 
 def hearing(probabilities, cut_off_in=None):
