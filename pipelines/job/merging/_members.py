@@ -54,7 +54,7 @@ def open_members(
     `partial`: go on without those that are missing or unfinished, which are named in the second result.
     """
     named = dict(_datasets(names, output))
-    former = dict(_former_parts(before, output, named, warnings))
+    former = _former_parts(before, output, named, warnings)
     asked = {uri: uri for uri in former} | named
     keys = count(1 + max((int(part.key) for part in before.parts), default=-1))
     members, begun, problems = [], [], []
@@ -88,22 +88,23 @@ def open_members(
     return members, tuple(problems)
 
 
-def _former_parts(
-    before: Parts, output: Storage, named: Collection[str], warnings: list[str]
-) -> Iterator[tuple[str, Part]]:
-    """Yield the parts of the last merge that are still there, each with its canonical uri."""
+def _former_parts(before: Parts, output: Storage, named: Collection[str], warnings: list[str]) -> dict[str, Part]:
+    """Return the parts of the last merge by their canonical uris. One that has moved is looked for in `named`."""
+    found: dict[str, Part] = {}
     for part in before.parts:
         with reading(part.uri):
             storage = Storage(part.location(output))
-            if not storage.exists("job.yaml"):
-                continue
-            uri = canonical_uri(storage)
-            if part.relative not in (None, Part.at(part.key, storage, output).relative):
-                # In a copy of the whole folder, a renamed part must not bring in the original that it was copied from.
-                if uri not in named and any(was_part(Storage(each), Dataset(output.uri), part.key) for each in named):
-                    continue
+            uri = canonical_uri(storage) if storage.exists("job.yaml") else None
+            # In a copy of the whole folder, a renamed part's old address still leads to its original.
+            is_in_place = uri and part.relative in (None, Part.at(part.key, storage, output).relative)
+            if not is_in_place and uri not in named:
+                unknown = (each for each in named if each not in found)
+                uri = next((each for each in unknown if was_part(Storage(each), Dataset(output.uri), part.key)), uri)
+            if uri == canonical_uri(storage) and not is_in_place:
                 warnings.append(f"{output.root} has moved without its part {part.relative}; using {storage.root}")
-        yield uri, part
+        if uri is not None:
+            found[uri] = part
+    return found
 
 
 def _datasets(names: Sequence[str], output: Storage) -> Iterator[tuple[str, str]]:

@@ -38,7 +38,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 SPANS = {
     ("p", 0): [(0, 30), (0, 20), (10, 30)],
     ("q", 0): [(30, 60), (40, 60), (30, 50)],
-    ("p", 1): [(0, 40), (10, 40), (0, 50), (20, 50)],
+    ("p", 1): [(0, 40), (10, 40), (0, 48), (20, 48)],
     ("q", 2): [(0, 40), (10, 50)],
 }
 SHORT = (53, 60)  # a second span of videos 1 and 2, which gives a clip only after `clips.min` is lowered
