@@ -50,7 +50,7 @@ class _Tolerance(NamedTuple):
     resolution: float
 
 
-_FOR_ANY_BUCKETS = _Tolerance(crop=0.04, resolution=0.9)  # 1.85:1 joins 16:9
+_FOR_ANY_BUCKETS = _Tolerance(crop=0.04, resolution=0.95)  # 1.85:1 joins 16:9; 832x480 does not become 768x432
 _FOR_FULL_BUCKETS = _Tolerance(crop=MAX_CROP - _CROP_MARGIN, resolution=0.75)  # 832x480 may become 640x352
 
 

@@ -75,6 +75,11 @@ def test_no_clip_of_a_dozen_mixed_videos_loses_over_a_tenth(dozen: Dataset, trai
     assert plan.reasons()["tiny: a side is under 240 pixels"][0] == 1
 
 
+def test_a_smaller_video_does_not_take_the_asked_size_from_the_others() -> None:
+    clips = {"small": (Shape((768, 432)), 1000), "large": (Shape((854, 480)), 100)}
+    assert Sizing((832, 480)).assign(clips, 16) == {"small": (768, 432), "large": (832, 480)}
+
+
 def test_clips_share_more_where_the_trainer_needs_full_buckets() -> None:
     shapes = [(1920, 1080), (1920, 1036), (1920, 1000), (1728, 1080), (720, 404)]
     clips = {str(shape): (Shape(shape), 1000 if shape == shapes[0] else 100) for shape in shapes}
