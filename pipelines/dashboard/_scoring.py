@@ -131,6 +131,6 @@ class ScoringRun:
             }
         self._began = True
         done, total = formatting.count(live.sources_done), formatting.count(live.sources)
-        stage = self.activity if live.stage in ("scoring", "curating") else live.stage
+        stage = self.activity if live.stage == "scoring" else live.stage
         words = f"{stage.capitalize()}: {done} of {total} {live.unit[:-1] if live.sources == 1 else live.unit}"
         return {"words": words, "done": live.sources_done, "total": live.sources}

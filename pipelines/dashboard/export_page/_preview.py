@@ -4,6 +4,7 @@ import hashlib
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import urlencode
 
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.render import render
@@ -20,6 +21,7 @@ from pipelines.export.trainers.target import Bucket
 from pipelines.export.trainers.write import FinalCaption, final_captions
 
 _MOST_CLIPS = 20_000  # the plan is made again, in the dashboard's memory, for every change of the form
+_FOUND_IN_BROWSE = 1000  # it looks for the clip of a link among so many of the view
 
 
 class File(NamedTuple):
@@ -56,6 +58,7 @@ class Preview:
     folder: Path
     plan: Plan
     files: dict[str, File]
+    kept: int
     dropped: int
     """Clips that the decision does not keep."""
     has_splits: bool
@@ -77,7 +80,8 @@ class Preview:
             for number, ((stem, bucket), piece) in enumerate(zip(clip.files, clip.pieces(plan.model), strict=True)):
                 name, start_s = f"{bucket.name}/{stem}", clip.row["start_s"] + piece.start_s
                 files[name] = File(name, clip, number, bucket, start_s, piece.end_s - piece.start_s, captions[name])
-        return cls(dataset, order, folder, plan, files, clips["candidates"] - clips["kept"], bool(splits_of(record)))
+        dropped = clips["candidates"] - clips["kept"]
+        return cls(dataset, order, folder, plan, files, clips["kept"], dropped, bool(splits_of(record)))
 
     @property
     def key(self) -> str:
@@ -85,6 +89,13 @@ class Preview:
         captions = [(name, file.caption) for name, file in self.files.items()]
         content = self.dataset.storage.uri, self.order.trainer, self.order.model, self.folder, captions
         return hashlib.sha256(repr(content).encode()).hexdigest()[:16]
+
+    def editor_query(self, clip_id: str, source_uri: str) -> str:
+        """The view of Browse that has this clip open, among the kept ones or, if those are many, its video's."""
+        view = {"decision": self.order.decision, "verdict": "kept", "clip": clip_id}
+        if self.kept > _FOUND_IN_BROWSE:
+            view["source"] = source_uri
+        return urlencode(view)
 
     def video(self, file: File) -> bytes:
         """The mp4 as the export writes it, unless it is a copy in a codec that browsers lack. Raises CannotDecode."""

@@ -6,7 +6,7 @@ from typing import Any
 
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.formatting import clip_count
+from pipelines.catalog.formatting import clip_count, count
 from pipelines.dashboard.export_dialog import Cancelled
 from pipelines.dashboard.export_page._preview import Preview
 from pipelines.dashboard.page import fault
@@ -56,15 +56,17 @@ class Writing:
 
     def _outcome(self, written: Written) -> dict[str, Any]:
         folder = self._preview.folder
-        sentences = [f"{folder} holds {clip_count(written.written + written.there)} of this dataset."]
+        sentences = [f"{folder} holds {_files(written.written + written.there)} of this dataset."]
         if written.removed:
-            sentences.append(
-                f"Removed {clip_count(written.removed)} of the earlier export: delete the trainer's cache."
-            )
+            sentences.append(f"Removed {_files(written.removed)} of the earlier export: delete the trainer's cache.")
         if unread := len(written.left_out) - len(self._preview.plan.left_out):
             sentences.append(f"{clip_count(unread)} could not be read: see left-out.csv.")
         if written.uncaptioned:
-            sentences.append(f"The captioner failed on {clip_count(written.uncaptioned)}, which keep their captions.")
+            sentences.append(f"The captioner failed on {_files(written.uncaptioned)}, which keep their captions.")
         sentences += [f"The file that you changed is now {name}." for name in written.set_aside]
         step = TRAINERS[self._preview.order.trainer].next_step(folder)
         return {"message": " ".join(sentences), "failed": bool(unread), "next": step}
+
+
+def _files(number: int) -> str:
+    return f"{count(number)} video file{'s' if number != 1 else ''}"

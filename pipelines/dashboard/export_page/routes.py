@@ -139,7 +139,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     def tiles(name: str, key: str, offset: int = Query(0, ge=0), least: int = Query(0, ge=0)) -> dict[str, str]:
         found = remembered(name, key)
         files = islice(found.files.values(), offset, offset + max(least, _TILES))
-        return {"html": part("tiles", name, found.order.decision, files=files, model=found.plan.model)}
+        return {"html": part("tiles", name, found.order.decision, preview=found, files=files)}
 
     @router.get("/video")
     def video(name: str, key: str, file: str) -> Response:

@@ -15,15 +15,15 @@ def notes(plan: Plan, trainer: Trainer) -> list[str]:
     found = [plan.model.advice] if plan.model.advice else []
     if uneven := sum(_juddering(clip, rate) for clip in plan.clips):
         if plan.clips[0].even_motion:
-            found.append(f"{uneven} of {sum(sizes)} clips get interpolated frames, for even motion at {rate} fps")
+            found.append(f"{uneven} of {sum(sizes)} files get interpolated frames, for even motion at {rate} fps")
         else:
             found.append(
-                f"{uneven} of {sum(sizes)} clips judder, as their frame rate is not a multiple of {rate} fps; "
+                f"{uneven} of {sum(sizes)} files judder, as their frame rate is not a multiple of {rate} fps; "
                 "--even-motion interpolates frames instead"
             )
     if silent := sum(len(clip.stretches) for clip in plan.clips if clip.silent):
         found.append(
-            f"{silent} of {sum(sizes)} clips have no audio and get a silent track, or the trainer would skip them; "
+            f"{silent} of {sum(sizes)} files have no audio and get a silent track, or the trainer would skip them; "
             "to train on video alone, pass --skip-audio to preprocess.sh and remove training_strategy.audio"
         )
     found += _audio_notes(plan, trainer, sum(sizes)) + _caption_notes(plan, sum(sizes))
@@ -44,7 +44,7 @@ def notes(plan: Plan, trainer: Trainer) -> list[str]:
 def _audio_notes(plan: Plan, trainer: Trainer, files: int) -> list[str]:
     found, audible = [], [clip for clip in plan.clips if clip.row["has_audio"] and not clip.mute]
     if plan.model and not plan.model.learns_silence and (without := files - _files(audible)):
-        found.append(f"{without} of {files} clips have no audio or only silence; they get no audio track")
+        found.append(f"{without} of {files} files have no audio or only silence; they get no audio track")
     has_audio_loss = plan.model is not None and plan.model.makes_audio
     if has_audio_loss and not trainer.mixes_audio and 0 < _files(audible) < files:
         found.append(
@@ -53,11 +53,11 @@ def _audio_notes(plan: Plan, trainer: Trainer, files: int) -> list[str]:
     untranscribed = _files(clip for clip in audible if clip_transcript(clip.row) is None)
     if plan.template and plan.template.has_speech and untranscribed:
         found.append(
-            f"{untranscribed} of {files} clips have audio but no transcript, so their captions lack any spoken words; "
+            f"{untranscribed} of {files} files have audio but no transcript, so their captions lack any spoken words; "
             "add it with clipmill score and --set models.roles.transcript=whisper_base"
         )
     if cut := sum(len(clip.mid_sentence) for clip in plan.clips):
-        found.append(f"{cut} of {files} clips end in the middle of a sentence, as none of the lengths reaches a pause")
+        found.append(f"{cut} of {files} files end in the middle of a sentence, as none of the lengths reaches a pause")
     return found
 
 
@@ -70,7 +70,7 @@ def _caption_notes(plan: Plan, files: int) -> list[str]:
         found.append(f"{undescribed} of {files} captions do not describe the scene, as their clips have no caption")
     if anew := sum(not piece.is_whole for clip in plan.clips if clip.anew for piece in clip.pieces(plan.model)):
         found.append(
-            f"{anew} of {files} clips are pieces of a longer one and get their own caption from the job's captioner; "
+            f"{anew} of {files} files are pieces of a longer clip and get their own caption from the job's captioner; "
             "--no-piece-captions skips that"
         )
     return found

@@ -52,7 +52,7 @@ def calls(command: str, program: str, folder: Path) -> list[list[str]]:
 
 def test_ltx_gets_audio_in_every_clip_one_size_per_call_and_further_flags(root: Path, tmp_path: Path) -> None:
     said = export(root, "ltx", tmp_path / AWKWARD)
-    assert "5 of 5 clips have no audio" in said
+    assert "5 of 5 files have no audio" in said
     command = said.partition("ltx-trainer: ")[2].partition("[FLAGS]")[0]
     videos = []
     for _, _, _, listed, _, buckets, *flags in calls(f"{command} --lora-trigger 'a b'", "uv", tmp_path):
@@ -91,8 +91,8 @@ def test_finetrainers_resizes_nothing_and_only_the_csv_for_people_is_escaped(roo
 
 
 def test_the_dry_run_counts_judder_and_even_motion_replaces_the_clips(root: Path, tmp_path: Path) -> None:
-    assert "4 of 5 clips judder" in export(root, "musubi-tuner", tmp_path, "--dry-run")
-    assert "1 of 5 clips judder" in export(root, "musubi-tuner", tmp_path, "--dry-run", "--model", "hunyuan-video")
+    assert "4 of 5 files judder" in export(root, "musubi-tuner", tmp_path, "--dry-run")
+    assert "1 of 5 files judder" in export(root, "musubi-tuner", tmp_path, "--dry-run", "--model", "hunyuan-video")
     export(root, "musubi-tuner", tmp_path)
     assert "5 clips written, 5 removed" in export(root, "musubi-tuner", tmp_path, "--even-motion")
 

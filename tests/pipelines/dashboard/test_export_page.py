@@ -1,6 +1,7 @@
 """The page "Export for a trainer" shows the pixels and captions that the files get, and its command writes the same."""
 
 import base64
+import html
 import io
 import re
 import shlex
@@ -69,7 +70,7 @@ def http(dataset: Path) -> TestClient:
 
 
 def expect_clips(page: Page, clips: int) -> None:
-    expect(page.get_by_role("button", name=f"Write {clips} clips")).to_be_enabled()
+    expect(page.get_by_role("button", name=f"Write {clips} files")).to_be_enabled()
     expect(page.locator(".piece")).to_have_count(clips)
 
 
@@ -93,6 +94,12 @@ def test_every_piece_plays_with_the_pixels_length_and_caption_of_its_file(page: 
     page.get_by_role("textbox", name="Trigger word").fill("ohwx")
     page.get_by_role("textbox", name="Frames").fill("33,81")
     expect_clips(page, 4)
+    page.get_by_role("link", name="Edit").first.click()
+    page.get_by_label("Caption", exact=True).fill("clip <b>9</b>")
+    page.get_by_role("link", name="Export for a trainer").click()  # saves it, and finds the form as it was left
+    expect(page.locator(".text").first).to_have_text("ohwx, clip <b>9</b>")
+    expect(page.locator("#total")).to_contain_text("4 files from 2 clips")
+    expect(page.locator(".notes")).to_contain_text("1 clip has been trimmed, split or cropped since scoring")
     folder, shown = dataset / "exports/default/musubi-tuner-wan", {}
     for piece in page.locator(".piece").all():
         last = int(re.findall(r"(\d+) frames", piece.inner_text())[0]) - 1
@@ -163,6 +170,14 @@ def test_a_caption_that_was_edited_in_the_folder_is_the_one_shown(http: TestClie
         shown = http.get("tiles", params={"key": key}).json()["html"].count("my own words")
         written(http, frames=frames)
         assert shown == sum("my own words" in path.read_text() for path in folder.glob(f"*x{frames}/*.txt")) > 0
+
+
+def test_among_many_clips_edit_opens_those_of_one_video(http: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_preview, "_FOUND_IN_BROWSE", 3)
+    tiles = http.get("tiles", params={"key": http.get("plan").json()["key"]}).json()["html"]
+    query = html.unescape(re.findall(r'browse\?(.*?)">Edit', tiles)[-1])
+    (shown,) = http.get(f"http://testserver/d/data/browse/clips?{query}").json()["clips"]
+    assert f"clip={shown['id']}" in query
 
 
 def test_nothing_is_written_or_dropped_that_was_not_shown(http: TestClient, dataset: Path) -> None:

@@ -123,7 +123,7 @@ def test_dialogue_ends_with_a_sentence_and_stays_there(tmp_path: Path, trainer: 
 def test_a_piece_without_a_pause_nearby_keeps_its_length_and_is_pointed_out(tmp_path: Path) -> None:
     plan = preview(dataset_of(tmp_path, **speaking((0, 1), (1.2, 14))), order(lengths=(124, 243)))
     assert [each.frames for each in plan.clips[0].stretches] == [243]
-    assert any("1 of 1 clips end in the middle of a sentence" in note for note in plan.notes)
+    assert any("1 of 1 files end in the middle of a sentence" in note for note in plan.notes)
 
 
 def test_the_pieces_in_the_folder_of_an_earlier_release_stay_in_place(tmp_path: Path) -> None:
@@ -137,7 +137,7 @@ def test_the_pieces_in_the_folder_of_an_earlier_release_stay_in_place(tmp_path: 
 @pytest.mark.parametrize("clip", [{"audio_s": 0}, {"loudness": -70.0}])
 def test_a_clip_without_audio_or_with_silence_gets_no_track(tmp_path: Path, clip: dict[str, Any]) -> None:
     plan, _ = export_for(dataset_of(tmp_path / "data", transcript="", **clip), order(), tmp_path / "out")
-    assert any("2 of 2 clips have no audio or only silence" in note for note in plan.notes)
+    assert any("2 of 2 files have no audio or only silence" in note for note in plan.notes)
     for path in (tmp_path / "out").glob("*/*.mp4"):
         with av.open(path) as video:
             assert not video.streams.audio
