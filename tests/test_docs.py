@@ -88,6 +88,16 @@ def test_benchmark_modules_and_make_targets_exist(page):
     assert set(re.findall(r"(?:`|^)make ([\w-]+)(?:[` ]|$)", text, re.M)) <= set(targets)
 
 
+def test_the_pages_that_the_code_names_exist():
+    folders = ("clipmill", "curation", "deploy", "model", "pipelines", "workers")
+    suffixes = {".py", ".j2", ".yaml", ".service", ".sh"}
+    paths = [path for folder in folders for path in (ROOT / folder).rglob("*") if path.suffix in suffixes]
+    pattern = re.compile(r"(?<![\w/])docs/[a-z/-]+\.md")
+    named = {name for path in paths for name in pattern.findall(path.read_text())}
+    assert "docs/sampling.md" in named
+    assert not [name for name in named if not (ROOT / name).exists()]
+
+
 def test_every_page_is_listed():
     indexes = [ROOT / "README.md", ROOT / "docs/reference/README.md"]
     links = [(index, link) for index in indexes for link in re.findall(r"\]\(([^)#]+\.md)\)", index.read_text())]
