@@ -90,7 +90,7 @@ def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:
     rounds = found.rounds(spec.resources.round, without=())
     next(rounds)
     started = sum(times.values()) + time.process_time() - began
-    left = found.pending - spec.resources.round
+    left = max(0, found.pending - spec.resources.round)
     assert sum(map(len, rounds)) == left
     lap("rounds")
     peak = 1024 * peak_gib()
