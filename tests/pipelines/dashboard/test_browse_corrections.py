@@ -262,6 +262,7 @@ def test_a_scoring_job_that_fails_says_why(page: Page, out: Path) -> None:
     (out / "job.yaml").write_text((out / "job.yaml").read_text() + "colour: red\n")
     page.get_by_role("button", name="Score again").click()
     expect(page.locator("#toast")).to_contain_text(re.compile("scoring failed: .*colour"))
+    assert page.evaluate("document.onpointermove !== null"), "the message waits until somebody is there"
     expect(page.get_by_role("button", name="Score again")).to_be_visible()
 
 

@@ -163,3 +163,15 @@ def test_typing_goes_on_in_its_clip_while_the_view_is_loaded_again(page: Page, o
     page.keyboard.type("duck.\n")
     network.restore()
     assert (edited(out), chosen(out)) == ({1: "1. A duck."}, {})
+
+
+def test_a_link_does_not_leave_a_caption_that_cannot_be_saved(page: Page, out: Path) -> None:
+    network = Network(page)
+    network.restore(failing=("edit",))
+    page.keyboard.type("\n Dusk.")
+    page.get_by_role("link", name="Export for a trainer").click()
+    expect(page.locator("#failures")).to_contain_text("0. Dusk.")
+    network.restore()
+    page.get_by_role("button", name="Retry").click()
+    network.restore()
+    assert edited(out) == {0: "0. Dusk."}
