@@ -90,7 +90,8 @@ class Sequences(RuleBasedStateMachine):
             self.oracles[name].sources.append(stored_clips(video, *SPANS[name, video][0]))
         self.oracles["all"].merge([self.oracles["p"], self.oracles["q"]])
         self.undos = {name: [] for name in self.oracles}
-        self.pruned, self.lowered, self.ids, self.sides, self.opened = set(), set(), {}, {}, {}
+        self.pruned, self.lowered, self.scored = set(), set(), set()
+        self.ids, self.sides, self.opened = {}, {}, {}
         self.is_behind = self.is_copied = False
 
     def path(self, name):
@@ -273,7 +274,8 @@ class Sequences(RuleBasedStateMachine):
 
     @rule(name=st.sampled_from(["p", "q"]), kill=KILLS)
     def add_short_shots(self, name, kill):
-        work = partial(clipmill.curate, [], self.path(name), add=True, clips={"min": "0.5 s"}, progress=False)
+        keys = {"clips": {"min": "0.5 s"}, "scorers": [brightness] if name in self.scored else []}
+        work = partial(clipmill.curate, [], self.path(name), add=True, progress=False, **keys)
         self.interrupted(work, kill)
         work()
         self.lowered.add(name)
@@ -307,6 +309,7 @@ class Sequences(RuleBasedStateMachine):
     def score(self, name):
         if self.oracles[name].clips():
             clipmill.score(self.path(name), scorers=[brightness], progress=False)
+            self.scored.add(name)
             self.check(name)
 
     @rule(data=st.data())
