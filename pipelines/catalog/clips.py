@@ -237,12 +237,13 @@ class Clips:
         name = self._decision_name(decision) if verdict else decision
         return self._then(selection.Where(listing.Query(conditions, source, verdict), name), name)
 
-    def search(self, text: str, min_similarity: float | None = None) -> Self:
-        """The clips of this selection that match the text, as in `clipmill find`; the most similar first.
+    def search(self, text: str, min_similarity: float | None = None, *, min_probability: float | None = None) -> Self:
+        """The clips of this selection that match the text, as in `clipmill find`; the most probable first.
 
         Warns if it can only look in captions, as without embeddings, and says how to get those.
         """
-        found = self._then(selection.Where(listing.Query(search=text, min_similarity=min_similarity)))
+        query = listing.Query(search=text, min_similarity=min_similarity, min_probability=min_probability)
+        found = self._then(selection.Where(query))
         with found.current() as (_, selected):
             for note in selected.answer.notes if selected.answer else ():
                 warnings.warn(note, stacklevel=2)

@@ -7,11 +7,13 @@ Pictures are asked through the clips' embeddings, with both towers of the model 
 that model is not here, words are looked for in the captions, and `Found.notes` says so.
 """
 
+import hashlib
 import operator
+import os
 import re
 import shlex
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import dataclass, field, replace
@@ -21,25 +23,27 @@ from typing import Any, BinaryIO
 import numpy as np
 from PIL import Image, ImageOps, UnidentifiedImageError
 
-from curation.data_files import read_yaml
 from curation.dataset.schema import CAPTIONS
 from curation.decisions.score_table import text
 from curation.errors import CannotScore
 from curation.moved import former
 from curation.scorers.captions.merge import content_words
+from curation.scorers.concepts.calibration import Phrases, unit
+from curation.scorers.concepts.classifier import LIKELY, WITHOUT, Classifier, Description, fit
+from curation.scorers.duplicates.groups import clip_vectors
+from curation.weights.implementations import SEARCH_MODEL
 from curation.weights.packaged import WeightsUnavailable
-from curation.weights.registry import choose, formerly, load, load_texts, name_of
-from pipelines.catalog._cutoff import CAPTION_CUTOFF, cutoff
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Edits
 from pipelines.catalog.snapshot import Snapshot
+from pipelines.catalog.towers import load_towers
 from pipelines.catalog.vectors import Clips, Nearest, model_of, nearest
 
 __getattr__ = former(__name__, "pipelines._released.opening")
 
 _MOST_WORDS = 60  # each has a bit of a whole number
-_WITHOUT = 0.5  # how much what is not wanted counts against what is
+_CAPTION_CUTOFF = 0.6  # of the words, by rarity: one of two equally rare words is not enough, two of three are
 _PICTURE_PX = 512  # of which the models see less: a photograph of 50 million pixels need not become as many numbers
 
 
@@ -53,6 +57,9 @@ class Question:
         pictures: files that it is like, or RGB frames (H, W, 3) as `read_picture` gives them.
         without: what it does not show, in words.
         captions: look for the words in captions and transcripts, though there may be embeddings.
+        answers: by clip id, whether the clip shows it. Clips that are not there are ignored.
+        unlike_pictures: RGB frames that do not show it.
+        by_cosine: rank by the plain cosine, and not by the probability that a concept would give.
     """
 
     words: str = ""
@@ -60,11 +67,17 @@ class Question:
     pictures: Sequence[str | np.ndarray] = ()
     without: Sequence[str] = ()
     captions: bool = False
+    answers: Mapping[str, bool] = field(default_factory=dict)
+    unlike_pictures: Sequence[np.ndarray] = ()
+    by_cosine: bool = False
 
 
 @dataclass(frozen=True)
 class Found:
-    """Places in `scores`, the likest first, how like each is (1: as like as can be), and what a person should know."""
+    """Places in `scores`, the best first, how well each matches, and what a person should know.
+
+    `likeness` is a probability, a cosine if that was asked for, or the weighted fraction of the words in a caption.
+    """
 
     places: list[int]
     likeness: list[float]
@@ -88,6 +101,8 @@ class Finder:
         self._model, self._edits = model_of(scores), Edits(dataset)
         self._nearest: Nearest | None = None
         self._towers: Any = None
+        self._phrases = Phrases(str(self._model), lambda texts: self._towers.embed_texts(texts))
+        self._embedded: dict[bytes, np.ndarray] = {}  # by hash: a concept is asked with its images after every answer
         self._opening, self._loading = Lock(), Lock()
 
     def prepare(self, question: Question | None = None) -> None:
@@ -99,12 +114,12 @@ class Finder:
 
     def find(self, question: Question, most: int) -> Found:
         """Up to `most` clips. Raises DatasetError for a question that this dataset cannot answer."""
-        if not (question.words.strip() or question.like or question.pictures):
+        if not (question.words.strip() or question.like or question.pictures or question.answers):
             raise DatasetError("say what to look for: text, a clip or an image")
         why = "as asked" if question.captions else self._no_pictures(question)
         if why is None:
             return self._by_pictures(question, most)
-        if question.like or question.pictures:
+        if question.like or question.pictures or question.answers:
             raise DatasetError(f"cannot search by similarity: {why}")
         found = self._by_captions(question, most)
         return found if question.captions else replace(found, notes=[f"searched in captions: {why}"])
@@ -112,11 +127,12 @@ class Finder:
     def _no_pictures(self, question: Question) -> str | None:
         """Why the clips' pictures cannot be asked; None where they can."""
         if self._model is None:
-            command = f"clipmill score {shlex.quote(str(self._dataset))} --set models.profile=offline"
+            command = f"clipmill score {shlex.quote(str(self._dataset))} --set models.roles.similarity={SEARCH_MODEL}"
             return f"no clip has an embedding; `{command}` makes them"
-        if question.words.strip() or question.without or question.pictures:
+        has_images = bool(question.pictures or question.unlike_pictures)
+        if question.words.strip() or question.without or has_images:
             try:
-                self._open_towers(images=bool(question.pictures))
+                self._open_towers(images=has_images)
             except (WeightsUnavailable, ValueError, OSError) as error:
                 return f"{self._model} is not here ({error})"
         return None
@@ -127,17 +143,9 @@ class Finder:
         with self._loading:
             if self._towers is not None and (hasattr(self._towers, "embed_images") or not images):
                 return
-            models = (read_yaml(self._dataset.storage.read("job.yaml")) or {}).get("models", {})
-            role = models.get("roles", {}).get("similarity", {})
-            given = {key: value for key, value in role.items() if value is not None}
-            if "implementation" not in given and (former := formerly("similarity", str(self._model))):
-                given["implementation"] = former
-            choice = choose(models.get("profile", "off"), {"similarity": given} if given else {}).get("similarity")
-            if choice is None or name_of(choice) != self._model:
-                raise WeightsUnavailable(f"job.yaml names {'no model' if choice is None else name_of(choice)}")
             with ThreadPoolExecutor(1) as pool:
                 pool.submit(copy_context().run, self._vectors)  # with the caller's cluster
-                self._towers = load(choice) if images else load_texts(choice)
+                self._towers = load_towers(self._dataset, str(self._model), images=images)
 
     def _vectors(self) -> Nearest:
         with self._opening:
@@ -147,32 +155,52 @@ class Finder:
             return self._nearest
 
     def _by_pictures(self, question: Question, most: int) -> Found:
-        wanted = [*map(self._clip, question.like), *map(self._picture, question.pictures)]
-        if question.words.strip():
-            wanted.append(self._towers.embed_texts([question.words])[0])
-        vector = np.mean(wanted, axis=0)
-        if question.without:
-            vector = vector - _WITHOUT * self._towers.embed_texts(list(question.without)).mean(axis=0)
-        vector = np.asarray(vector / max(float(np.linalg.norm(vector)), 1e-12), np.float32)
-        places, likeness = self._vectors().search(vector, most)
-        kinds = {"text": bool(question.words.strip()), "example": bool(question.like or question.pictures)}
-        least = cutoff(str(self._model), float(likeness.max(initial=-1)), negative=bool(question.without), **kinds)
-        return Found(places.tolist(), likeness.astype(float).round(4).tolist(), cutoff=least)
+        answers = {**question.answers, **dict.fromkeys(question.like, True)}
+        places = places_by_id(self._scores, answers)
+        frames = {clip_id: self._vectors().frames(place) for clip_id, place in sorted(places.items())}
+        for clip_id in question.like:
+            if frames.get(clip_id) is None:
+                what = f"has no embedding by {self._model}" if clip_id in places else "is not there"
+                raise DatasetError(f"{self._dataset}: clip {clip_id} {what}")
+        yes, no = (
+            [each for clip_id, each in frames.items() if each is not None and answers[clip_id] is answer]
+            + [self._picture(picture)[None] for picture in pictures]
+            for answer, pictures in ((True, question.pictures), (False, question.unlike_pictures))
+        )
+        wanted = Description(question.words.strip(), question.without, yes, no)
+        if not (wanted.text or yes):
+            raise DatasetError("no example of it has an embedding; give it words or another example")
+        if question.by_cosine:
+            return self._by_cosine(wanted, most)
+        answered = {place: answers[clip_id] for clip_id, place in places.items()}
+        return self._by_probability(fit(str(self._model), self._phrases, wanted), answered, most)
 
-    def _clip(self, clip_id: str) -> np.ndarray:
-        """The vector of a clip."""
-        rows = self._scores.con.execute("SELECT place FROM clips WHERE clip_id = ?", [clip_id]).fetchall()
-        vector = self._vectors().vector(rows[0][0]) if rows else None
-        if vector is None:
-            what = "is not there" if not rows else f"has no embedding by {self._model}"
-            raise DatasetError(f"{self._dataset}: clip {clip_id} {what}")
-        return vector
+    def _by_probability(self, classifier: Classifier, answered: Mapping[int, bool], most: int) -> Found:
+        """What a person has answered about a clip, by its place, stands."""
+        places, probabilities = self._vectors().most_probable(classifier, most + len(answered))
+        others = ~np.isin(places, list(answered))
+        yes, no = ([place for place in sorted(answered) if answered[place] is each] for each in (True, False))
+        likeness = [*[1.0] * len(yes), *probabilities[others].astype(float).round(4).tolist(), *[0.0] * len(no)]
+        return Found([*yes, *places[others].tolist(), *no][:most], likeness[:most], cutoff=LIKELY)
+
+    def _by_cosine(self, wanted: Description, most: int) -> Found:
+        vectors = [clip_vectors(frames[None])[0] for frames in wanted.yes]
+        if wanted.text:
+            vectors.append(self._towers.embed_texts([wanted.text])[0])
+        vector = np.mean(vectors, axis=0)
+        if wanted.without:
+            vector = vector - WITHOUT * self._towers.embed_texts(list(wanted.without)).mean(axis=0)
+        places, cosines = self._vectors().search(unit(vector).astype(np.float32), most)
+        return Found(places.tolist(), cosines.astype(float).round(4).tolist())
 
     def _picture(self, picture: str | np.ndarray) -> np.ndarray:
         """The vector of a picture."""
         frame = read_picture(picture, picture) if isinstance(picture, str) else picture
+        key = hashlib.sha256(frame.tobytes()).digest()
         try:
-            return np.asarray(self._towers.embed_images([frame])[0])
+            if key not in self._embedded:
+                self._embedded[key] = np.asarray(self._towers.embed_images([frame])[0])
+            return self._embedded[key]
         except CannotScore as error:
             raise DatasetError(f"{picture if isinstance(picture, str) else 'the image'}: {error}") from None
 
@@ -196,12 +224,23 @@ class Finder:
         rarity = np.log1p(self._scores.starts[-1] / np.maximum(held.sum(0), 1))
         likeness = held @ rarity / rarity.sum()
         best = np.lexsort((rows["place"], -likeness))[:most]
-        return Found(rows["place"][best].tolist(), likeness[best].round(4).tolist(), cutoff=CAPTION_CUTOFF)
+        return Found(rows["place"][best].tolist(), likeness[best].round(4).tolist(), cutoff=_CAPTION_CUTOFF)
 
 
 def finder_of(snapshot: Snapshot, say: Callable[[str], None] = lambda line: None) -> Finder:
     """The snapshot's one finder, which keeps its model loaded. `say` counts if this call makes it."""
     return snapshot.once("finder", lambda: Finder(snapshot.dataset, snapshot.table, say))
+
+
+def places_by_id(clips: Clips, clip_ids: Iterable[str]) -> dict[str, int]:
+    """The places of those of these clips that are there."""
+    sql, wanted = "SELECT clip_id, place FROM clips WHERE clip_id IN (SELECT unnest(?))", list(clip_ids)
+    return dict(clips.con.execute(sql, [wanted]).fetchall()) if wanted else {}
+
+
+def is_clip_id(example: str) -> bool:
+    """Whether an example names a clip, and not an image file."""
+    return bool(re.fullmatch(r"[0-9a-f]{16,64}", example)) and not os.path.exists(example)
 
 
 def read_picture(file: str | BinaryIO, name: str) -> np.ndarray:

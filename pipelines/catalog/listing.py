@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 
 import numpy as np
@@ -39,8 +39,9 @@ class Query:
         verdict: `kept`, `dropped`, `repaired` or a reason, such as `text_area above`; see `ANY_OF`.
         search: text; only clips above the search's cut-off are listed, by default the most similar first.
         sort: a column, descending with `-` before it. Clips without a value come last.
-        min_similarity: replaces the search's cut-off.
+        min_similarity: search by cosine, with this cut-off.
         question: a search that is more than text, in place of `search`.
+        min_probability: replaces the search's cut-off.
     """
 
     where: Sequence[str] = ()
@@ -50,6 +51,7 @@ class Query:
     sort: str = ""
     min_similarity: float | None = None
     question: Question | None = None
+    min_probability: float | None = None
 
 
 @dataclass
@@ -83,7 +85,11 @@ def listed(
         wanted &= _with_verdict(scores, bounds, query.verdict)
     result = Listing(np.flatnonzero(wanted), crop=crop)
     if query.question or query.search.strip():
-        matches = find(query.question or Question(query.search), max(1, scores.clips)).matching(query.min_similarity)
+        by_cosine = query.min_similarity is not None
+        if by_cosine and query.min_probability is not None:
+            raise DatasetError("give either a minimum probability or a minimum similarity")
+        found = find(replace(query.question or Question(query.search), by_cosine=by_cosine), max(1, scores.clips))
+        matches = found.matching(query.min_similarity if by_cosine else query.min_probability)
         places = np.asarray(matches.places, np.int64)
         similarity = np.full(scores.clips, np.nan, np.float32)
         similarity[places] = matches.likeness

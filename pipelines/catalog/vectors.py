@@ -1,9 +1,9 @@
-"""One vector a clip, and which of them are nearest to another: the pictures' side of `pipelines.catalog.find`.
+"""The embeddings of the clips, and which of them best match a query: the pictures' side of `pipelines.catalog.find`.
 
-Every clip is compared: a million take a tenth of a second on one core, which is why no approximate index is kept. What
-takes long is to read the embeddings of a large dataset, so their vectors stay in the user's cache folder, a byte a
-number, and are mapped into memory as needed. There is one such file for each file of `clips/`. It is made by a task,
-and made again when that file's embeddings change.
+Every clip is compared: that is fast enough, so no approximate index is kept. What takes long is to read the embeddings
+of a large dataset, so their vectors stay in the user's cache folder, a byte a number, and are mapped into memory as
+needed. There is one such file for each file of `clips/`. It is made by a task, and made again when that file's
+embeddings change.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from curation.decisions.score_table import ScoreTable, connect, view_clips
+from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.duplicates.groups import clip_vectors
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.decide import DatasetError
@@ -30,13 +31,15 @@ from pipelines.catalog.snapshot import ClipTable
 from workers.tasks import each, in_threads, threads
 
 _TAKES_LONG = 100_000  # clips from which a person is told that vectors are being read
-_READ = 1 << 14  # clips at once, each with an embedding of some 5 KB
-_COMPARED = 1 << 10  # clips at once: their vectors fit into a core's cache
+_READ = 1 << 12  # clips at once, each with an embedding of some 5 KB
+_COMPARED = 1 << 7  # clips at once: their vectors fit into a core's cache
 _HELD = 64  # files of vectors that stay mapped
 _PROGRESS_S = 10.0
 _DECIDE_VECTORS = ("clip_id", "correction", "embedding", "embedding_model", "embedding_scored_on")
 _HASHED = 1 << 16  # bytes of a chunk of embeddings; the other columns say what they were computed from
 _FRAMES = 3
+_FORMAT = "frames"  # in the names of the files: earlier releases kept one vector a clip
+_Score = Callable[[np.ndarray], np.ndarray]
 
 
 Clips = ClipTable | ScoreTable
@@ -53,6 +56,14 @@ class Nearest(Protocol):
         """The unit vector (D,) of a clip; None if it has none."""
         ...
 
+    def most_probable(self, classifier: Classifier, most: int) -> tuple[np.ndarray, np.ndarray]:
+        """As `search`, with the classifier's probabilities."""
+        ...
+
+    def frames(self, place: int) -> np.ndarray | None:
+        """The embeddings (3, D) of a clip's frames; None if it has none."""
+        ...
+
 
 def model_of(scores: Clips) -> str | None:
     """The model that most clips have an embedding of; only those can be compared with one another."""
@@ -64,13 +75,18 @@ def model_of(scores: Clips) -> str | None:
 
 def vectors_of(scores: Clips, model: str) -> Iterator[tuple[np.ndarray, np.ndarray]]:
     """Places (N,) and unit vectors (N, D) of the clips with embeddings of this model, piece by piece, in order."""
+    return ((places, clip_vectors(frames)) for places, frames in _frames_of(scores, model))
+
+
+def _frames_of(scores: Clips, model: str) -> Iterator[tuple[np.ndarray, np.ndarray]]:
+    """The same with the embeddings (N, 3, D) of their frames."""
     # DuckDB reads half floats from Parquet several times as fast as Arrow does.
     sql = f"SELECT place, embedding::FLOAT[] AS embedding {_THERE}"
     with _connection(scores) as con:
         for batch in con.sql(sql, params=[model]).to_arrow_reader(_READ):
             if batch.num_rows:
                 numbers = batch["embedding"].flatten().to_numpy(zero_copy_only=False)
-                yield batch["place"].to_numpy(), clip_vectors(numbers.reshape(batch.num_rows, _FRAMES, -1))
+                yield batch["place"].to_numpy(), numbers.reshape(batch.num_rows, _FRAMES, -1)
 
 
 _THERE = "FROM clips WHERE embedding_model = ? AND embedding IS NOT NULL"
@@ -150,35 +166,52 @@ class _Compared:
         self._parts = [part._replace(source=part.rows()) for part in parts] if len(parts) <= _HELD else parts
 
     def search(self, vector: np.ndarray, most: int) -> tuple[np.ndarray, np.ndarray]:
+        return self._highest(lambda rows: _products(rows, vector).sum(axis=1) * rows["mean_scale"], most)
+
+    def most_probable(self, classifier: Classifier, most: int) -> tuple[np.ndarray, np.ndarray]:
+        places, logits = self._highest(lambda rows: classifier.logits(_products(rows, classifier.weights)), most)
+        return places, probability(logits)
+
+    def _highest(self, score: _Score, most: int) -> tuple[np.ndarray, np.ndarray]:
         found = [(np.empty(0, np.int64), np.empty(0, np.float32))]
-        for best in in_threads(_nearest_in, ((part, vector, most) for part in self._parts), threads()):
+        for best in in_threads(_highest_in, ((part, score, most) for part in self._parts), threads()):
             found.append(best)
             if sum(len(places) for places, _ in found) > 2 * most:
                 found = [_best(found, most)]
         return _best(found, most)
 
     def vector(self, place: int) -> np.ndarray | None:
+        frames = self.frames(place)
+        return None if frames is None else clip_vectors(frames[None])[0]
+
+    def frames(self, place: int) -> np.ndarray | None:
         for part in reversed([part for part in self._parts if part.start <= place]):
             rows = part.rows()
             at = bisect_left(rows["place"], place - part.start)  # numpy's search would read every place first
             if at < len(rows) and rows["place"][at] == place - part.start:
-                return np.asarray(rows["codes"][at] * rows["scale"][at], np.float32)
+                return np.asarray(rows["codes"][at] * rows["scales"][at, :, None], np.float32)
             if at:
                 break
         return None
 
 
-def _nearest_in(part: _Part, vector: np.ndarray, most: int) -> tuple[np.ndarray, np.ndarray]:
-    """The places and cosines of at least the `most` nearest, in no order."""
-    rows = part.rows()
-    numbers, likeness = np.empty((_COMPARED, len(vector)), np.float32), np.empty(len(rows), np.float32)
+def _products(rows: np.ndarray, vector: np.ndarray) -> np.ndarray:
+    """(clips, frames): the product of each frame's embedding with a vector."""
+    numbers = np.empty((_COMPARED, _FRAMES, len(vector)), np.float32)
+    products = np.empty((len(rows), _FRAMES), np.float32)
     for at in range(0, len(rows), _COMPARED):
-        some, out = rows[at : at + _COMPARED], likeness[at : at + _COMPARED]
-        numbers[: len(some)] = some["codes"]
-        np.vecdot(numbers[: len(some)], vector, out=out)
-        out *= some["scale"]
-    best = np.flatnonzero(likeness >= (np.partition(likeness, -most)[-most] if len(rows) > most else -np.inf))
-    return rows["place"][best].astype(np.int64) + part.start, likeness[best]
+        codes = rows["codes"][at : at + _COMPARED]
+        numbers[: len(codes)] = codes
+        np.vecdot(numbers[: len(codes)], vector, out=products[at : at + _COMPARED])
+    return np.asarray(products * rows["scales"])
+
+
+def _highest_in(part: _Part, score: _Score, most: int) -> tuple[np.ndarray, np.ndarray]:
+    """The places and scores of at least the `most` highest, in no order."""
+    rows = part.rows()
+    values = score(rows)
+    best = np.flatnonzero(values >= (np.partition(values, -most)[-most] if len(rows) > most else -np.inf))
+    return rows["place"][best].astype(np.int64) + part.start, values[best]
 
 
 def _best(found: Sequence[tuple[np.ndarray, np.ndarray]], most: int) -> tuple[np.ndarray, np.ndarray]:
@@ -189,17 +222,19 @@ def _best(found: Sequence[tuple[np.ndarray, np.ndarray]], most: int) -> tuple[np
 
 
 def _rows(scores: Clips, model: str) -> Iterator[np.ndarray]:
-    """`vectors_of` as rows of `place`, `scale` and `codes`, whose product is the vector."""
-    for places, vectors in vectors_of(scores, model):
-        rows = np.empty(len(places), _row_type(vectors.shape[1]))
-        codes = np.rint(vectors * (127 / np.maximum(np.abs(vectors).max(axis=1, keepdims=True), 1e-12)))
-        rows["place"], rows["codes"] = places, codes
-        rows["scale"] = 1 / np.maximum(np.linalg.norm(codes, axis=1), 1e-12)  # unit vectors again
+    """`_frames_of` as rows. `codes` times `scales` are the frames; their sum times `mean_scale` is a unit vector."""
+    for places, frames in _frames_of(scores, model):
+        rows = np.empty(len(places), _row_type(frames.shape[2]))
+        scales = np.maximum(np.abs(frames).max(axis=2, keepdims=True), 1e-12) / 127
+        codes = np.rint(frames / scales)
+        rows["place"], rows["codes"], rows["scales"] = places, codes, scales[..., 0]
+        rows["mean_scale"] = 1 / np.maximum(np.linalg.norm((codes * scales).sum(axis=1), axis=1), 1e-12)
         yield rows
 
 
 def _row_type(numbers: int) -> np.dtype:
-    return np.dtype([("place", "<u4"), ("scale", "<f4"), ("codes", "i1", (numbers,))])
+    scales = [("scales", "<f4", (_FRAMES,)), ("mean_scale", "<f4")]
+    return np.dtype([("place", "<u4"), *scales, ("codes", "i1", (_FRAMES, numbers))])
 
 
 def _rows_of_file(path: str, model: str) -> np.ndarray:
@@ -240,7 +275,7 @@ def _cache() -> Path:
 
 def _key(path: str, model: str) -> str:
     """Of a file's embeddings, without reading them all: it stays when other columns change, as by deduplication."""
-    metadata, digest = pq.read_metadata(path), hashlib.sha256(model.encode())
+    metadata, digest = pq.read_metadata(path), hashlib.sha256(f"{_FORMAT} {model}".encode())
     columns = [metadata.schema.column(number).path.partition(".")[0] for number in range(metadata.num_columns)]
     with open(path, "rb") as file:
         for group in map(metadata.row_group, range(metadata.num_row_groups)):

@@ -24,7 +24,7 @@ from pipelines.catalog.reason_words import reasons_words
 from pipelines.catalog.selection import Where
 from pipelines.commands import _correct
 from pipelines.commands.decide import as_table, plainly
-from pipelines.commands.find import _MIN_SIMILARITY
+from pipelines.commands.find import _MIN_PROBABILITY, _MIN_SIMILARITY
 
 _SHOWN = ("clip_id", "source_uri", "start_s", "duration_s")
 _TEXTS = (TRANSCRIPT, *(f"caption_{kind}" for kind in CAPTIONS))
@@ -45,6 +45,7 @@ _QUERY = [
     click.option("--source", default="", metavar="NAME", help="A source's id, URI or file name."),
     click.option("--verdict", default="", help="kept, dropped, repaired, or a reason such as 'text_area above'."),
     click.option("--search", default="", metavar="TEXT", help="Clips that match, as in `clipmill find`."),
+    _MIN_PROBABILITY,
     _MIN_SIMILARITY,
     click.option("--decision", metavar="NAME", help="The decision for verdicts and manual choices [default: default]."),
 ]
@@ -169,7 +170,8 @@ def _on_selection(name: str, *arguments: str) -> Callable[[Callable[..., None]],
             query = {key: given.pop(key) for key in ("where", "source", "verdict", "search")}
             if not (clip_ids or everything or any(query.values())):
                 raise click.UsageError("name the clips: by id, with --where, --source, --verdict or --search, or --all")
-            chosen = _select(dataset, decision, min_similarity=given.pop("min_similarity"), **query)
+            cutoffs = {key: given.pop(key) for key in ("min_probability", "min_similarity")}
+            chosen = _select(dataset, decision, **cutoffs, **query)
             if clip_ids:
                 chosen.found.places = np.intersect1d(chosen.found.places, listing.places_of(chosen.scores, clip_ids))
             if not len(chosen.found.places):

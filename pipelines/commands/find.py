@@ -1,8 +1,6 @@
 """`clipmill find`: clips by words, or by what they are like."""
 
 import json
-import re
-from pathlib import Path
 from typing import Any
 
 import click
@@ -11,17 +9,19 @@ from curation.fetch.member import file_name
 from curation.fetch.path_option import LocalPath
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.decide import DatasetError, check_name
-from pipelines.catalog.find import Question, finder_of, told
+from pipelines.catalog.find import Question, finder_of, is_clip_id, told
 from pipelines.catalog.formatting import clock
 from pipelines.catalog.sets import save_set
 from pipelines.commands.decide import as_table, plainly
 
-_CLIP_ID = re.compile(r"[0-9a-f]{16,64}")
 _TOLD = ("clip_id", "source_uri", "start_s", "duration_s")
+_MIN_PROBABILITY = click.option(
+    "--min-probability", type=click.FloatRange(0, 1), help="The search's cut-off [default: 0.5]."
+)
 _MIN_SIMILARITY = click.option(
     "--min-similarity",
     type=click.FloatRange(-1, 1),
-    help="The search's cut-off; -1 for none [default: by model and kind of query].",
+    help="Search by the plain cosine, not by probability, with this cut-off; -1 for none.",
 )
 
 
@@ -38,6 +38,7 @@ _MIN_SIMILARITY = click.option(
 @click.option("--not", "without", multiple=True, metavar="WORDS", help="What the clips do not show; repeatable.")
 @click.option("-n", "most", type=click.IntRange(1, 100_000), default=20, show_default=True, help="How many clips.")
 @click.option("--captions", is_flag=True, help="Search captions and transcripts instead of embeddings.")
+@_MIN_PROBABILITY
 @_MIN_SIMILARITY
 @click.option("--save", "name", metavar="NAME", help="Save the results above the cut-off as a set and a decision.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per clip.")
@@ -54,8 +55,9 @@ def command(
     as_json: bool,
     min_similarity: float | None = None,
     address: str | None = None,
+    min_probability: float | None = None,
 ) -> None:
-    """Search DATASET by text (WORDS), by a clip or by an image; the most similar clips come first.
+    """Search DATASET by text (WORDS), by a clip or by an image; the best matches come first.
 
     \b
         clipmill find out "a dog runs on a beach" --not "text overlay"
@@ -64,6 +66,8 @@ def command(
 
     What --save keeps can be part of any rules, too: `found: {in: [beaches]}`.
     """
+    if min_similarity is not None and min_probability is not None:
+        raise click.UsageError("give either --min-probability or --min-similarity")
     if name is not None:
         check_name(name)
     if address:
@@ -73,12 +77,13 @@ def command(
     opened = open_clips(dataset)
     snapshot = opened.catalog.now()
     finder = finder_of(snapshot, say=lambda line: click.echo(line, err=True))
-    clips = [each for each in like if _CLIP_ID.fullmatch(each) and not Path(each).exists()]
+    clips = list(filter(is_clip_id, like))
     pictures = [each for each in like if each not in clips]
-    found = finder.find(Question(words, clips, pictures, without, captions), most)
+    by_cosine = min_similarity is not None
+    found = finder.find(Question(words, clips, pictures, without, captions, by_cosine=by_cosine), most)
     for note in found.notes:
         click.echo(note, err=True)
-    rows, matches = told(snapshot.table, found.places), found.matching(min_similarity)
+    rows, matches = told(snapshot.table, found.places), found.matching(min_similarity if by_cosine else min_probability)
     if not rows:
         click.echo("nothing found", err=True)
         return
@@ -89,13 +94,14 @@ def command(
     lines, count = list(map(json.dumps if as_json else _line, results)), len(matches.places)
     for line in lines[:count]:
         click.echo(line)
-    more = "; raise -n for more" if count == most else "; --min-similarity moves it"
+    option = "--min-similarity" if by_cosine else "--min-probability"
+    more = "; raise -n for more" if count == most else f"; {option} moves it"
     click.echo(f"--- cut-off {matches.cutoff:g}: {count} of these {len(rows)} match{more} ---", err=True)
     for line in lines[count:]:
         click.echo(line)
     if name is not None:
         if not count:
-            raise DatasetError(f"no clip reaches the cut-off, so {name} was not saved; lower it with --min-similarity")
+            raise DatasetError(f"no clip reaches the cut-off, so {name} was not saved; lower it with {option}")
         rules = save_set(opened.dataset, name, [row["clip_id"] for row in rows[:count]], matches.likeness)
         click.echo(as_table(opened.decide(rules, name)), err=as_json)
 

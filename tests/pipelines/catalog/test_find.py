@@ -28,7 +28,7 @@ WORDS = {"dog": 0, "beach": 1, "text": 2}
 
 def axes(*names: str) -> np.ndarray:
     vector = np.zeros(4, np.float32)
-    vector[[WORDS[name] for name in names]] = 1
+    vector[[WORDS[name] for name in names] or [3]] = 1
     return vector / np.linalg.norm(vector)
 
 
@@ -74,6 +74,15 @@ def test_words_find_the_pictures_that_show_them(root: Path, finder: Finder) -> N
     assert numbers(root, finder.find(Question("dog on a beach"), 2)) == [7, 11]
     assert numbers(root, finder.find(Question("dog on a beach", without=["text overlay"]), 3))[0] == 7
     assert 11 not in finder.find(Question("dog beach", without=["text"]), 3).places
+
+
+def test_what_only_one_frame_shows_is_found(tmp_path: Path, finder: Finder) -> None:
+    def dog_at_the_end(i: int, row: dict[str, Any]) -> None:
+        frames = [axes(), axes(), axes("dog") if i == 5 else axes()]
+        row |= {"embedding": np.concatenate(frames).tolist(), "embedding_model": "towers"}
+
+    dataset = Dataset(make_dataset(tmp_path / "short", change=dog_at_the_end, media=False))
+    assert Finder(dataset, open_scores(dataset, only=())).find(Question("dog"), 9).matching().places == [5]
 
 
 def test_a_clip_or_a_picture_is_an_example(root: Path, finder: Finder, tmp_path: Path) -> None:
@@ -180,7 +189,9 @@ def test_save_keeps_only_the_clips_above_the_cut_off(root: Path, finder: Finder)
     def saved(*options: str) -> str:
         return CliRunner().invoke(main, ["find", str(root), *options, "--save", "some"]).output
 
-    assert "cut-off 0.85: 1 of these 20 match" in saved("dog")  # an unknown model: relative to the best
+    assert "cut-off 0.5: 3 of these 20 match" in saved("dog")
+    assert "decision some: 20 of 40" in saved("dog", "--min-probability", "0")
+    assert "give either" in saved("dog", "--min-probability", "0.5", "--min-similarity", "0.5")
     assert "decision some: 3 of 40" in saved("dog", "--min-similarity", "0.5")
     assert "decision some: 2 of 40" in saved("dog beach", "--captions")
     assert "raise -n for more" in saved("wall", "--captions")
