@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import warnings
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
@@ -15,11 +16,14 @@ from pipelines.catalog import clips as catalog
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.clip import Clip as Clip
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.examples import answers
 from pipelines.catalog.footage.follow import finish_change
 from pipelines.export.shards.write import export
 
 if TYPE_CHECKING:
     import pandas as pd
+
+    from pipelines.job.concept import Example
 
 
 def open_clips(path: str | Path, decision: str | None = None) -> Clips:
@@ -53,6 +57,42 @@ class Clips(catalog.Clips):
         if done.unknown:
             warnings.warn(f"rows whose clip_id is not in {self.path}: {done.unknown}", stacklevel=2)
         return self
+
+    def concept(
+        self,
+        name: str,
+        text: str | None = None,
+        *,
+        yes: Iterable[Example] = (),
+        no: Iterable[Example] = (),
+        reset: Iterable[Example] = (),
+        ask: str | None = None,
+        decision: str | None = None,
+        address: str | None = None,
+        progress: bool = True,
+    ) -> Self:
+        """Give all clips of the dataset the probability that they show something, as `clipmill concept` does.
+
+        Returns this selection, which has the column `name`. The other arguments are the options of that command.
+
+        Raises:
+            ValueError: the definition or an example is wrong, or a job is writing to the dataset.
+        """
+        from pipelines.job import concept  # brings the job's modules
+        from pipelines.job.status.progress import Display
+
+        concept.define(
+            self.dataset, name, concept.definition(text, ask, yes=yes, no=no, reset=reset, decision=decision)
+        )
+        if concept.needs_models(self.dataset, name):
+            with Display() if progress else nullcontext(lambda _: None) as show:
+                concept.run_models(self.dataset, name, decision, address, show)
+        concept.apply(self.dataset, name)
+        return self
+
+    def examples(self, concept: str) -> dict[str, bool]:
+        """The answers that a concept has in the whole dataset, by clip id."""
+        return answers(self.catalog.edits, concept)
 
     def export(self, folder: str | Path, trainer: str = "folder", **options: Any) -> str:
         """Write the clips as files with captions and a trainer's configuration, to a folder or URL. Returns it.

@@ -5,7 +5,7 @@ measured columns as a JSON object in `values`. Only the holder of the job's lock
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any
 
 import pyarrow as pa
@@ -72,6 +72,16 @@ def forget_scores(dataset: Dataset, clip_ids: Iterable[str]) -> None:
     measured = read_scores(dataset)
     if gone := measured.keys() & clip_ids:
         _write(dataset, {clip_id: states for clip_id, states in measured.items() if clip_id not in gone})
+
+
+def drop_columns(dataset: Dataset, columns: Collection[str]) -> None:
+    """Erase these columns from every state of every clip."""
+    measured = read_scores(dataset)
+    found = [(scores, name) for states in measured.values() for scores in states.values() for name in columns]
+    if found := [(scores, name) for scores, name in found if name in scores]:
+        for scores, name in found:
+            del scores[name]
+        _write(dataset, measured)
 
 
 def _write(dataset: Dataset, measured: Measured) -> None:

@@ -30,6 +30,7 @@ _COMMANDS_BY_TASK: dict[str, dict[str, tuple[str, str]]] = {
         "decide": ("pipelines.commands.decide:decide_command", "apply filters, and save them as a decision"),
         "browse": ("pipelines.commands._browse:browse", "list clips, filtered and sorted by any column"),
         "find": ("pipelines.commands.find:command", "search clips by text, image or clip"),
+        "concept": ("pipelines.commands._concept:command", "score what clips show, by words, examples or a question"),
         "edit": ("pipelines.commands._browse:edit", "keep, drop, tag, trim, crop and caption clips"),
         "diff": ("pipelines.commands.decide:diff_command", "compare two decisions"),
         "report": ("pipelines.commands.decide:report_command", "write a decision's statistics to report.html"),

@@ -43,7 +43,7 @@ def with_earlier_inputs(spec: Spec) -> tuple[Spec, list[str]]:
 def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     """Raises InputError, NoRoom, Refused."""
     remarks: list[str] = []
-    reading = Reading(spec.input, remarks.append, taken=columns_of(spec.imported_scorers.values()))
+    reading = Reading(spec.input, remarks.append, taken={*columns_of(spec.imported_scorers.values()), *spec.concepts})
 
     def shown() -> Iterator[pa.Table]:
         progress = Progress(stage="reading inputs")

@@ -24,27 +24,27 @@ from pipelines.job._preset_rules import find_gaps, without_gaps
 from pipelines.job._saved_rules import SavedChanges
 from pipelines.job._stored_clips import mismatched_transcripts, unscored_clips
 from pipelines.job.spec import Spec
+from pipelines.job.store.concepts import update_concepts
 from pipelines.job.store.unscored import Unscored
 
 
 def deferred(spec: Spec) -> set[str]:
     """The columns that only those clips get that the other rules keep."""
     asked = spec.scores.expensive
-    return (
-        expensive_columns(spec.scoring_tasks())
-        if asked == "kept" or (asked, spec.models.profile) == ("auto", "small")
-        else set()
-    )
+    if asked == "kept" or (asked, spec.models.profile) == ("auto", "small"):
+        return expensive_columns(spec.scoring_tasks())
+    return {name for name, concept in spec.concepts.items() if concept.only_kept}
 
 
 def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unscored]:
     """The clips to score. Each set is looked for when the one before it has been scored."""
     tasks, later = spec.scoring_tasks(), deferred(spec)
-    custom = columns_of(spec.imported_scorers.values()).keys() - later
+    custom = columns_of([*spec.imported_scorers.values(), *spec.question_scorers()]).keys() - later
     if resumed and custom:
         gated = custom.intersection(spec.gates)  # a clip that passes its gate now lacks the later scores
         yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)
     if later:
+        update_concepts(spec, dataset)  # the rules may use them
         scores = open_clips(dataset).catalog.now().scores
         gaps = find_gaps(spec, scores)
         fitted = without_gaps(spec, gaps)
@@ -54,8 +54,8 @@ def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unsc
         rules = with_choices(dataset, job_rules(fitted, scores, cheap), spec.decision.name)
         kept = pa.Table.from_batches(decided(scores, resolve(scores, rules)), TABLE)
         yield unscored_clips(spec, dataset, only(tasks, later), [kept])
-    elif resumed and spec.scores.expensive == "all":
-        yield unscored_clips(spec, dataset, only(tasks, expensive_columns(tasks)), None)
+    if resumed and spec.scores.expensive == "all":
+        yield unscored_clips(spec, dataset, only(tasks, expensive_columns(tasks) - later), None)
     if mismatched := mismatched_transcripts(spec, dataset, spec.crop_limit()):
         yield mismatched
 

@@ -27,12 +27,17 @@ def unscored_clips(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided:
 
 
 def unscored_or_stale(
-    spec: Spec, dataset: Dataset, decided: Decided, crop_limit: float | None, only_clips: Only = None
+    spec: Spec,
+    dataset: Dataset,
+    decided: Decided,
+    crop_limit: float | None,
+    only_clips: Only = None,
+    columns: Sequence[str] | None = None,
 ) -> Unscored:
-    """The clips that lack scores of the spec, or whose scores saw another crop than this limit gives."""
-    return _unscored(
-        spec, dataset, spec.scoring_tasks(), decided, crop_limit=crop_limit, with_stale=True, only=only_clips
-    )
+    """The clips that lack these columns, by default any of the spec, or whose scores saw another crop than this limit
+    gives."""
+    tasks = spec.scoring_tasks() if columns is None else only(spec.scoring_tasks(), columns)
+    return _unscored(spec, dataset, tasks, decided, crop_limit=crop_limit, with_stale=True, only=only_clips)
 
 
 def mismatched_transcripts(

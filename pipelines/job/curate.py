@@ -44,10 +44,12 @@ from pipelines.job.sources.partition import write_seen
 from pipelines.job.sources.survey import Named, NoRoom, Survey
 from pipelines.job.spec import Spec
 from pipelines.job.spec.changes import roles_turned_off
+from pipelines.job.spec.concepts import with_stored_concepts
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import Committer, compact, duplicate_row, finish_compaction
+from pipelines.job.store.concepts import update_concepts
 from pipelines.job.store.duplicates import near_duplicates_of
 from pipelines.job.store.join import follow_footage
 from workers.wire import Kind
@@ -92,7 +94,7 @@ def curate(spec: Spec, address: str | None = None, show: Show = lambda progress:
         JobFailed: the dataset could not be written to any more.
         pipelines.job.execution.cluster.ClusterError: Ray cannot be started or reached.
     """
-    spec = with_scorers(with_own_preset(spec))
+    spec = with_scorers(with_stored_concepts(with_own_preset(spec)))
     with traceless(spec):
         return _curate(spec, address, show, add)
 
@@ -232,6 +234,8 @@ def finish(
     name = spec.decision.name
     progress.stage = "deciding"
     show(progress)
+    with showing(partial(tell, "deciding")):
+        update_concepts(spec, dataset)
     catalog = open_catalog(dataset)  # while it is open, shards and report use the scores that it has read
     with catalog.lock, showing(partial(tell, "deciding")):
         scores = whole_scores(catalog, every_score=True)

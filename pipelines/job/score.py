@@ -5,7 +5,7 @@
 What a clip lacks is read from its row (`curation.decisions.lacking`), so the same command goes on where it was stopped.
 """
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any
 
 from curation.clips.delivery import BOX_COLUMNS
@@ -41,6 +41,7 @@ def score(
     decision: str | None = None,
     scorers: Collection[str] = (),
     only: Only = None,
+    columns: Sequence[str] | None = None,
 ) -> Dataset:
     """Measure the scores of `spec` that the clips of the dataset `spec.output` lack. Returns the finished dataset.
 
@@ -51,6 +52,7 @@ def score(
             drops. By default all, as the job's decision crops them.
         scorers: those of the spec's that may be imported. The spec is a dataset's, which may be somebody else's.
         only: of those clips, just the `uncaptioned` or the `corrected` ones.
+        columns: measure only these.
 
     Raises:
         Refused: something is wrong before work starts.
@@ -73,7 +75,7 @@ def score(
         progress = Progress(unit="clips")
         progress.warn(follow_footage(dataset))
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
-            unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only)
+            unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only, columns)
             progress.warnings += _said(unscored, decision or spec.decision.name)
             progress.warnings += not_run(spec)
             with Workplace(spec, address, dataset, progress, show) as place:
@@ -83,7 +85,7 @@ def score(
                 has_changed = _checksum(_decided(dataset, decision)) != before
                 # What has seen the former crops is stale now, and a corrected clip may be kept now.
                 if (crop_limit is not None and _finds_crops(unscored)) or has_changed:
-                    unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only)
+                    unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only, columns)
                     if unscored.parts:
                         score_clips(spec, dataset, unscored, place, progress, show)
                         update_decisions(catalog)

@@ -19,6 +19,8 @@ from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
 Frames = Sequence[NDArray[np.uint8]]
+Token = tuple[str, float]
+"""Its text and its probability."""
 
 _SMOLVLM = ("smolvlm", "idefics3")
 _OVERFLOW_IN_FLOAT16 = ("gemma", "glm4")
@@ -30,7 +32,7 @@ class Answer(NamedTuple):
 
     text: str
     cut_off: bool
-    tokens: list[tuple[str, float]]
+    tokens: list[Token]
 
 
 def shared(folder: Path, device: str, int8: bool) -> "VisionLanguageModel":
@@ -114,7 +116,16 @@ class VisionLanguageModel:
             for ids, probabilities in zip(written.tolist(), zip(*steps, strict=True), strict=False)
         ]
 
-    def _tokens(self, ids: list[int], probabilities: Sequence[float]) -> list[tuple[str, float]]:
+    @torch.inference_mode()
+    def first_tokens(self, clips: Sequence[Frames], prompt: str, size_px: int, most: int) -> list[list[Token]]:
+        """For each clip, the most likely first tokens of the answer."""
+        inputs = self._inputs(clips, prompt, size_px).to(self._model.device, dtype=self._model.dtype)
+        options = {"max_new_tokens": 1, "do_sample": False, "output_logits": True, "return_dict_in_generate": True}
+        (logits,) = self._model.generate(**inputs, **options).logits
+        best = _refuse_overflow(logits, logits).float().softmax(-1).topk(most)
+        return list(map(self._tokens, best.indices.tolist(), best.values.tolist()))
+
+    def _tokens(self, ids: list[int], probabilities: Sequence[float]) -> list[Token]:
         tokens = zip((self._text([each]) for each in ids), probabilities, strict=True)
         return [(text, probability) for text, probability in tokens if text]
 

@@ -26,6 +26,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotScore
+from curation.scorers.captions import _yes_no
 from curation.scorers.captions.caption_flaws import Written
 from curation.scorers.captions.chat_api import Answer, ChatClient, ChatServer
 from curation.scorers.captions.merge import EXAMPLES, QUESTION, MergedCaption, check_merged, merge_pairs
@@ -34,6 +35,10 @@ from curation.weights.registry import Choice, load
 NAME = "chat"
 """The implementation's, in every role that it plays."""
 _MIN_SIDE_PX = 32
+_NO_LOGPROBS = (
+    "the server gives no log-probabilities (`logprobs`), which a question needs; use a server that does, such as vLLM, "
+    "or a local captioner"
+)
 _JPEG = (cv2.IMWRITE_JPEG_QUALITY, 90)
 
 
@@ -83,6 +88,9 @@ def problem(choices: Mapping[str, Choice]) -> str | None:
         return f"models.chat.key: the environment has no variable {server.key_name}; export it, or correct the name"
     try:
         load(largest).try_out()
+        for role, choice in choices.items():
+            if role != choice.role and choice in asked:  # it answers the question of a concept
+                load(choice).try_out(yes_or_no=True)
     except CannotScore as error:
         if error.reason.startswith("server_busy"):
             return None
@@ -131,11 +139,28 @@ class ChatCaptioner(_Asker):
         """One caption for each of these: a frame, the frames of a clip in order, or an mp4."""
         return list(self._threads.map(self._caption, shown))
 
-    def try_out(self) -> None:
+    def probability_of_yes(self, shown: Sequence[Any]) -> list[float | CannotScore]:
+        """The same for a prompt that is a yes-or-no question."""
+        return list(self._threads.map(self._answer, shown))
+
+    def try_out(self, *, yes_or_no: bool = False) -> None:
         """Ask about a grey clip, without waiting for a server that is busy. Raises CannotScore."""
         side = self._question.size_px
         grey = [np.full((side, side * 16 // 9, 3), 128, np.uint8)] * self._question.frames
-        self._ask(self._messages(_film(grey) if self._question.video else grey), patience_s=0.0)
+        ask = self._first_tokens if yes_or_no else self._ask
+        ask(self._messages(_film(grey) if self._question.video else grey), patience_s=0.0)
+
+    def _answer(self, shown: Any) -> float | CannotScore:
+        try:
+            return _yes_no.probability_of_yes(self._first_tokens(self._messages(shown)))
+        except CannotScore as error:
+            return error
+
+    def _first_tokens(self, messages: Sequence[Mapping[str, Any]], **how: Any) -> Sequence[tuple[str, float]]:
+        tokens = self._ask(messages, logprobs=True, top_logprobs=_yes_no.CANDIDATES, **how).first_tokens
+        if not tokens:
+            raise CannotScore("server_refused: no log-probabilities", _NO_LOGPROBS)
+        return tokens
 
     def _caption(self, shown: Any) -> Written | CannotScore:
         try:

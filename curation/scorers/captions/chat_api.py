@@ -15,6 +15,7 @@ a lone `</think>` when the chat template has already opened the block (vLLM with
 
 import functools
 import json
+import math
 import random
 import ssl
 import time
@@ -70,12 +71,17 @@ class ChatServer:
 
 @dataclass(frozen=True)
 class Answer:
-    """What the model wrote, whether it was stopped before it was done, and the tokens that were read and written."""
+    """What the model wrote, whether it was stopped before it was done, and the tokens that were read and written.
+
+    Attributes:
+        first_tokens: the most likely ones with their probabilities, if they were asked for and the server gives them.
+    """
 
     text: str
     cut_off: bool
     tokens_in: int
     tokens_out: int
+    first_tokens: tuple[tuple[str, float], ...] = ()
 
 
 class _Busy(Exception):
@@ -90,6 +96,11 @@ class _Busy(Exception):
 def _trusted() -> ssl.SSLContext:
     """The certificates that servers are checked by: reading them takes longer than many an answer."""
     return httpx.create_ssl_context()
+
+
+def _first_tokens(choice: Mapping[str, Any]) -> tuple[tuple[str, float], ...]:
+    steps = (choice.get("logprobs") or {}).get("content") or [{}]
+    return tuple((each["token"], math.exp(each["logprob"])) for each in steps[0].get("top_logprobs") or ())
 
 
 class ChatClient:
@@ -185,8 +196,8 @@ class ChatClient:
             choice, usage = data["choices"][0], data.get("usage") or {}
             message = choice["message"]
             text = (message.get("content") or message.get("refusal") or "").strip()
-            tokens = (int(usage.get(f"{which}_tokens") or 0) for which in ("prompt", "completion"))
-            return Answer(text, choice.get("finish_reason") == "length", *tokens)
+            read, written = (int(usage.get(f"{which}_tokens") or 0) for which in ("prompt", "completion"))
+            return Answer(text, choice.get("finish_reason") == "length", read, written, _first_tokens(choice))
         except (ValueError, KeyError, IndexError, TypeError, AttributeError):
             reason = f"server_refused: no answer of the chat API: {response.text[:_SAID]!r}"
             raise CannotScore(reason, f"{self._server.base_url}: {reason}") from None

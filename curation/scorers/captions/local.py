@@ -1,13 +1,13 @@
 """Captions by a vision-language model in this process, with the prompts and provenance of the chat captioner."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from curation.errors import CannotScore
-from curation.scorers.captions import prompts
+from curation.scorers.captions import _yes_no, prompts
 from curation.scorers.captions._reasoning import without_reasoning
 from curation.scorers.captions._unsure import without_guesses
 from curation.scorers.captions.caption_flaws import Written
@@ -16,6 +16,7 @@ from curation.scoring.batching import Batches
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import Choice
 
+_T = TypeVar("_T")
 _BATCH = 16
 _WIDESCREEN = 16 / 9
 _PROMPT_TOKENS = 150
@@ -92,9 +93,21 @@ class LocalCaptioner:
 
     def caption(self, shown: Sequence[Any]) -> list[Written | CannotScore]:
         """One caption for each item: an RGB frame, or the frames of a clip in order."""
+        return self._for_each(self._write, shown)
+
+    def probability_of_yes(self, shown: Sequence[Any]) -> list[float | CannotScore]:
+        """The same for a prompt that is a yes-or-no question."""
+        return self._for_each(self._answer, shown)
+
+    def _answer(self, clips: Sequence[Any]) -> list[float | CannotScore]:
+        tokens = self._model.first_tokens(clips, self._question.prompt, self._question.size_px, _yes_no.CANDIDATES)
+        self.forget()
+        return list(map(_yes_no.probability_of_yes, tokens))
+
+    def _for_each(self, work: Callable[[Sequence[Any]], list[_T]], shown: Sequence[Any]) -> list[_T | CannotScore]:
         clips = [[each] if getattr(each, "ndim", 0) == 3 else list(each) for each in shown]
         usable = {k: frames for k, frames in enumerate(clips) if min(frames[0].shape[:2]) >= _MIN_SIDE_PX}
-        written = dict(zip(usable, self._batches.map(self._write, list(usable.values())), strict=True))
+        written = dict(zip(usable, self._batches.map(work, list(usable.values())), strict=True))
         too_small = CannotScore("too_small", f"a caption needs {_MIN_SIDE_PX} px a side")
         return [written.get(k, too_small) for k in range(len(clips))]
 

@@ -11,6 +11,7 @@ import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from itertools import product
 
 import pyarrow as pa
 
@@ -22,6 +23,7 @@ from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.examples import copy_images
 from pipelines.catalog.formatting import some_of
 from pipelines.catalog.snapshot import table_files
 from pipelines.job._second_pass import deferred
@@ -40,6 +42,7 @@ from pipelines.job.sources.removed import NAME as REMOVED
 from pipelines.job.sources.removed import add_removed, read_removed
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.changes import resolve
+from pipelines.job.spec.concepts import with_concepts_of
 from pipelines.job.spill import enough_room
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import compact, finish_compaction, replace_tables
@@ -141,6 +144,8 @@ def _merge(run: _Run, spec: Spec) -> Merged:
     with told(dataset.storage, lambda ended: describe(progress, ended)):
         _compact(run, spec, parts.copied)
         progress.warnings += register(dataset)
+        for member, name in product(run.members, spec.concepts):
+            copy_images(member.dataset, dataset, name)
         run.step("carrying over edits and decisions")
         finish(spec, dataset, progress, run.show, rules.carry_over(spec, choices.follow()), on_decided=decided)
     return Merged(dataset, spec, parts, progress.sources, copies, progress.warnings)
@@ -196,7 +201,10 @@ def _spec(run: _Run) -> Spec:
     data["shards"]["write"] |= run.options.shards
     data["models"]["near_duplicates"] |= any(each.spec.models.near_duplicates for each in members)
     with reading(dataset):
-        spec = parse_spec(data, f"{dataset}/job.yaml")
+        spec = with_concepts_of(parse_spec(data, f"{dataset}/job.yaml"), (each.spec for each in members))
+    for name, concept in spec.concepts.items():
+        if others := [each for each in members if each.spec.concepts.get(name, concept) != concept]:
+            run.warn(f"{some_of(others)}: another definition of the concept {name}, which is not used")
     if deferred(spec) and any({"drop_lowest", "drop_highest"} & rule.keys() for rule in spec.decision.rules.values()):
         run.warn(
             "each part chose the clips for its expensive scores by its own percentiles, so kept clips may lack them; "
@@ -247,7 +255,7 @@ def _write_tables(
                 raise Refused(f"{member} changed while it was being read; merge again when it has finished")
             if rows < expected:
                 raise Refused(f"{member} is damaged: clips/ has {rows} rows, and sources/ counts {expected} clips")
-        run.progress.warnings += _check_models(members, staged, run.options.mixed_models)
+        run.progress.warnings += _check_models(members, staged, spec, run.options.mixed_models)
     except Refused:
         finish_compaction(dataset)  # deletes what is staged
         raise
@@ -265,7 +273,7 @@ def _write_tables(
     return merged
 
 
-def _check_models(members: Sequence[Member], staged: StagedClips, may_mix: bool) -> list[str]:
+def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, may_mix: bool) -> list[str]:
     """What a user must know of the scores. Raises Refused if a column has several models' and that is not allowed."""
 
     def named(numbers: set[int]) -> str:
@@ -273,6 +281,8 @@ def _check_models(members: Sequence[Member], staged: StagedClips, may_mix: bool)
 
     mixed, lacking = [], dict[str, list[str]]()
     for column, models in staged.scored.items():
+        if column in spec.embedded_concepts():  # the merge scores them anew
+            continue
         if len(models) > 1:
             origins = (f"{model} for {named(numbers)}" for model, numbers in sorted(models.items()))
             mixed.append(f"{column} is from {' and from '.join(origins)}")

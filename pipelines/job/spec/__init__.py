@@ -1,5 +1,6 @@
 """The job spec: what to curate, how, and where to. One YAML file, every key with a default but the input."""
 
+from pipelines.job.spec._concepts import Concept
 from pipelines.job.spec._job import Spec
 from pipelines.job.spec._models import Chat, ChatRole, Models, Role
 from pipelines.job.spec._reading import SpecError, json_schema, parse_spec, read_spec, read_yaml, read_yaml_text
@@ -23,6 +24,7 @@ __all__ = [
     "Chat",
     "ChatRole",
     "Clips",
+    "Concept",
     "Cuts",
     "Decision",
     "Gpus",

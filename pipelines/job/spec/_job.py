@@ -21,12 +21,15 @@ from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN, filterable
 from curation.decisions.rules import Rule, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
 from curation.scorers.built_in import SCORERS
+from curation.scorers.concepts.column import concept_column
+from curation.scorers.concepts.question import ROLE, Question
 from curation.scoring.column import all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import Task, given_by, plan, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer, follows_crop
-from curation.weights.implementations import PROFILES
+from curation.weights.implementations import PROFILES, SEARCH_MODEL
 from curation.weights.registry import Choice, choose
+from pipelines.job.spec._concepts import Concept, ConceptName, answering
 from pipelines.job.spec._models import Models
 from pipelines.job.spec.sections import Clips, Cuts, Decision, Input, Resources, Scores, Shards, _Section
 
@@ -54,6 +57,8 @@ class Spec(_Section):
     models: Models = Models()
     scorers: list[Annotated[str, AfterValidator(_checked_reference)]] = Field(default_factory=list)
     """Your own scorers, each as `module:name` or as the name of an entry point in the group `clipmill.scorers`."""
+    concepts: dict[ConceptName, Concept] = Field(default_factory=dict)
+    """Scores of what clips show, by name: `person: {text: a person}`. A dataset keeps those that it has."""
     gates: dict[str, dict[str, Any]] = Field(default_factory=dict)
     """Rules with absolute thresholds, by score or column. A clip that breaks one skips the later stages."""
     on_error: Literal["drop", "keep"] = "drop"
@@ -68,8 +73,24 @@ class Spec(_Section):
 
     @model_validator(mode="after")
     def _rules_work(self) -> Self:
+        self.check_concepts()
         self.check_rules()
         return self
+
+    def embedded_concepts(self) -> dict[str, Concept]:
+        """The concepts that are computed from embeddings."""
+        return {name: concept for name, concept in self.concepts.items() if not concept.ask}
+
+    def question_scorers(self) -> list[Scorer]:
+        """The scorers of the other concepts."""
+        return [Question(name, concept.ask) for name, concept in self.concepts.items() if concept.ask]
+
+    def check_concepts(self) -> None:
+        """Raises ValueError."""
+        if (names := self.embedded_concepts()) and "similarity" not in self.choices():
+            raise ValueError(
+                f"concepts.{min(names)}: it needs embeddings; set models.roles.similarity to {SEARCH_MODEL}"
+            )
 
     def check_rules(self) -> None:
         """Raises ValueError."""
@@ -78,7 +99,7 @@ class Spec(_Section):
                 raise ValueError(
                     f"gates.{rule.score}: a gate needs an absolute bound; a percentage is known only at the end"
                 )
-            if rule.score in ("near_duplicate", "duplicate_of", *WITHOUT_COLUMN):
+            if rule.score in ("near_duplicate", "duplicate_of", *WITHOUT_COLUMN, *self.embedded_concepts()):
                 raise ValueError(f"gates.{rule.score}: no stage comes after this score; use a rule of the decision")
             if off := self.why_off(rule.score):
                 raise ValueError(f"gates.{rule.score}: {off}")
@@ -95,7 +116,7 @@ class Spec(_Section):
 
     def _parsed(self, key: str, rules: Mapping[str, Any]) -> tuple[Rule, ...]:
         """Without the rules on unknown names as long as a scorer or an input, which may give them, is not read."""
-        custom = filterable(self.extra_schema()) if self._custom or self._given else ()
+        custom = filterable(self.extra_schema()) if self._custom or self._given or self.concepts else ()
         known = {*BUILT_IN, *(each.name for each in custom)}
         if self.scorers_not_imported() or self._inputs_unread():
             rules = {name: rule for name, rule in rules.items() if name in known}
@@ -107,7 +128,8 @@ class Spec(_Section):
             raise ValueError(f"{key}{'.' if key == 'decision' else ': '}{error}{hint}") from None
 
     def extra_schema(self) -> pa.Schema:
-        columns = columns_of(self.imported_scorers.values()).values()
+        columns = [*columns_of([*self.imported_scorers.values(), *self.question_scorers()]).values()]
+        columns += [concept_column(name, concept.text) for name, concept in self.embedded_concepts().items()]
         return merged_schema([schema_of(self._given or {}), *(pa.schema(all_fields(column)) for column in columns)])
 
     def with_input_columns(self, types: Mapping[str, str]) -> Self:
@@ -169,13 +191,16 @@ class Spec(_Section):
         if "text" in choices:
             choices["text"] = replace(choices["text"], batch=self.scores.text.batch)
         motion = self.scores.motion != "off" if motion is None else motion
-        tasks = plan(SCORERS, choices, motion=motion, custom=list(self.imported_scorers.values()), stored=stored)
+        place = next(k for k, each in enumerate(SCORERS) if each.stage == Question.stage) + 1
+        built_in = [*SCORERS[:place], *self.question_scorers(), *SCORERS[place:]]
+        tasks = plan(built_in, choices, motion=motion, custom=list(self.imported_scorers.values()), stored=stored)
         return [task for task in tasks if task.choices or not any(column.role for column in task.scorer.columns)]
 
     def choices(self) -> dict[str, Choice]:
         """The model of every role that the job has on, the text detector included."""
         rules = repr((self.gates, self.decision.rules))  # `balance` names a score in a value
         found = self.models.choices(needs_flow="motion.flow" in rules or "motion_flow" in rules)
+        found |= {ROLE + name: answering(self.models, each.ask) for name, each in self.concepts.items() if each.ask}
         name: str = self.scores.text.implementation
         if name == "auto":
             name = PROFILES.get(self.models.profile, {}).get("text", "fast")

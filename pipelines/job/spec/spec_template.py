@@ -58,6 +58,8 @@ models:                   # what else is measured; see `clipmill models list`. C
 
 scorers: []               # your own scorers, as module:name or by entry point; see docs/reference/python.md
 
+concepts: {}              # scores of what clips show, e.g. {"person": {"text": "a person"}}; see docs/search.md
+
 gates: {}                 # e.g. {"motion.coarse": {"min": 0.05}}: a clip that breaks it skips the later stages
 
 on_error: drop            # or keep: what happens to a clip that could not be scored

@@ -34,7 +34,7 @@ log = logging.getLogger("clipmill.lease")
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
 _FREE_KEYS = (
     *("resources", "decision", "shards", "on_error", "output"),
-    *("scorers", "scores.expensive"),  # the second pass gives earlier clips what they lack
+    *("scorers", "concepts", "scores.expensive"),  # the second pass gives earlier clips what they lack
     *(f"input.{key}" for key in ("span", "caption", "columns", "sidecars", "fps", "encoding")),  # see `_inputs`
     *(f"scores.text.{key}" for key in ("cpus", "gpus", "actors")),
     *(f"models.chat.{key}" for key in ("base_url", "key", "requests", "timeout")),

@@ -1,0 +1,195 @@
+"""Concepts as score columns: on real clips with a small real model, through every way in which a dataset changes."""
+
+import math
+import shutil
+
+import pytest
+from click.testing import CliRunner
+from PIL import Image
+
+import clipmill
+from pipelines.catalog.dataset import Dataset
+from pipelines.commands.main import main
+from pipelines.job import concept
+from pipelines.job.curate import curate
+from pipelines.job.merging.merge import Options, merge
+from pipelines.job.spec import SpecError
+from pipelines.job.store import concepts as store
+from tests.chat_server import MODEL, ChatServer, said, serving
+from tests.media import Shot, film_frames, make_film
+from tests.pipelines.job.in_process import in_process
+from tests.pipelines.job.jobs import job
+from tests.pipelines.job.kill_points import files, files_with
+
+SETTINGS = {"scores": {"motion": "off", "text": "off"}, "shards": {"write": False}}
+EMBEDDED = SETTINGS | {"models": {"roles": {"similarity": "conse"}}}
+SHOTS = {"first/rabbit": ("bunny", 60), "first/taxi": ("bikes.1", 30), "later/taxi2": ("bikes.1", 34)}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def here():
+    with in_process() as executor, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(concept, "SEARCH_MODEL", "clip_vit_b32_openai")  # a fifth of the work
+        yield executor
+
+
+@pytest.fixture(scope="module")
+def videos(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("videos")
+    for name, shot in SHOTS.items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        make_film(folder / f"{name}.mp4", [Shot(*shot)], size=(256, 144))
+    return folder
+
+
+@pytest.fixture(scope="module")
+def embedded(videos, tmp_path_factory):
+    return curate(job(videos / "first", tmp_path_factory.mktemp("embedded") / "out", **EMBEDDED)).storage.local()
+
+
+@pytest.fixture
+def out(embedded, tmp_path):
+    return shutil.copytree(embedded, tmp_path / "out")
+
+
+def run(*arguments, exit_code=0):
+    result = CliRunner().invoke(main, ["concept", *map(str, arguments)], catch_exceptions=False)
+    assert result.exit_code == exit_code, result.output
+    return result.output
+
+
+def by_video(root, column):
+    rows = clipmill.open(root).to_arrow(["source_uri", column]).to_pylist()
+    return {row["source_uri"].rpartition("/")[2].removesuffix(".mp4"): row[column] for row in rows}
+
+
+def likely(root, name, least=0.5):
+    return {video for video, value in by_video(root, name).items() if value >= least}
+
+
+def test_words_give_a_column_that_rules_take_and_missing_embeddings_are_computed(videos, tmp_path):
+    out = curate(job(videos / "first", tmp_path / "out", **SETTINGS)).storage.local()
+    assert "cab: 1 of 2 scored clips have 0.5 or more" in run(out, "cab", "--text", "a car")
+    clips = clipmill.open(out)
+    assert clips.decide({"cab": {"min": 0.5}}, "cabs")["clips"]["kept"] == 1
+    assert clips.decision("cabs").to_arrow(["clip_id"])["clip_id"].to_pylist() == [by_video(out, "clip_id")["taxi"]]
+    assert clips.search("a car")[0].clip_id == by_video(out, "clip_id")["taxi"]
+    assert "cab  “a car”" in run(out)
+
+    assert "decision cabs: 2 of 2" in run(out, "cab", "--yes", by_video(out, "clip_id")["rabbit"])
+    assert "the rules of cabs use cab" in run(out, "cab", "--delete", exit_code=2)
+
+
+def test_clips_and_images_are_examples_and_can_be_taken_back(out, here, tmp_path):
+    Image.fromarray(film_frames("bigbuckbunny.mp4", 2, step=10)[1]).save(image := tmp_path / "hero.png")
+    taxi, decoded = by_video(out, "clip_id")["taxi"], len(here.stored)
+    assert "is less accurate; to embed all clips" in run(out, "hero", "--yes", image, "--no", taxi)
+    assert likely(out, "hero") == {"rabbit"}
+    assert by_video(out, "hero")["taxi"] == 0
+    assert "examples: 1 yes, 1 no" in run(out)
+    assert "not scored (2): no_examples" in run(out, "hero", "--reset", image, "--reset", taxi)
+    assert len(here.stored) == decoded
+
+    concept.define(
+        Dataset(out), "hero", concept.definition(None, None, yes=[image, taxi], no=(), reset=(), decision=None)
+    )
+    run(out, "hero", "--delete")
+    assert not [name for name in clipmill.open(out).columns if name.startswith("hero")]
+    assert not clipmill.open(out).examples("hero")
+    assert not list(out.glob("concepts/*/*"))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["width", "--text", "wide"], "the name width is in use"),
+        (["My Cat", "--text", "a cat"], "lowercase letters"),
+        (["cat"], "has no concept cat; give it a text"),
+        (["cat", "--text", " "], "concepts.cat.text"),
+        (["cat", "--text", "a cat", "--ask", "A cat?"], "either text or ask"),
+        (["cat", "--yes", "0" * 32], "no clip has the id"),
+        (["cat", "--yes", "cat.png"], "neither the id of a clip nor an image"),
+        (["cat", "--yes", "0" * 32, "--no", "0" * 32], "two different answers"),
+        (["cat", "--text", "a cat", "--decision", "none"], "none"),
+        (["--text", "a cat"], "give the concept a NAME"),
+    ],
+)
+def test_bad_input_is_named_and_changes_nothing(out, arguments, message):
+    before = files(out)
+    assert message in run(out, *arguments, exit_code=2)
+    assert files(out) == before
+
+
+def test_added_videos_get_the_concept_and_a_job_without_changes_rewrites_nothing(out, videos, monkeypatch):
+    clipmill.open(out).concept("cab", yes=[by_video(out, "clip_id")["taxi"]], progress=False)
+    spec = job(videos / "later", out, **SETTINGS)  # it names neither the concept nor its model
+    curate(spec, add=True)
+    assert likely(out, "cab") == {"taxi", "taxi2"}
+    monkeypatch.setattr(store, "_write_file", None)
+    run(out, "cab")
+
+
+def test_a_spec_defines_it_and_a_merge_scores_all_parts_with_all_examples(out, videos, tmp_path):
+    defined = {"concepts": {"cab": {"text": "a car"}}, "decision": {"rules": {"cab": {"min": 0.15}}}}
+    later = curate(job(videos / "later", tmp_path / "later", **EMBEDDED, **defined)).storage.local()
+    assert len(clipmill.open(later, "default")) == 1
+    taxi = by_video(out, "clip_id")["taxi"]
+    Image.fromarray(film_frames("bigbuckbunny.mp4", 1)[0]).save(image := tmp_path / "no.png")
+    clipmill.open(out).concept("mine", yes=taxi, no=image, progress=False)
+    whole = merge([str(out), str(later)], str(tmp_path / "all"), Options()).dataset.storage.local()
+    assert likely(whole, "cab", 0.15) == likely(whole, "mine") == {"taxi", "taxi2"}  # the small model is never sure
+    assert clipmill.open(whole).examples("mine") == {taxi: True}
+    assert "mine  examples: 1 yes, 1 no" in run(whole)
+
+    with pytest.raises(SpecError, match="it needs embeddings"):
+        job(videos, tmp_path / "plain", **SETTINGS, **defined)
+
+
+def test_an_example_follows_a_split_and_a_join_and_goes_with_its_video(out):
+    clips, ids = clipmill.open(out), by_video(out, "clip_id")
+    clips.concept("hero", yes=[ids["rabbit"]], no=[ids["taxi"]], progress=False)
+    first, second = (clip.clip_id for clip in clips.split_clip(ids["rabbit"], 1.2))
+    assert clips.examples("hero") == {first: True, second: True, ids["taxi"]: False}
+    clips.concept("hero", no=[second], progress=False)
+    assert [clips[each]["hero"] for each in (first, second)] == [1, 0]
+    with pytest.warns(UserWarning, match="different choices met in one clip.* concept hero"):
+        joined = clips.join_clips(first, second).clip_id
+    assert clips.examples("hero") == {joined: True, ids["taxi"]: False}
+
+    clipmill.remove(out, "rabbit.mp4")
+    assert clipmill.open(out).examples("hero") == {ids["taxi"]: False}
+    assert not files_with(out, [each.encode() for each in (first, second, joined)])
+
+
+def answered(**probabilities):
+    status, headers, body = said(max(probabilities, key=probabilities.get))
+    tokens = [{"token": token, "logprob": math.log(each)} for token, each in probabilities.items()]
+    body["choices"][0]["logprobs"] = {"content": [tokens[0] | {"top_logprobs": tokens}]}
+    return status, headers, body
+
+
+@pytest.fixture
+def server(out):
+    with serving(ChatServer()) as server:
+        chat = {"chat": {"base_url": server.url, "model": MODEL}, "roles": {"caption_short": "chat"}}
+        Dataset(out).storage.write("job.yaml", job("/videos", out, **SETTINGS, models=chat).as_yaml().encode())
+        yield server
+
+
+def test_a_question_stores_the_probability_of_yes_and_can_be_limited_to_kept_clips(out, server):
+    server.answer = lambda body: answered(Yes=0.5, yes=0.1, No=0.2, The=0.2)
+    clips = clipmill.open(out)
+    clips.decide({"duration_s": {"min": 2}}, "long")
+    run(out, "outdoors", "--ask", "Is this outdoors?", "--decision", "long")
+    assert by_video(out, "outdoors") == {"rabbit": pytest.approx(0.75), "taxi": None}
+    assert "Is this outdoors? Answer yes or no." in str(server.asked[-1]["messages"])
+    assert set(by_video(out, "caption_short").values()) == {None}
+
+    server.answer = lambda body: answered(Maybe=0.99, No=0.01)
+    assert "not scored (2): no_answer" in run(out, "outdoors", "--ask", "Is this indoors?")
+    assert "takes no examples" in run(out, "outdoors", "--yes", by_video(out, "clip_id")["taxi"], exit_code=2)
+
+
+def test_a_server_without_log_probabilities_is_named_before_any_work(out, server):
+    assert "gives no log-probabilities" in run(out, "outdoors", "--ask", "Is this outdoors?", exit_code=2)
+    assert "has no concept yet" in run(out, exit_code=2)
