@@ -14,12 +14,12 @@ from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
 
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import editing, formatting, listing
+from pipelines.catalog import editing, examples, formatting, listing
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Change
 from pipelines.catalog.find import Found, Question, read_picture
 from pipelines.catalog.parted_scores import whole_scores
-from pipelines.dashboard import _scoring, _sources
+from pipelines.dashboard import _concepts, _scoring, _sources
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard._corrections import CORRECTIONS, correct, footage_of
 from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
@@ -43,13 +43,16 @@ class _Edit(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    action: Literal["choose", "tag", "untag", "caption", "preview", "replace", "undo", "trim", "split", "join", "crop"]
+    action: Literal[
+        "choose", "tag", "untag", "caption", "preview", "replace", "undo", "trim", "split", "join", "crop", "answer"
+    ]
     clips: list[str] = []
     listing: str | None = None
     excluded: list[str] = []
     choice: _Choice = ""
     choices: dict[str, _Choice] = {}
-    text: str = ""  # the tag, the caption, or the replacement
+    text: str = ""  # the tag, the caption, the replacement, or the concept
+    answer: bool | None = None
     field: Literal["caption", "transcript"] = "caption"  # which text is edited or replaced in
     seen: str | None = None
     old: str = ""
@@ -69,6 +72,11 @@ class _Save(BaseModel):
     listing: str
     name: str
     replace: bool = False
+
+
+class _Concept(BaseModel):
+    action: Literal["create", "filter"]
+    name: str
 
 
 class _Scoring(BaseModel):
@@ -115,13 +123,17 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         key: str = "",
         offset: int = Query(0, ge=0),
         cutoff: float | None = Query(None, ge=-1, le=1),
+        least: float | None = Query(None, ge=0, le=1, alias="min"),
+        concept: str = "",
     ) -> JSONResponse:
         """The first tiles of the link's query; with `key`, any page of its result, with captions and scores."""
         asked = request.query_params
         source, verdict, sort = (asked.get(each, "") for each in ("source", "verdict", "sort"))
         with opened(name, latest=not key) as data:
             question = None if key else _question(asked, images)
-            query = listing.Query(asked.getlist("where"), source, verdict, "", sort, cutoff, question)
+            if concept and not key:
+                question, cutoff, least = _concepts.question_of(data, concept), None, 0.0
+            query = listing.Query(asked.getlist("where"), source, verdict, "", sort, cutoff, question, least)
             if question:
                 data.prepare_finding(question)  # outside the lock: it may load a model
             with data.lock:
@@ -132,6 +144,8 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 if timeline and timeline["short_s"]:
                     timeline["can_add_short"] = _scoring.can_add_short_shots(data.dataset)
                 shown |= {"timeline": timeline}
+                shown |= {"concept": _concepts.state(browser, key, concept) if concept else None}
+                shown |= {"concepts": list(_concepts.refinable(data))}
                 return JSONResponse(shown | ({"columns": browser.columns()} if first else {}))
 
     @router.get("/browse/sources")
@@ -201,6 +215,15 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 raise HTTPException(409, lost)
             return _save(Browser(data, read_view(data, request.query_params)), asked)
 
+    @router.post("/browse/concept")
+    def change_concept(request: Request, name: str, asked: _Concept) -> dict[str, str]:
+        _check_may_change(request)
+        with opened(name) as data, data.lock:
+            if asked.action == "filter":
+                return _concepts.use_as_filter(Browser(data, read_view(data, request.query_params)), asked.name)
+            _concepts.create(data, asked.name, _question(request.query_params, images))
+            return {"message": f"made {asked.name}"}
+
     @router.post("/browse/edit")
     def edit(request: Request, name: str, change: _Edit) -> JSONResponse:
         _check_may_change(request)
@@ -268,6 +291,9 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
         return _choose(browser, edit.choices or dict.fromkeys(ids, edit.choice))
     if edit.action in ("tag", "untag"):
         return _done(editing.set_tag(edits, ids, edit.text, edit.action == "tag"))
+    if edit.action == "answer":
+        _concepts.text_of(browser.data, edit.text)
+        return _done(examples.set_answers(edits, edit.text, dict.fromkeys(ids, edit.answer)))
     originals = listing.originals(scores, places, edit.field)
     if edit.action == "caption":
         return _done(editing.set_texts(edits, edit.field, dict.fromkeys(ids, edit.text), originals, edit.seen))

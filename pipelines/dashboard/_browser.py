@@ -71,6 +71,10 @@ class Browser:
         if query.source:
             wanted = _sources.of_sources(scores, _sources.matching_ids(scores, query.source))
             result.places = result.places[wanted[result.places]]
+        if query.question and not len(result.places) and query.min_similarity is query.min_probability is None:
+            closest = self._listed(replace(query, min_probability=0.0, sort=""))
+            note = ["no clip reaches the cut-off; these are the closest"] if len(closest.places) else []
+            return replace(closest, places=closest.places[:PAGE], notes=closest.notes + note, cutoff=result.cutoff)
         order = query.sort or ("" if query.question else _sources.default_order(scores))
         if order.removeprefix("-") == _sources.BY_NAME:
             result.places = _sources.by_name(scores, np.sort(result.places), order.startswith("-"))

@@ -137,11 +137,11 @@ def test_the_controls_sort_and_filter_and_the_url_holds_the_view(tab: Callable[.
     expect(page.locator(".tile")).to_have_count(11)
     page.get_by_label("Search").fill("horse zebra")
     page.get_by_label("Search").press("Enter")
-    expect(page.locator("#empty")).to_contain_text("No clip matches this view.")
+    expect(page.locator("#notes")).to_contain_text("these are the closest")
     expect(page.get_by_label("cut-off")).to_have_value("0.6")
-    page.get_by_label("cut-off").fill("0.1")
+    page.get_by_label("cut-off").fill("0.7")
     page.keyboard.press("Enter")
-    expect(page.locator(".tile")).to_have_count(11)
+    expect(page.locator("#empty")).to_contain_text("No clip matches this view.")
     expect(tab("where=hieght>1").locator("#empty")).to_contain_text("did you mean height")
 
 

@@ -52,10 +52,10 @@ def test_a_link_to_find_leads_to_browse_where_the_result_is_saved(page: Page, se
     expect(page.locator("#empty")).to_contain_text("No clip matches")
 
 
-def test_clips_below_the_cut_off_are_shown_on_request(page: Page, server: str) -> None:
+def test_the_closest_clips_are_shown_if_none_reaches_the_cut_off(page: Page, server: str) -> None:
     page.goto(f"{server}/d/films/browse?q=dog+zebra")
     expect(page.get_by_label("cut-off")).to_have_value("0.6")
-    page.get_by_role("button", name="Show the closest clips").click()
+    expect(page.get_by_role("status")).to_contain_text("no clip reaches the cut-off; these are the closest")
     expect(page.locator(".tile")).to_have_count(1)
 
 

@@ -1,0 +1,110 @@
+"""Concepts in Browse: make one of a search, answer yes or no to the clips that it is least sure of, and filter by it.
+
+The page ranks the clips like a search, from the answers so far. The column is written only when it becomes a filter.
+"""
+
+import shlex
+from typing import Any
+from urllib.parse import urlencode
+
+import numpy as np
+
+from curation.clips.delivery import COLUMNS
+from curation.decisions.reasons import crop_limit
+from curation.decisions.rules import Rule
+from curation.scorers.concepts.classifier import LIKELY, least_sure
+from pipelines.catalog import display, examples, listing
+from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.find import Question, places_by_id
+from pipelines.catalog.vectors import model_of
+from pipelines.dashboard._browser import Browser
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.job import concept
+from pipelines.job.spec import SpecError
+from pipelines.job.spec.changes import stored_job
+
+_ASKED = 12  # clips that the page gets at once, so that it can skip some
+
+
+def refinable(data: OpenDataset) -> dict[str, str]:
+    """Return the text of each concept that takes answers, by name."""
+    try:
+        concepts = stored_job(data.dataset.storage.url()).get("concepts") or {}
+    except SpecError:
+        return {}
+    return {name: each.get("text") or "" for name, each in concepts.items() if not each.get("ask")}
+
+
+def text_of(data: OpenDataset, name: str) -> str:
+    """Raises DatasetError if there is no such concept."""
+    concepts = refinable(data)
+    if name not in concepts:
+        raise DatasetError(f"there is no concept {name} that takes answers; search, and choose Make a concept")
+    return concepts[name]
+
+
+def question_of(data: OpenDataset, name: str) -> Question:
+    """Return the search that ranks the clips as the concept would now."""
+    text, images = text_of(data, name), examples.image_answers(data.dataset, name)
+    yes, no = (
+        [examples.read_image(data.dataset, path) for path in images if images[path] is each] for each in (True, False)
+    )
+    return Question(text, pictures=yes, answers=examples.answers(data.snapshot.edits, name), unlike_pictures=no)
+
+
+def create(data: OpenDataset, name: str, search: Question | None) -> None:
+    """Define a concept by the words of a search, with its clip and its image as the first examples."""
+    if search is None:
+        raise DatasetError("search for words, a clip or an image first")
+    if model_of(data.scores) is None:
+        command = shlex.join(["clipmill", "concept", str(data.dataset), name, "--text", search.words])
+        raise DatasetError(f"no clip has an embedding yet; `{command}` computes them")
+    if name in concept.stored_spec(data.dataset).concepts:
+        raise DatasetError(f"there is a concept {name} already; choose another name, or refine that one")
+    images = [(frame, True) for frame in search.pictures if isinstance(frame, np.ndarray)]
+    given = concept.Definition(search.words, clips=dict.fromkeys(search.like, True), images=images)
+    concept.define(data.dataset, name, given)
+
+
+def state(browser: Browser, key: str, name: str) -> dict[str, Any]:
+    """Return what the panel shows of a concept, whose ranking is the listing `key`."""
+    result, answers = browser.result(key), examples.answers(browser.edits, name)
+    if result.similarity is None:
+        raise DatasetError("this list of clips is not that of a concept")
+    answered = places_by_id(browser.scores, answers)
+    unanswered = result.places[~np.isin(result.places, list(answered.values()))]
+    asked = unanswered[least_sure(result.similarity[unanswered])[:_ASKED]].astype(int)
+    limit = crop_limit(browser.bounds)
+    return {
+        "name": name,
+        "text": text_of(browser.data, name),
+        "answers": answers,
+        "likely": int((result.similarity[result.places] >= LIKELY).sum()),
+        "is_filter": browser.view.rule(name) is not None,
+        "unapplied": _unapplied(browser, name, {answered[each]: answers[each] for each in answered}),
+        "asked": [
+            {"id": row["clip_id"], "place": row["place"], "uri": row["source_uri"], "start": row["start_s"]}
+            | {"duration": row["duration_s"], "media": display.shown_as_delivered(row, limit)["_media"]}
+            for row in browser.rows(asked.tolist(), COLUMNS)
+        ],
+    }
+
+
+def _unapplied(browser: Browser, name: str, answers: dict[int, bool]) -> int:
+    """Return how many of these answers, by place, the stored column does not have."""
+    values = listing.values_of(browser.scores, name) if name in browser.scores.clip_schema.names else None
+    return 0 if values is None else sum(int(values[place] != answer) for place, answer in answers.items())
+
+
+def use_as_filter(browser: Browser, name: str) -> dict[str, str]:
+    """Write the column. Returns a `message`, or as `decide` the query of the Decide page with the new rule."""
+    data, view = browser.data, browser.view
+    text_of(data, name)
+    if data.sample:
+        command = shlex.join(["clipmill", "concept", str(data.dataset), name])
+        raise DatasetError(f"this page shows only a sample; score all clips with `{command}`")
+    decisions = [record["name"] for record in concept.apply(data.dataset, name)]
+    if view.rule(name) is not None:
+        return {"message": f"updated {', '.join([name, *(f'decision {each}' for each in decisions)])}"}
+    filtered = view.with_rule(Rule(name, min=LIKELY))
+    return {"decide": f"{filtered.query()}&{urlencode({'show': f'near:{name}'})}"}
