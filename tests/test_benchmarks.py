@@ -68,7 +68,6 @@ SMOKE_RUNS = {
     "mutations --files 3": "outcomes",
     "overlay_regions VIDEOS VIDEOS": "regions are overlays",
     "search VIDEOS conse": "R@10 1.00",
-    "search_cutoff VIDEOS --model conse": "1 true matches",
     "speed VIDEOS": "--preset clean",
     "svd_directory work --tiny --size 64x64 --frames 2 --steps 1": "compare:",
     "training loader --repeats 1": "share_of_bare_decode",
@@ -116,7 +115,6 @@ class Inputs:
             "cut_films_validation": [],
             "camera_labels": [],
             "search_films": [first | {"at_s": [1, 2, 3], "caption": "A rabbit."}],
-            "search_cutoff": {"test": {"a rabbit": [first["sha256"][:6]]}},
         }
         for name, videos in lists.items():
             (self.root / f"{name}.json").write_text(json.dumps(videos))
