@@ -38,6 +38,7 @@ SMOKE_RUNS = {
     "clips --seconds 1": "smart",
     "cluster commits DATASET --sources 600": "of CPU time each",
     "combing VIDEOS/a.mp4 --copies 1": "1 videos",
+    "concepts VIDEOS work --model conse": "words and 20 answers | 1 |",
     "copies VIDEOS work": "copies found",
     "cpu_models VIDEOS --clips 1": "rank correlation",
     "cuts --dataset films --root VIDEOS --detectors cascade,adaptive": "| all | cascade |",
@@ -108,7 +109,9 @@ class Inputs:
             video |= {"clips": [{"span_s": span} | marks for span in ([0, 5], [5, 8])], "transitions_s": [[5, 5]]}
             listed.append(video)
         first = {"sha256": listed[0]["sha256"]}
+        shown = [{"at_s": [k, k + 0.2, k + 0.4], "yes": ["a rabbit", "@hero"][: 2 * (k < 5)], "doubt": []} for k in range(3, 7)]
         lists = {
+            "concept_videos": [first | {"part": "test", "clips": shown}],
             "clean_videos": listed,
             "clean_text": [first | {"frame": 10, "text": marks["logo"]}],
             "cut_films": [first | {"transitions": [["hard", 125, 125]], "doubtful": []}],

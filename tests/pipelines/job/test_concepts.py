@@ -158,7 +158,7 @@ def test_an_example_follows_a_split_and_a_join_and_goes_with_its_video(out):
 
     clipmill.remove(out, "rabbit.mp4")
     assert clipmill.open(out).examples("hero") == {ids["taxi"]: False}
-    assert not files_with(out, [each.encode() for each in (first, second, joined)])
+    assert files_with(out, [each.encode() for each in (first, second, joined)]) == {"removed.jsonl"}
 
 
 def answered(**probabilities):
