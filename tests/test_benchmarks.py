@@ -109,7 +109,10 @@ class Inputs:
             video |= {"clips": [{"span_s": span} | marks for span in ([0, 5], [5, 8])], "transitions_s": [[5, 5]]}
             listed.append(video)
         first = {"sha256": listed[0]["sha256"]}
-        shown = [{"at_s": [k, k + 0.2, k + 0.4], "yes": ["a rabbit", "@hero"][: 2 * (k < 5)], "doubt": []} for k in range(3, 7)]
+        shown = [
+            {"at_s": [k, k + 0.2, k + 0.4], "yes": ["a rabbit", "@hero"][: 2 * (k < 5)], "doubt": []}
+            for k in range(3, 7)
+        ]
         lists = {
             "concept_videos": [first | {"part": "test", "clips": shown}],
             "clean_videos": listed,
