@@ -19,6 +19,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.examples import answers, set_answers
 from pipelines.catalog.footage.by_clip import manual_choices
 from pipelines.catalog.sets import stored_sets, write_set
 from pipelines.export.trainers.run import Order, export_for
@@ -43,7 +45,7 @@ SPANS = {
 }
 SHORT = (53, 60)  # a second span of videos 1 and 2, which gives a clip only after `clips.min` is lowered
 SIZES = {"one part": (1000, 8), "many parts": (3, 1)}  # rows per file, and files of a small table
-IN_JOURNAL = ("caption", "crop", "tag")
+IN_JOURNAL = ("caption", "crop", "tag", "answer")
 FIELDS = (*IN_JOURNAL, "choice", "set", "stars", "grade")
 LISTED = "as listed"
 KILLS = st.none() | st.integers(0, 30)
@@ -125,11 +127,13 @@ class Sequences(RuleBasedStateMachine):
         assert sorted(rows) == oracle.clips()
         choices = dict(manual_choices(dataset))["default"]
         members = {clip_id for _, table in stored_sets(dataset) for clip_id in table["clip_id"].to_pylist()}
+        examples_given = answers(Edits(dataset), "hero")
         for clip, row in rows.items():
             crop = next((key for key, sides in CROPS.items() if sides[0] == row.manual_left), None)
             found = {"caption": row["caption_edited"], "crop": crop, "tag": bool(row["manual_tags"]) or None}
             found |= {"choice": choices.get(row.clip_id), "set": row.clip_id in members or None}
             found |= {column: row.get(column) for column in ("stars", "grade")}
+            found["answer"] = examples_given.get(row.clip_id)
             assert found == {field: oracle.value(field, clip) for field in FIELDS}, (name, clip)
 
     @initialize(data=st.data())
@@ -139,7 +143,7 @@ class Sequences(RuleBasedStateMachine):
         self.choose(data, "drop")
 
     @precondition(editable)
-    @rule(data=st.data(), field=st.sampled_from(["caption", "no caption", "tag", "crop"]))
+    @rule(data=st.data(), field=st.sampled_from(["caption", "no caption", "tag", "crop", "answer"]))
     def edit(self, data, field):
         name, oracle, clip, row, clips = self.pick(data)
         field, value = field.removeprefix("no "), None if field == "no caption" else f"of video {clip.video}"
@@ -150,6 +154,9 @@ class Sequences(RuleBasedStateMachine):
         elif field == "tag":
             value, one = None if before else True, clips.where(f"clip_id={row.clip_id}")
             (one.tag if value else one.untag)("seen")
+        elif field == "answer":
+            value = data.draw(st.sampled_from([True, False, None]))
+            set_answers(Edits(clips.dataset), "hero", {row.clip_id: value})
         else:
             value = data.draw(st.sampled_from([*CROPS, None]))
             clips.crop_clip(row.clip_id, CROPS.get(value, "auto"))
