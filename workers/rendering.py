@@ -11,8 +11,10 @@ from curation.dataset.quantities import write_bytes
 from curation.errors import CannotDecode
 from workers import watchdog
 from workers.child import Child
+from workers.tasks import stop_if_abandoned
 
 _ATTEMPTS = 2  # an earlier clip may be to blame for a crash, or for the memory
+_POLL_S = 0.2
 _IDLE_S = 5.0  # a process waits so long for another clip: starting one costs more than rendering a small clip
 
 
@@ -71,6 +73,8 @@ class _Process:
     def render(self, stored: Sequence[bytes], delivery: Delivery) -> _Answer:
         """Raises EOFError or OSError if the process has died."""
         self._child.send((stored, delivery))
+        while not self._child.connection.poll(_POLL_S):
+            stop_if_abandoned()
         answer: _Answer = self._child.connection.recv()
         self._child.connection.recv()  # the end of its answers
         return answer

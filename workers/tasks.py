@@ -5,9 +5,10 @@ storage themselves and return little, so no media passes through the driver. A t
 function must be safe to repeat.
 """
 
+import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
 from itertools import chain, islice
@@ -18,6 +19,7 @@ from curation.machine import cpu_count
 _T = TypeVar("_T")
 _connect: ContextVar[Callable[[], float | None]] = ContextVar("connect", default=lambda: None)
 _threads: ContextVar[int | None] = ContextVar("threads", default=None)
+_abandoned: ContextVar[threading.Event | None] = ContextVar("abandoned", default=None)
 _SETTLE_S = 1.0
 _MOST_CPUS = 8  # of one task; a larger one would wait long for room on a shared cluster
 
@@ -69,7 +71,8 @@ def in_threads(function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], nu
     if number <= 1:
         yield from (function(*call) for call in calls)
         return
-    pool = ThreadPoolExecutor(number)
+    abandoned = threading.Event()
+    pool = ThreadPoolExecutor(number, initializer=_abandoned.set, initargs=(abandoned,))
     running: deque[Future[_T]] = deque()
     try:
         for call in calls:
@@ -79,7 +82,17 @@ def in_threads(function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], nu
         while running:
             yield running.popleft().result()
     finally:
+        abandoned.set()
         pool.shutdown(cancel_futures=True)
+
+
+def stop_if_abandoned() -> None:
+    """In a thread of `in_threads`, raise CancelledError if nobody wants its result any more.
+
+    Ctrl-C reaches only the main thread, which then waits for the others. So a long wait calls this now and then.
+    """
+    if (abandoned := _abandoned.get()) and abandoned.is_set():
+        raise CancelledError
 
 
 def _on_ray(

@@ -1,6 +1,8 @@
 """A clip that hangs, swells or crashes while it is rendered costs an export only that clip."""
 
 import os
+import signal
+import threading
 
 import pyarrow.parquet as pq
 import pytest
@@ -68,6 +70,26 @@ def test_shards_name_the_clip_that_hangs(tmp_path, fragile):
     (error,) = pq.read_table(root / "shards/all/errors.parquet").to_pylist()
     assert error["reason"] == "timeout"
     assert "after 1 s (resources.timeout" in error["message"]
+
+
+@pytest.mark.parametrize("kind", ["shards", "trainer"])
+def test_ctrl_c_ends_a_hung_clip_before_its_timeout(tmp_path, fragile, monkeypatch, kind):
+    root = dataset_of(tmp_path / "data", (HANGS,), "20 s")
+    render, why_ended, failures = rendering._Process.render, rendering._Process.why_ended, []
+
+    def interrupted(process, *task):
+        threading.Timer(0.2, signal.pthread_kill, [threading.main_thread().ident, signal.SIGINT]).start()
+        return render(process, *task)
+
+    monkeypatch.setattr("workers.tasks.cpu_count", lambda: 2)
+    monkeypatch.setattr(rendering._Process, "render", interrupted)
+    monkeypatch.setattr(rendering._Process, "why_ended", lambda each: failures.append(why_ended(each)) or failures[-1])
+    with pytest.raises(KeyboardInterrupt):
+        if kind == "shards":
+            export(str(root), "all", fps=8)
+        else:
+            export_for(Dataset(root), Order("musubi-tuner", decision="all"), tmp_path / "out")
+    assert not failures
 
 
 @pytest.mark.parametrize("text", ["", "[", "resources: 3", "resources: {timeout: soon}", "resources: {memory: null}"])
