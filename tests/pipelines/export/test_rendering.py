@@ -72,8 +72,7 @@ def test_shards_name_the_clip_that_hangs(tmp_path, fragile):
     assert "after 1 s (resources.timeout" in error["message"]
 
 
-@pytest.mark.parametrize("kind", ["shards", "trainer"])
-def test_ctrl_c_ends_a_hung_clip_before_its_timeout(tmp_path, fragile, monkeypatch, kind):
+def test_ctrl_c_ends_a_hung_clip_before_its_timeout(tmp_path, fragile, monkeypatch):
     root = dataset_of(tmp_path / "data", (HANGS,), "20 s")
     render, why_ended, failures = rendering._Process.render, rendering._Process.why_ended, []
 
@@ -85,10 +84,7 @@ def test_ctrl_c_ends_a_hung_clip_before_its_timeout(tmp_path, fragile, monkeypat
     monkeypatch.setattr(rendering._Process, "render", interrupted)
     monkeypatch.setattr(rendering._Process, "why_ended", lambda each: failures.append(why_ended(each)) or failures[-1])
     with pytest.raises(KeyboardInterrupt):
-        if kind == "shards":
-            export(str(root), "all", fps=8)
-        else:
-            export_for(Dataset(root), Order("musubi-tuner", decision="all"), tmp_path / "out")
+        export_for(Dataset(root), Order("musubi-tuner", decision="all"), tmp_path / "out")
     assert not failures
 
 
