@@ -62,7 +62,10 @@ def write_segment(storage: Storage, segment: Segment) -> int:
 def parquet_bytes(table: pa.Table) -> bytes:
     """The table as a Parquet file; the same table gives the same bytes."""
     buffer = io.BytesIO()
-    pq.write_table(table, buffer, compression="zstd")
+    others = [name for name in table.column_names if name != "embedding"]
+    has_embeddings = len(others) < table.num_columns and table["embedding"].null_count < len(table)
+    # A dictionary makes embeddings no smaller, and three times as slow to write and to read.
+    pq.write_table(table, buffer, compression="zstd", use_dictionary=others if has_embeddings else True)
     return buffer.getvalue()
 
 
