@@ -84,7 +84,7 @@ def _score(dataset: Dataset, name: str, given: concept.Definition, address: str 
     if failed := failed_scores(dataset).get(name):
         for reason, clips in failed.reasons.most_common():
             click.echo(f"not scored ({count(clips)}): {reason}", err=True)
-    if advice := concept.better_model(dataset, name):
+    if advice := concept.advice(dataset, name):
         click.echo(advice, err=True)
     for decision in decisions:
         click.echo(as_table(decision))

@@ -145,11 +145,11 @@ def apply(dataset: Dataset, name: str) -> list[dict[str, Any]]:
         return made
 
 
-def better_model(dataset: Dataset, name: str) -> str | None:
-    """Return a line on how to get a more accurate concept, if the dataset's embedding model is not the best for it."""
+def advice(dataset: Dataset, name: str) -> str | None:
+    """Return a line on how far the concept's model can be trusted, unless it is the best one."""
     spec = with_former_models(stored_spec(dataset))
     if spec.concepts[name].ask:
-        return None
+        return "a model's answers are not calibrated, and small ones lean to yes: choose the threshold in the dashboard"
     choices = spec.choices()
     model = choices["similarity"].implementation.name
     if model == SEARCH_MODEL:

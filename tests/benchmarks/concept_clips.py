@@ -66,17 +66,16 @@ def labelled_clips(folder: Path, part: str) -> tuple[dict[str, Frames], Labels, 
     return clips, concepts, characters
 
 
-def msr_vtt(folder: Path) -> tuple[dict[str, Frames], list[str]]:
-    """The test videos that `all_concat/` has frames of, and their captions."""
+def msr_vtt(folder: Path, most: int | None) -> tuple[dict[str, Frames], list[str]]:
+    """The first test videos that `all_concat/` has frames of, and their captions."""
     with (folder / "MSRVTT_JSFUSION_test.csv").open() as file:
         captions = {row["video_id"]: row["sentence"] for row in csv.DictReader(file)}
     pairs: dict[str, list[Path]] = {}
     for path in sorted(folder.glob("all_concat/*/*.jpg"), key=_numbers):
         if (video := f"video{_numbers(path)[0]}") in captions:
             pairs.setdefault(video, []).append(path)
-    return {video: partial(_middle_frame, paths) for video, paths in pairs.items()}, [
-        captions[video] for video in pairs
-    ]
+    videos = list(pairs)[:most]
+    return {video: partial(_middle_frame, pairs[video]) for video in videos}, [captions[video] for video in videos]
 
 
 def _numbers(path: Path) -> list[int]:

@@ -1,6 +1,6 @@
 """Concepts and search against labelled clips: F1 at 0.5 by words alone, and after answers.
 
-    python -m tests.benchmarks.concepts FOLDER CACHE [--part test] [--msr-vtt FOLDER] [--each] [--model NAME ...]
+    python -m tests.benchmarks.concepts FOLDER CACHE [--part test] [--msr-vtt FOLDER [--most N]] [--each]
 
 FOLDER holds the videos of `concept_videos.json`; a clip is three of their frames. The labels are model-made, from
 contact sheets, and clips that were in doubt count neither way. The calibration was chosen on the part `tuning`, which
@@ -111,8 +111,8 @@ def f1_rows(model: CachedModel, concepts: list[Trial], characters: list[Trial], 
             yield ["", trial.name, f"{trial.is_yes.sum()} yes", f"{score:.2f}"]
 
 
-def recall_rows(model: CachedModel, folder: Path) -> Iterator[list[str]]:
-    clips, captions = msr_vtt(folder)
+def recall_rows(model: CachedModel, folder: Path, videos: int | None) -> Iterator[list[str]]:
+    clips, captions = msr_vtt(folder, videos)
     vectors, phrases = model.embed_clips(clips)[:, 0], Phrases(model.name, model.embed_texts)
     queries = {"probability": np.stack(list(map(phrases.direction, captions)))}
     if model.name.startswith(COSINE_MODEL):
@@ -130,6 +130,7 @@ def main() -> None:
     parser.add_argument("cache", type=Path)
     parser.add_argument("--part", default="test", choices=("tuning", "test"))
     parser.add_argument("--msr-vtt", type=Path, metavar="FOLDER")
+    parser.add_argument("--most", type=int, metavar="N", help="only the first N videos of MSR-VTT")
     parser.add_argument("--each", action="store_true", help="also a row for each concept and character")
     parser.add_argument("--model", nargs="+", default=MODELS, metavar="NAME")
     args = parser.parse_args()
@@ -144,7 +145,7 @@ def main() -> None:
         print_table(["Model", "Query", "Concepts", "Mean F1"], f1_rows(model, of_concepts, of_characters, args.each))
     if args.msr_vtt:
         models = (CachedModel(name, args.cache / "msr_vtt") for name in args.model)
-        rows = (row for model in models for row in recall_rows(model, args.msr_vtt))
+        rows = (row for model in models for row in recall_rows(model, args.msr_vtt, args.most))
         print_table(["Model", "Ranked by", "Videos", "Recall at 1", "Recall at 10"], rows)
 
 

@@ -5,7 +5,7 @@
 Writes clips with embeddings of 384 numbers in 2,000 clusters, and with a short caption each; with `--folder` they are
 kept, and used by the next run. Beside the seconds stand those of processor time, which other work on the machine hardly
 lengthens. Recall is the share of the 20 nearest clips, by the embeddings as they are stored, that are found. A million
-clips need 1.2 GB of disk.
+clips need 2 GB of disk. Last, a concept is scored from ten examples.
 """
 
 import os
@@ -21,12 +21,17 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.schema import CLIPS, SOURCES
+from curation.dataset.segment import parquet_bytes
 from curation.scorers.embedding.conse import ConseSimilarity
 from pipelines.catalog import vectors
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.edits import Edits
+from pipelines.catalog.examples import set_answers
 from pipelines.catalog.find import Finder, Question, told
 from pipelines.catalog.snapshot import Snapshot
+from pipelines.job.spec import parse_spec
 from pipelines.job.store.commit import ROWS_PER_FILE
+from pipelines.job.store.concepts import update_concepts
 from tests.benchmarks import harness
 
 SIZE, CLUSTERS, NEAREST = 384, 2000, 20
@@ -43,6 +48,7 @@ def write_dataset(root: Path, clips: int) -> None:
     for part, start in enumerate(range(0, clips, ROWS_PER_FILE)):
         n = min(ROWS_PER_FILE, clips - start)
         frames = centres[rng.integers(0, CLUSTERS, n)] + 0.7 * rng.standard_normal((n, SIZE), np.float32)
+        frames /= np.linalg.norm(frames, axis=1, keepdims=True)
         numbers = np.repeat(frames[:, None], 3, axis=1).astype(np.float16).ravel()
         subject, place = rng.integers(0, 8, (2, n))
         columns: dict[str, Any] = {
@@ -56,7 +62,7 @@ def write_dataset(root: Path, clips: int) -> None:
             "caption_short": [f"A {SUBJECTS[a]} near a {PLACES[b]}." for a, b in zip(subject, place, strict=True)],
         }
         schema = pa.schema([CLIPS.field(name) for name in columns], CLIPS.metadata)
-        pq.write_table(pa.table(columns, schema), root / f"clips/part-{part:05d}.parquet", compression="zstd")
+        (root / f"clips/part-{part:05d}.parquet").write_bytes(parquet_bytes(pa.table(columns, schema)))
     source = pa.Table.from_pylist([{"source_uri": "film", "status": "ok"}], SOURCES)
     pq.write_table(source, root / "sources/part-00000.parquet")
     (root / "job.yaml").write_text("models: {profile: offline}")
@@ -102,11 +108,15 @@ def measure(root: Path, clips: int) -> None:
     for asked in (["a dog near the river"], ["--like", examples[1]]):
         timed(f"clipmill find {asked[0]}", lambda asked=asked: subprocess.run([*command, *asked], capture_output=True))
     print(f"recall {_recall(table, again, examples):.3f}")
+    job = {"input": {"uris": ["films"]}, "output": str(root), "models": {"roles": {"similarity": "conse"}}}
+    spec = parse_spec(job | {"concepts": {"wanted": {}}}, "job")
+    set_answers(Edits(dataset), "wanted", {example: number % 2 == 0 for number, example in enumerate(examples)})
+    timed("a concept: its column is written", lambda: update_concepts(spec, dataset))
 
 
 def _recall(clips: vectors.Clips, finder: Finder, examples: list[str]) -> float:
-    found = [set(finder.find(Question(like=[each]), NEAREST).places) for each in examples]
-    wanted = np.stack([finder._clip(each) for each in examples])
+    found = [set(finder.find(Question(like=[each], by_cosine=True), NEAREST).places) for each in examples]
+    wanted = np.stack([finder._vectors().vector(int(each, 16)) for each in examples])
     best: list[list[tuple[float, int]]] = [[] for _ in examples]
     pieces: Iterator[tuple[np.ndarray, np.ndarray]] = vectors.vectors_of(clips, ConseSimilarity.name)
     for places, some in pieces:

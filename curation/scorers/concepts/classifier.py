@@ -12,7 +12,7 @@ import numpy as np
 
 from curation.scorers.concepts.calibration import Phrases, calibration_of, unit
 
-VERSION = 1
+VERSION = 2
 """Raise it when the same definition gives other values, so that stored columns are written again."""
 LIKELY = 0.5
 WITHOUT = 0.5
@@ -80,11 +80,13 @@ def _corrected(first: Classifier, examples: np.ndarray, is_yes: np.ndarray) -> C
     centre = examples.mean(axis=0)  # what all examples share says nothing about the answers
     features = np.column_stack([_WEIGHT_SPREAD * (examples - centre), np.full(len(examples), _BIAS_SPREAD)])
     offsets = examples @ first.weights + first.bias
+    # Else many near misses outweigh the few examples of something rare, such as one character.
+    counts = np.where(is_yes, np.sqrt(max(1, (~is_yes).sum() / max(1, is_yes.sum()))), 1)
 
     def loss_and_gradient(change: np.ndarray) -> tuple[float, np.ndarray]:
         logits = offsets + features @ change
-        loss = np.logaddexp(0, np.where(is_yes, -logits, logits)).sum() + change @ change / 2
-        return loss, (probability(logits) - is_yes) @ features + change
+        loss = counts @ np.logaddexp(0, np.where(is_yes, -logits, logits)) + change @ change / 2
+        return loss, (counts * (probability(logits) - is_yes)) @ features + change
 
     change = minimize(loss_and_gradient, np.zeros(features.shape[1]), jac=True, method="L-BFGS-B").x
     weights = _WEIGHT_SPREAD * change[:-1]

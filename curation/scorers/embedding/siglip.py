@@ -62,7 +62,8 @@ class Siglip:
 
         def run(batch: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
             square = (self.frame_short_side_px,) * 2
-            images = np.stack([Image.fromarray(frame).resize(square, Image.Resampling.BILINEAR) for frame in batch])
+            resized = (Image.fromarray(frame).resize(square, Image.Resampling.BILINEAR) for frame in batch)
+            images = np.stack([np.asarray(image) for image in resized])
             return self._unit_vectors(self._image_tower, torch.from_numpy(images).permute(0, 3, 1, 2) / 127.5 - 1)
 
         return np.array(self._batches.map(run, frames), np.float32).reshape(-1, self.dimension)

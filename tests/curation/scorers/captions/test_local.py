@@ -8,7 +8,7 @@ import pytest
 import torch
 
 from curation._released.model_stages import CaptionStage
-from curation.scorers.captions import _vlm
+from curation.scorers.captions import _vlm, _yes_no
 from curation.scorers.captions.local import finished
 from curation.scoring import int8 as _int8
 from curation.weights.packaged import WeightsUnavailable
@@ -57,6 +57,26 @@ def test_a_caption_depends_on_its_clip_and_not_on_its_batch(make: Any, tmp_path:
     model.forget()
     assert together == [model.caption([clip])[0].text for clip in clips]
     assert together[0] != together[1]
+
+
+def test_a_question_goes_to_the_jobs_captioner_and_needs_yes_or_no(smolvlm: Path, monkeypatch) -> None:
+    models = {"roles": {"caption_short": "transformers"}, "captioner": {"model": str(smolvlm), "size": 64}}
+    data = {"input": {"uris": ["videos"]}, "models": models, "concepts": {"outdoors": {"ask": "Outdoors?"}}}
+    model, frames = load(parse_spec(data, "test").choices()["concepts.outdoors"]), film_frames("bikes.mp4", 3)
+    unanswered, small = model.probability_of_yes([frames, frames[:, :16, :16]])
+    assert (unanswered.reason, small.reason) == ("no_answer", "too_small")  # the random model knows neither word
+    words = iter([" Yes", "no"] + ["w"] * 3)
+    monkeypatch.setattr(model._model, "_text", lambda ids: next(words))
+    monkeypatch.setattr(_yes_no, "_LEAST_TOTAL", 0)
+    assert 0.5 < model.probability_of_yes([frames])[0] < 1
+
+
+@pytest.mark.long
+def test_smolvlm2_answers_a_question_where_the_job_has_no_captioner() -> None:
+    data = {"input": {"uris": ["videos"]}, "concepts": {"cartoon": {"ask": "Is this a cartoon?"}}}
+    model = load(parse_spec(data, "test").choices()["concepts.cartoon"])
+    rabbit, street = model.probability_of_yes([film_frames(name, 3) for name in ("bigbuckbunny.mp4", "bikes.mp4")])
+    assert rabbit > max(0.5, street)
 
 
 def test_a_model_without_a_chat_template_captions_single_frames_only(tmp_path: Path) -> None:
