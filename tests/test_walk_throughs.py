@@ -1,0 +1,131 @@
+"""The guide's walk-throughs work as written, in an empty folder. Only their servers get other ports."""
+
+import json
+import os
+import re
+import shlex
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+import tomllib
+import urllib.request
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import av
+import pytest
+
+from pipelines.commands.demo import write_films
+from tests.pipelines.service.service_rig import free_port
+from tests.references import FENCED, ROOT
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+
+
+class Reader:
+    """Follows a page: saves each block that begins with `# FILE`, and runs each shell command."""
+
+    def __init__(self, folder: Path, stack: ExitStack) -> None:
+        self.folder, self._stack = folder, stack
+        ray, ray_dashboard, service, dashboard = (free_port() for _ in range(4))
+        self._server_options = {
+            "cluster": f"--port {ray} --dashboard-port {ray_dashboard}",
+            "serve": f"--port {service}",
+            "dashboard": f"--port {dashboard}",
+        }
+        self.service, self.dashboard = (f"http://127.0.0.1:{port}" for port in (service, dashboard))
+        inherited = {name: value for name, value in os.environ.items() if name not in ("RAY_ADDRESS", "RAY_AUTH_MODE")}
+        self._environment = inherited | {
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "CLIPMILL_ADDRESS": self.service,
+            "CLIPMILL_TOKENS": str(folder / "tokens.json"),
+            "RAY_API_SERVER_ADDRESS": f"http://127.0.0.1:{ray_dashboard}",
+            "RAY_AUTH_TOKEN_PATH": str(folder / "ray-token"),
+            "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # Ray takes the loopback address
+            "RAY_TMPDIR": stack.enter_context(tempfile.TemporaryDirectory()),  # short enough for Ray's sockets
+        }
+
+    def follow(self, page: str) -> str:
+        """Returns what the commands printed."""
+        printed = ""
+        for language, code in FENCED.findall((ROOT / "docs" / page).read_text()):
+            if name := re.match(r"# (\S+)\n", code):
+                (self.folder / name[1]).write_text(code)
+            elif language == "sh":
+                printed += "".join(map(self.run, code.replace("\\\n", " ").splitlines()))
+        return printed
+
+    def run(self, line: str) -> str:
+        options = {"shell": True, "cwd": self.folder, "env": self._environment, "stderr": subprocess.STDOUT}
+        command = shlex.split(line)[1]
+        if ports := self._server_options.get(command):
+            server = self._stack.enter_context(subprocess.Popen(f"exec {line.removesuffix('&')} {ports}", **options))
+            self._stack.callback(server.terminate)
+            if command == "serve":  # on a busy machine, Ray takes longer to start than `submit` waits
+                wait_for(f"{self.service}/api/health", '"ray":"up"')
+            return ""
+        done = subprocess.run(line, stdout=subprocess.PIPE, text=True, **options)
+        assert done.returncode == 0, f"{line}\n{done.stdout}"
+        return done.stdout
+
+
+@pytest.fixture
+def reader(tmp_path: Path) -> Iterator[Reader]:
+    (tmp_path / "docs").symlink_to(ROOT / "docs")  # as in a clone
+    with ExitStack() as stack:
+        yield Reader(tmp_path, stack)
+
+
+def wait_for(url: str, text: str) -> None:
+    """Until a server that is starting answers with this text."""
+    for _ in range(300):
+        with suppress(OSError), urllib.request.urlopen(url) as answer:
+            if text in answer.read().decode():
+                return
+        time.sleep(1)
+    pytest.fail(f"{url} does not answer with {text}")
+
+
+def test_a_lora_set_on_a_laptop(reader):
+    reader.run("HF_HUB_OFFLINE=0 clipmill models pull --role caption_spatial --implementation smolvlm2_500m_cautious")
+    reader.follow("lora.md")
+    wait_for(f"{reader.dashboard}/d/out/export", "Export for a trainer")
+
+    buckets = tomllib.loads((reader.folder / "wan-set/dataset.toml").read_text())["datasets"]
+    assert buckets
+    for bucket in buckets:
+        pieces = list(Path(bucket["video_directory"]).glob("*.mp4"))
+        assert pieces
+        for piece in pieces:
+            assert re.match(r"mystyle, \w+ \w+", piece.with_suffix(".txt").read_text())
+            with av.open(piece) as container:
+                stream = container.streams.video[0]
+                assert (stream.average_rate, [stream.frames]) == (16, bucket["target_frames"])
+
+
+def test_a_corpus_on_a_cluster_and_training_on_its_shards(reader):
+    printed = reader.follow("corpus.md")
+    assert "succeeded" in printed
+    wait_for(f"{reader.service}/d/corpus/statistics", "Statistics")
+    for split in ("train", "validation"):
+        with tarfile.open(reader.folder / f"datasets/corpus/shards/moving/{split}/000000.tar") as shard:
+            assert {Path(name).suffix for name in shard.getnames()} == {".mp4", ".json", ".txt"}
+
+    reader.follow("training.md")
+    stage = reader.folder / "runs/first/01-image-to-video-320"
+    assert 40 in [json.loads(line)["step"] for line in (stage / "metrics.jsonl").read_text().splitlines()]
+    assert list(stage.glob("samples/*.mp4"))
+    with av.open(reader.folder / "video.mp4") as container:
+        assert len(list(container.decode(video=0))) == 4
+
+
+def test_the_python_page(reader):
+    write_films(reader.folder / "videos")
+    blocks = [code for _, code in FENCED.findall((ROOT / "docs/python.md").read_text())]
+    (reader.folder / "page.py").write_text("".join(blocks) + "assert 0 < len(bright) < len(clips)\n")
+    reader.run("python page.py")
+    assert list(reader.folder.glob("wan-set/*/*.mp4"))
+    assert (reader.folder / "out/shards/mine/000000.tar").exists()
