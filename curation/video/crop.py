@@ -1,6 +1,6 @@
 """The crop that a container asks of players: `clap` in MP4 and MOV, `PixelCrop` in Matroska.
 
-Decoders know nothing of it; they apply only the crop in the bitstream.
+Decoders know nothing of it; they apply only the crop in the bitstream, and its left margin only in part.
 """
 
 from typing import NamedTuple
@@ -23,6 +23,12 @@ class Margins(NamedTuple):
     def size_inside(self, width: int, height: int) -> tuple[int, int]:
         """What remains of a frame of this size."""
         return width - self.left - self.right, height - self.top - self.bottom
+
+
+def with_left_margin(stated: Margins | None, more_px: int) -> Margins:
+    """`stated` with a wider left margin."""
+    margins = stated or Margins(0, 0, 0, 0)
+    return margins._replace(left=margins.left + more_px)
 
 
 def usable_crop(stated: Margins | None, width: int, height: int) -> Margins | None:

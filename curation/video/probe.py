@@ -29,7 +29,7 @@ from curation.video._lost_frames import after_losses
 from curation.video._opening import film_streams as film_streams
 from curation.video._opening import open_video as open_video
 from curation.video.color import Color
-from curation.video.crop import usable_crop
+from curation.video.crop import usable_crop, with_left_margin
 from curation.video.info import AudioInfo as AudioInfo
 from curation.video.info import Note, _in_format
 from curation.video.info import VideoInfo as VideoInfo
@@ -218,11 +218,14 @@ def _as_played(
     refuse_dolby_vision(info.path, stated.dolby_vision, stream.codec_context.codec_tag, first)
     audio, note = choose_audio(info.path, container, stream.index, info.footage_s, audio_track)
     info = replace(info, audio=audio, projection=stated.projection or info.projection, notes=(note,) if note else ())
-    crop = None if info.format_runs else usable_crop(stated.crop, info.width, info.height)  # it fits only one size
-    if crop is None:
+    # To keep its rows aligned in memory, libav leaves a part of the bitstream's left margin in the frame.
+    uncropped_px = max(0, first.width - info.width) if first and info.width == stream.codec_context.width else 0
+    decoded = info.width + uncropped_px, info.height
+    crop = usable_crop(with_left_margin(stated.crop, uncropped_px), *decoded)
+    if crop is None or info.format_runs:  # a crop fits only one size
         return info
-    width, height = crop.size_inside(info.width, info.height)
-    said = f"its container crops {info.width}x{info.height} to {width}x{height}, so its clips are re-encoded"
+    width, height = crop.size_inside(*decoded)
+    said = f"its header crops {decoded[0]}x{decoded[1]} to {width}x{height}, so its clips are re-encoded"
     return replace(info, crop=crop, width=width, height=height, notes=(*info.notes, Note("container_crop", said)))
 
 

@@ -94,6 +94,14 @@ def test_a_crop_is_applied_to_clips_and_to_what_is_scored(tmp_path, name, option
     assert b"clap" not in clip.data, "a player would crop it again"
 
 
+def test_the_bitstreams_left_margin_is_cropped_although_libav_leaves_it(tmp_path):
+    crop = "-bsf:v h264_metadata=crop_left=8:crop_top=4:crop_right=24:crop_bottom=12"
+    (clip,), source = curated(ffmpeg(f"{FRAMED} {X264} {crop}", tmp_path / "a.mp4"), key_frames=True)
+    assert (source["reason"], clip.row["width"], clip.row["height"]) == ("container_crop", 96, 48)
+    assert_gray([frame.to_ndarray(format="rgb24") for frame in decoded(clip.data)])
+    assert_gray(clip.frames)
+
+
 def test_a_crop_comes_before_the_rotation_and_is_rounded_inward(tmp_path):
     upright = ffmpeg(f"{FRAMED} {X264}", tmp_path / "a.mp4")
     turned = ffmpeg(f"-i {upright} -c copy -metadata:s:v rotate=90", tmp_path / "b.mp4")
