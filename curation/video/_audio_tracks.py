@@ -31,13 +31,13 @@ _EXTRAS = (
     (
         "commentary",
         Disposition.comment,
-        r"comm?ent(ar|air|ário)|commento|kommentar|комментар|コメンタリー|코멘터리|评论|評論|解说",
+        r"[ck]omm?ent(aa?r|air|ário|ář|ár|ti|o)|комм?ентар|σχολιασμ|コメンタリ|副音声|코멘터리|评论|評論|解说",
     ),
     (
         "audio description",
         Disposition.visual_impaired | Disposition.descriptions,
         r"des[ck]ri(p|bed|ção|zione)|visual(ly)?.impaired|hörfilm|hörfassung|\bdvs\b|(?-i:\bAD\b)"
-        r"|音声ガイド|解説|화면 ?해설",
+        r"|syns?tolk|kuvailutulk|audiopopis|sesli betimleme|口述影像|音声ガイド|解説|화면 ?해설",
     ),
     (
         "music or effects",

@@ -34,6 +34,8 @@ def pitch(clip):
         ("a.mkv", "-disposition:a:0 comment+default -disposition:a:1 0", "commentary"),
         ("a.mkv", "-disposition:a:0 descriptions+visual_impaired", "audio description"),
         ("a.mkv", "-metadata:s:a:0 title=Director's_Commentary -metadata:s:a:1 title=No_commentary", "commentary"),
+        ("a.mkv", "-metadata:s:a:0 title=Audiocommentaar", "commentary"),
+        ("a.mkv", "-metadata:s:a:0 title=Syntolkning", "audio description"),
         ("a.mkv", "-metadata:s:a:0 title=Hörfilm", "audio description"),
         ("a.mkv", "-metadata:s:a:0 title=Isolated_score", "music or effects"),
         ("a.mp4", "-metadata:s:a:0 handler_name=Audio_Description", "audio description"),
