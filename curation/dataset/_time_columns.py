@@ -4,7 +4,7 @@ import re
 import unicodedata
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from itertools import combinations, product
+from itertools import chain, combinations, product
 from typing import Any, NamedTuple
 
 from curation.dataset._times import is_time, literal, seconds
@@ -13,6 +13,7 @@ _ENDS_OF = {
     "start": "end stop finish",
     "starting": "ending",
     "begin": "end finish",
+    "beg": "end",
     "beginning": "end ending",
     "from": "to until till",
     "in": "out",
@@ -27,11 +28,14 @@ _ENDS_OF = {
     "inicio": "fin fim final",
     "inizio": "fine",
     "начало": "конец",
+    "시작": "종료 끝",
     "开始": "结束",
     "開始": "終了 結束",
 }
 """For each word that names a start, those that name its end."""
 _PAIRS = {("start", "ende"), *((start, end) for start, ends in _ENDS_OF.items() for end in ends.split())}
+_SHORT_PAIRS = {("st", "et"), ("st", "ed"), ("ss", "to"), ("tmin", "tmax"), ("sframe", "eframe"), ("s", "e")}
+"""These may mean anything, so they are only pointed out."""
 _DURATIONS = ("duration", "dur")
 _LENGTHS = (*_DURATIONS, "length", "len")  # a length may count frames, so it is only pointed out
 _WORDS = sorted({*(word for pair in _PAIRS for word in pair), *_DURATIONS}, key=lambda word: (-len(word), word))
@@ -49,7 +53,7 @@ _UNITS = {
 _UNIT = "|".join(_UNITS.values())
 _TIME = "timestamp|timecode|time|ts|tc|t|point|position|pos|offset|at|h{0,2}mmss(?:ff|m{3}|ms)?|hms|zeit|时间|時間"
 _NAME = re.compile(
-    "(?P<subject>clip|segment|seg|scene|shot|span|cut|trim|mark|video|source|src|)"
+    "(?P<subject>clip|segment|seg|scene|shot|span|cut|trim|mark|video|vid|source|src|)"
     f"(?:{_TIME}|(?P<before>frame|sec|ms))??(?P<word>{'|'.join(_WORDS)})(?:{_TIME}){{0,2}}(?:(?:in)?(?P<unit>{_UNIT}))?"
 )
 _ABOUT_TIME = re.compile(r"time|zeit|(^| )(t|ts|tc|s|sec|secs|seconds?|ms)( |\d|$)")
@@ -154,7 +158,8 @@ def likely_spans(cells: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
 @lru_cache(4096)
 def _may_be_time(column: str) -> bool:
     words = _words(column)
-    return bool(_ABOUT_TIME.search(words)) or not {*_WORDS, *_LENGTHS}.isdisjoint(words.split())
+    known = {*_WORDS, *_LENGTHS, *chain(*_SHORT_PAIRS)}
+    return bool(_ABOUT_TIME.search(words)) or not known.isdisjoint(words.split())
 
 
 def _are_opposites(first: str, second: str) -> bool:
@@ -162,7 +167,7 @@ def _are_opposites(first: str, second: str) -> bool:
     starts, ends = set(_words(first).split()), set(_words(second).split())
     if starts & {"start", "begin"} and not ends.isdisjoint(_LENGTHS):
         return True
-    return not _PAIRS.isdisjoint(product(starts, ends))
+    return not (_PAIRS | _SHORT_PAIRS).isdisjoint(product(starts, ends))
 
 
 def _is_clock(cell: Any) -> bool:

@@ -37,6 +37,8 @@ def read(folder: Path, text: str, name: str = "list.csv", **keys: object) -> tup
         ("begin [ms],end [ms]", "1000,4000"),
         ("t_start,t_end", "1s,0m4s"),
         ("t0,t1", "00:00:01:000,00:00:04:000"),
+        ("beg,end", "1,4"),
+        ("vid_start,vid_stop", "1,4"),
         ("onset,offset", "1,4"),
         ("offset,duration", "1,3"),
         ("start_ms,duration_ms", "1000,3000"),
@@ -57,6 +59,8 @@ def test_time_columns_are_known_by_their_usual_names(tmp_path: Path, header: str
     ("header", "cells", "span"),
     [
         ("action_start,action_end", "1,4", ["action_start", "action_end"]),
+        ("st,et", "1,4", ["st", "et"]),
+        ("tmin,tmax", "1,4", ["tmin", "tmax"]),
         ("alku,loppu", "0:01,0:04", ["alku", "loppu"]),
         ("time_a,time_b", "1,4", ["time_a", "time_b"]),
         ("when", "0:01 \u2013 0:04", "when"),
