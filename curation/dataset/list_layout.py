@@ -28,6 +28,7 @@ from curation.fetch.location import is_unicode
 from curation.fetch.member import escaped
 
 _VIDEOS = "uri url video_url contentUrl video video_path media_path file_name filename file_path path file".split()  # noqa: SIM905
+_VIDEOS += ["video_file_name"]  # Hugging Face's name for one of several files in a row
 _YOUTUBE = "https://www.youtube.com/watch?v={%s}"
 _YOUTUBE_IDS = (("YoutubeID",), ("youtube_id",), ("video_id", "start_frame", "dense_caption"))
 """A column of YouTube ids, then the columns that tell that it is one: InternVid, MiraData v0."""

@@ -2,6 +2,7 @@
 
 `metadata.csv` and its like: Hugging Face's `VideoFolder`, finetrainers, DiffSynth-Studio, musubi-tuner.
 `dataset.json`: LTX's trainer. `videos.txt` beside `prompts.txt`, line by line: CogVideoX and finetrainers.
+`videos2caption.json`, with the column `cap`: FastVideo. `captions.json`, with a list for each name: diffusion-pipe.
 """
 
 import io
@@ -9,6 +10,7 @@ import json
 import os
 import posixpath
 import re
+import shlex
 import unicodedata
 from collections import defaultdict
 from collections.abc import Collection, Iterator
@@ -24,9 +26,13 @@ from pipelines.job.sources._sidecars import decoded
 from pipelines.job.sources._tree import Tree
 from pipelines.job.sources.found import Reading
 
-TABLE = re.compile(r"(?i)(metadata([_-]\w+)?|dataset(-\d+)?|captions?|prompts?)\.(csv|tsv|jsonl?|parquet|xlsx)")
+TABLE = re.compile(
+    r"(?i)(metadata([_-]\w+)?|dataset(-\d+)?|(videos2)?captions?|prompts?)\.(csv|tsv|jsonl?|parquet|xlsx)"
+)
 VIDEO_LINES = ("videos.txt", "video.txt")
 CAPTION_LINES = ("prompts.txt", "prompt.txt", "captions.txt", "caption.txt")
+_SENTENCE = re.compile(r"[^\W\d]+,? [^\W\d]+,? [^\W\d]+|[\u3040-\u9fff]{6}")  # three words, or Chinese or Japanese
+_ROWS_CHECKED = 100
 
 
 class CaptionTable:
@@ -48,11 +54,25 @@ class CaptionTable:
                 key = _plain(name).removeprefix(f"{_plain(self._folder)}/")
                 if row.get("input_audio") == name:  # DiffSynth-Studio names the video again for its audio
                     del row["input_audio"]
+                if "cap" in row and "caption" not in row and reading.options.caption == "auto":
+                    row["caption"] = row.pop("cap")
                 self._clips[key] += rows.clips(line, row)
         rows.end()
+        if reading.options.caption == "auto":
+            self._point_out_sentences(reading)
         self._by_name: dict[str, list[str]] = defaultdict(list)
         for key in self._clips:
             self._by_name[posixpath.basename(key)].append(key)
+
+    def _point_out_sentences(self, reading: Reading) -> None:
+        """Name a column that may hold the captions, in a list that gives none."""
+        clips = [clip for each in self._clips.values() for clip in each]
+        if any(clip.caption for clip in clips):
+            return
+        cells = (each for clip in clips[:_ROWS_CHECKED] for each in clip.cells.items())
+        if column := next((name for name, cell in cells if _SENTENCE.search(str(cell))), None):
+            setting = shlex.quote(f"input.caption={column}")
+            reading.say(f"{self.path}: gives no captions; if its column {column} holds them: --set {setting}")
 
     def __bool__(self) -> bool:
         return bool(self._clips)
@@ -101,13 +121,23 @@ def _records(path: str, tree: Tree, reading: Reading) -> Iterator[Records]:
     except ValueError as error:
         raise ListError(f"{path}: {error}") from None
     if suffix_of(name) == "json" and (mapping := _mapping(data)) is not None:
-        captions = {key: value for key, value in mapping.items() if isinstance(value, str)}
-        if name.lower().startswith(("caption", "prompt")):  # else it is a trainer's configuration
+        is_of_captions = name.lower().startswith(("caption", "prompt"))  # else it may be a trainer's configuration
+        texts = {key: _caption_in(value) for key, value in mapping.items() if is_of_captions or isinstance(value, dict)}
+        if captions := {key: text for key, text in texts.items() if text is not None}:
             yield _captioned(list(captions), list(captions.values()), reading)
         return
     yield from read_records(
         io.BytesIO(data), path, header_names(reading.choices), reading.say, reading.options.encoding
     )
+
+
+def _caption_in(value: object) -> str | None:
+    """Of a value in a mapping by names: a text, the first of several, or a record's `caption` as in sd-scripts."""
+    if isinstance(value, dict):
+        value = value.get("caption")
+    if isinstance(value, list):
+        value = next(iter(value), None)
+    return value if isinstance(value, str) else None
 
 
 def _mapping(data: bytes) -> dict[str, object] | None:

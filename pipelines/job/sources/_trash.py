@@ -1,29 +1,32 @@
 """Where systems keep deleted videos, and where NAS, photo and editing software keep previews of the user's videos.
 
-Only names that a program gives are listed. A folder that a person has called `trash` or `previews` is searched.
+Only names that a program gives are listed, and hidden folders that say what they hold.
+A folder that a person has called `trash` or `previews` is searched.
 """
 
 import re
 from collections.abc import Callable
 
 _DELETED = (
-    r"\$RECYCLE\.BIN/|RECYCLER/S-1-",  # Windows
-    r"\.Trash(es|-\d+)?/|\.local/share/Trash/|Network Trash Folder/",  # macOS, Linux desktops
-    r"[#@.]_?recycled?([ ._-]?bin)?/|Network Recycle Bin[^/]*/",  # Synology, QNAP, Samba and other NAS
-    r"\.trashed-\d+-|\.(globalTrash|trash_?bin)/",  # Android
-    r"\.dtrash/",  # digiKam
+    r"\$RECYCLE\.BIN/|RECYCLER/S-1-|(?-i:RECYCLED)/|System Volume Information/",  # Windows
+    r"\.[^./]*(trash|recycle|deleted)[^/]*/",  # the hidden folders of desktops, galleries and file managers
+    r"\.local/share/Trash/|Network Trash Folder/",  # Linux desktops, macOS
+    r"[#@]_?recycled?([ ._-]?bin)?/|Network Recycle Bin[^/]*/|trashbox/",  # Synology, QNAP, Buffalo and other NAS
+    r"\.trashed-\d+-",  # Android
     r"\.stversions/|\.sync/Archive/|\.dropbox\.cache/|files_(trashbin|versions)/",  # sync clients, Nextcloud
-    r"[#~.]snapshots?/|@Recently-Snapshot/|\.zfs/snapshot/",  # snapshots keep what was deleted since
+    r"\.debris/|\.SynologyWorkingDirectory/|@synologydrive/",  # MEGA, Synology Drive
+    r"[#~.]snapshots?/|@Recently-Snapshot/|@sharesnap/|\.zfs/snapshot/",  # snapshots keep what was deleted since
 )
 _PREVIEWS = (
     r"@eaDir/|SYNOPHOTO_FILM",  # Synology
-    r"\.?@__thumb/|@Transcode/|\.wdmc/",  # QNAP, WD
-    r"\.thumbnails/|\.AppleDouble/",
+    r"@__thumb/|@Transcode/|\.wdmc/",  # QNAP, WD
+    r"\.[^./]*(thumb|preview)[^/]*/|\.cache/thumbnails/|\.AppleDouble/",
     r"[^/]+\.photoslibrary/(scopes/[^/]+/)?resources/|[^/]+\.lrdata/",  # Apple Photos, Lightroom
-    r"encoded-video/|Plex Versions/",  # Immich, Plex
-    r"Adobe Premiere Pro Video Previews/|CacheClip/|ProxyMedia/",  # Premiere, Resolve
+    r"[^/]+\.(photolibrary|aplibrary)/(Previews|Thumbnails)/",  # iPhoto, Aperture
+    r"encoded-video/|\.photoprism/|Plex Versions/",  # Immich, PhotoPrism, Plex
+    r"Adobe Premiere Pro (Video Previews|Preview Files)/|CacheClip/|ProxyMedia/",  # Premiere, Resolve
     r"[^/]+\.(fcpbundle|imovielibrary)/[^/]+/(Render Files|Transcoded Media|Analysis Files)/|__Trash/",  # Final Cut
-    r"[^/]+\.(lrv|lrf)$|M4ROOT/SUB/",  # the small copies that GoPro, Insta360, DJI and Sony cameras record
+    r"[^/]+\.(lrv|lrf)$|LRV_[\d_]+\.(insv|mp4)$|M4ROOT/SUB/",  # the small copies of GoPro, Insta360, DJI and Sony
 )
 PATTERN = rf"(?i)(^|/)({'|'.join((*_DELETED, *_PREVIEWS))})"
 """Found in the path of a deleted video or a preview. A regular expression that DuckDB reads too."""

@@ -49,6 +49,10 @@ LAYOUTS = {
     },
     "ltx": {"dataset.json": json.dumps([{"caption": BOTH[n], "media_path": f"videos\\{n}"} for n in BOTH]).encode()},
     "mapping": {"captions.json": json.dumps(BOTH, indent=1).encode()},
+    "mapping to lists": {"captions.json": json.dumps({name: [BOTH[name], "another"] for name in BOTH}).encode()},
+    "mapping to records": {"metadata.json": json.dumps({name: {"caption": BOTH[name]} for name in BOTH}).encode()},
+    "fastvideo": {"videos2caption.json": json.dumps([{"path": name, "cap": [BOTH[name]]} for name in BOTH]).encode()},
+    "named file": {"metadata.jsonl": lines(*({"video_file_name": name, "text": BOTH[name]} for name in BOTH))},
     "lines": {"videos.txt": b"videos/b.mp4\r\nvideos/a.mp4\r\n\r\n", "prompts.txt": b"cars\n\na dog, running"},
     "metas": {"metas/a.txt": b"a dog, running\n", "metas/b.txt": b"cars"},
 }
@@ -96,6 +100,14 @@ def test_a_folders_list_gives_spans_and_columns_and_a_sidecar_overrides_its_capt
         [(None, "edited", {"stars": 3})],
     ]
     assert "differs from the sidecar's, which is used" in said[0]
+
+
+def test_sentences_under_an_unknown_name_are_pointed_out(tmp_path: Path) -> None:
+    filled(tmp_path, VIDEOS | {"metadata.csv": b'file_name,tag,summary\na.mp4,x,"a dog, running"\nb.mp4,y,cars\n'})
+    said: list[str] = []
+    assert captions(tmp_path, said) == dict.fromkeys(BOTH)
+    assert said[0].endswith("gives no captions; if its column summary holds them: --set input.caption=summary")
+    assert captions(tmp_path, caption="summary") == BOTH
 
 
 def test_lists_that_are_not_used_are_named(tmp_path: Path) -> None:

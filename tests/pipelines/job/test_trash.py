@@ -19,18 +19,26 @@ DELETED = [
     ".Trashes/501/clip.mov",
     "home/.local/share/Trash/files/clip.mp4",
     "#recycle/clip.mp4",
+    "DCIM/.MyGalleryRecycleBin/clip.mp4",
+    ".deleted/clip.mp4",
+    "RECYCLED/Dc1.mp4",
+    "trashbox/clip.mp4",
     "@Recycle/clip.mp4",
     ".stversions/clip~20240101-120000.mp4",
     "#snapshot/GMT-2024/clip.mp4",
 ]
 PREVIEWS = [
     "@eaDir/gone.mp4/SYNOPHOTO_FILM_M.mp4",
+    "a/.dthumb/a.mp4",
+    "a/LRV_20240101_120000_11_001.mp4",
+    "iPhoto Library.photolibrary/Previews/a.mov",
     "a/.@__thumb/transcode/a.mp4",
     "Photos Library.photoslibrary/resources/derivatives/0/a.mov",
     "edit/Adobe Premiere Pro Video Previews/a.PRV/Rendered.mov",
     "a.fcpbundle/Event/Transcoded Media/Proxy Media/a.mov",
 ]
 KEPT = ["kept.mp4", "trash/a.mp4", "recycled/a.mp4", "previews/a.mp4", "Photos Library.photoslibrary/originals/0/a.mov"]
+KEPT += ["#trashtag/a.mp4", "@thumbsup/a.mp4"]
 FILES = dict.fromkeys([*DELETED, *PREVIEWS, *KEPT, "@eaDir/kept.mp4/SYNOPHOTO_THUMB_M.jpg"], b"video")
 
 
