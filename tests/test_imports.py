@@ -19,7 +19,7 @@ FOLDERS = {
         "scoring scorers dataset decisions source stored_clip"
     ),
     # The other actors come after these.
-    "workers": "threads watchdog wire _blocks child rendering _isolated _source_files scoring",
+    "workers": "threads watchdog wire _blocks child tasks rendering _isolated _source_files scoring",
     "pipelines": "catalog export report ablation job api dashboard service commands",
     "model": "network conditioning diffusion data video_io tasks training evaluation commands",
     "clipmill": "",
