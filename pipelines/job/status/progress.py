@@ -3,6 +3,7 @@
 import math
 import os
 import sys
+import threading
 import time
 from itertools import chain
 from types import TracebackType
@@ -22,6 +23,7 @@ from pipelines.job.status.live import Progress
 from pipelines.job.store.commit import TIMINGS
 
 _PLAIN_EVERY_S = 15.0
+_LONGEST_SILENCE_S = 60.0  # in a log, while models load or one video takes long
 _SHOWN_S = 0.05  # a smaller difference does not show in the summary
 
 
@@ -70,15 +72,19 @@ class Display:
         self._stage = ""
         self._said = 0
         self._last: Progress | None = None
+        self._ended = threading.Event()
 
     def __enter__(self) -> Self:
         if self._console.is_terminal:
             self._live = Live(console=self._console, refresh_per_second=4, get_renderable=self._picture, transient=True)
+        else:
+            threading.Thread(target=self._break_silence, daemon=True).start()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._ended.set()
         if self._live is not None:
             self._live.stop()
 
@@ -97,6 +103,13 @@ class Display:
         if progress.stage != self._stage or now - self._printed_at > _PLAIN_EVERY_S:
             self._console.print(line(progress), soft_wrap=True)
             self._printed_at, self._stage = now, progress.stage
+
+    def _break_silence(self) -> None:
+        """A terminal has a running clock; a log gets the last line again, with the new time."""
+        while not self._ended.wait(_LONGEST_SILENCE_S / 4):
+            if self._last is not None and time.monotonic() - self._printed_at > _LONGEST_SILENCE_S:
+                self._console.print(line(self._last), soft_wrap=True)
+                self._printed_at = time.monotonic()
 
     def _picture(self) -> Table:
         grid = Table.grid(padding=(0, 1))

@@ -2,6 +2,7 @@
 
 import io
 import re
+import time
 from pathlib import Path
 
 import pyarrow as pa
@@ -42,6 +43,16 @@ def test_without_a_terminal_lines_are_few_and_whole() -> None:
     lines = out.getvalue().splitlines()
     assert [text.split(",")[0] for text in lines] == ["curating", "compacting"]
     assert "100 clips" in lines[1]
+
+
+def test_a_log_shows_that_a_job_without_news_still_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pipelines.job.status.progress._LONGEST_SILENCE_S", 0.01)
+    out, deadline = io.StringIO(), time.monotonic() + 60
+    with Display(Console(file=out)) as show:
+        show(Progress(sources=3, stage="starting"))
+        while out.getvalue().count("\n") < 2 and time.monotonic() < deadline:
+            time.sleep(0.01)
+    assert out.getvalue().count("starting, 0/3 videos") >= 2
 
 
 def test_a_terminal_keeps_its_cursor_also_when_the_process_is_killed() -> None:
