@@ -1,14 +1,18 @@
 """The folder that an export writes to, on this machine or in an object store."""
 
+import logging
 import os
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from curation.dataset.file_lock import file_locked
 from curation.dataset.storage import Storage
 from pipelines.catalog.decide import DatasetError
 
 _PARTIAL = ".partial-"  # in the folder itself: trainers take every file beside the clips for a clip
+_LOCK = ".clipmill.lock"
+log = logging.getLogger("clipmill.export")
 
 
 class Destination:
@@ -36,7 +40,7 @@ class Destination:
     def entries(self) -> list[str]:
         """Files and folders at the top, without the leftovers of a killed export."""
         paths = self.storage.fs.ls(self.storage.path(), detail=False) if self.storage.exists() else []
-        return sorted(name for name in map(os.path.basename, paths) if name and not name.startswith(_PARTIAL))
+        return sorted(name for name in map(os.path.basename, paths) if name and not name.startswith((_PARTIAL, _LOCK)))
 
     def clips(self, folders: Iterable[str]) -> list[str]:
         """The mp4 files in these folders, without the suffix."""
@@ -61,12 +65,26 @@ class Destination:
         texts = self.storage.each(self.text, [f"{clip}.txt" for clip in clips])
         return {clip: text for clip, text in zip(clips, texts, strict=True) if text is not None}
 
-    def prepare(self) -> None:
-        """Create the folder, and delete the leftovers of a killed export."""
-        if self.storage.is_local:
-            self.path.mkdir(parents=True, exist_ok=True)
-            for path in self.path.glob(f"{_PARTIAL}*"):
-                path.unlink()
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Create the folder, keep other exports out of it, and delete the leftovers of a killed one.
+
+        An object store is not locked. Raises DatasetError if another export is writing to the folder.
+        """
+        with ExitStack() as held:
+            if self.storage.is_local:
+                if not self.path.exists():
+                    held.callback(_remove_if_empty, self.path)
+                self.path.mkdir(parents=True, exist_ok=True)
+                try:
+                    held.enter_context(file_locked(self / _LOCK, wait=False))
+                except BlockingIOError:
+                    raise DatasetError(f"another export is writing to {self}: wait for it, or stop it") from None
+                except OSError as error:  # some file systems have no locks
+                    log.warning("%s cannot be locked (%s); other exports are not kept out", self, error.strerror)
+                for path in self.path.glob(f"{_PARTIAL}*"):
+                    path.unlink()
+            yield
 
     def put(self, name: str, data: bytes | str) -> None:
         """Write a file atomically."""
@@ -91,5 +109,9 @@ class Destination:
         self.storage.remove(name)
         self._texts[name] = None
         if self.storage.is_local:
-            with suppress(OSError):
-                (self / name).parent.rmdir()
+            _remove_if_empty((self / name).parent)
+
+
+def _remove_if_empty(folder: Path) -> None:
+    with suppress(OSError):
+        folder.rmdir()

@@ -139,14 +139,21 @@ def write(
     """Bring the folder up to the plan. `show` is told how many clips of how many are done; what it raises ends it.
 
     Raises:
-        DatasetError: as `open_folder`.
+        DatasetError: as `open_folder`, or another export is writing to the folder.
         OSError: the folder cannot be written to. The same call carries on.
     """
-    record = open_folder(folder, trainer, plan.model.name if plan.model else None)
+    model = plan.model.name if plan.model else None
+    open_folder(folder, trainer, model)  # nothing is created or deleted in a folder that is not this export's
     out = Destination(folder)
+    with out.locked():
+        return _write(plan, dataset, trainer, out, open_folder(folder, trainer, model), show)
+
+
+def _write(
+    plan: Plan, dataset: Dataset, trainer: Trainer, out: Destination, record: Record, show: Callable[[int, int], None]
+) -> Written:
     pieces = PieceCaptions(plan, record.files)
     pieces.load()  # so that an export without its captioner fails before it encodes anything
-    out.prepare()
     record.sizing = str(plan.sizing or "")
     record.lengths = list(plan.lengths) if plan.at_pauses else []
     owner, done = Owner(dataset), Written(left_out=list(plan.left_out))

@@ -335,3 +335,14 @@ def test_the_lengths_fit_the_clips_and_stay_when_the_folder_grows(root: Path, tm
     again = preview(Dataset(root), order(), tmp_path / "out")
     assert {each.frames for each in first.buckets()} < set(again.lengths)  # one more, for the shorter clips
     assert len(again.clips) == 3
+
+
+def test_a_folder_takes_one_export_at_a_time(root: Path, tmp_path: Path) -> None:
+    def export_another(*_: int) -> None:
+        with pytest.raises(DatasetError, match="another export is writing to"):
+            export_for(Dataset(root), order("folder", decision="long"), tmp_path)
+
+    (tmp_path / ".clipmill.lock").touch()  # of an export that was killed
+    _, written = export_for(Dataset(root), order("folder"), tmp_path, export_another)
+    assert written.written == len(clips(tmp_path)) == len(FRAMES)
+    assert not (tmp_path / ".clipmill.lock").exists()
