@@ -2,6 +2,7 @@
 
 import math
 import shutil
+from unittest.mock import patch
 
 import pytest
 from click.testing import CliRunner
@@ -10,6 +11,7 @@ from PIL import Image
 import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
+from pipelines.export.shards.write import export
 from pipelines.job import concept
 from pipelines.job.curate import curate
 from pipelines.job.merging.merge import Options, merge
@@ -17,9 +19,11 @@ from pipelines.job.spec import SpecError
 from pipelines.job.store import concepts as store
 from tests.chat_server import MODEL, ChatServer, said, serving
 from tests.media import Shot, film_frames, make_film
+from tests.pipelines.catalog.topics import topic_dataset
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import files, files_with
+from tests.pipelines.many_files import in_files, table_sizes
 
 SETTINGS = {"scores": {"motion": "off", "text": "off"}, "shards": {"write": False}}
 EMBEDDED = SETTINGS | {"models": {"roles": {"similarity": "conse"}}}
@@ -28,8 +32,8 @@ SHOTS = {"first/rabbit": ("bunny", 60), "first/taxi": ("bikes.1", 30), "later/ta
 
 @pytest.fixture(scope="module", autouse=True)
 def here():
-    with in_process() as executor, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(concept, "SEARCH_MODEL", "clip_vit_b32_openai")  # a fifth of the work
+    with in_process() as executor, pytest.MonkeyPatch.context() as changed:
+        changed.setattr(concept, "SEARCH_MODEL", "clip_vit_b32_openai")  # a fifth of the work
         yield executor
 
 
@@ -159,6 +163,44 @@ def test_an_example_follows_a_split_and_a_join_and_goes_with_its_video(out):
     clipmill.remove(out, "rabbit.mp4")
     assert clipmill.open(out).examples("hero") == {ids["taxi"]: False}
     assert files_with(out, [each.encode() for each in (first, second, joined)]) == {"removed.jsonl"}
+
+
+def test_a_large_dataset_is_scored_file_by_file_and_other_decisions_stay(tmp_path):
+    root = in_files(topic_dataset(tmp_path / "topics"), 10)
+    Dataset(root).storage.write("job.yaml", job("/videos", root, **EMBEDDED).as_yaml().encode())
+    with table_sizes(10, small_files=2):
+        clips = clipmill.open(root)
+        cars = {clip.clip_id for clip in clips.where("caption~cars")}
+        kept = clips.decide({"sharpness": {"min": 5}}, "sharp")["clips"]["kept"]
+        clips.concept("car", yes=min(cars), progress=False)
+        clips.decide({"balance": {"budget": len(cars), "best": "car:high"}}, "best")
+        assert {clip.clip_id for clip in clips.decision("best")} == cars
+        assert {clip.clip_id for clip in clips.filter({"car": {"min": 0.5}})} == cars
+        assert export(str(root), "sharp")["clips"] == kept
+
+
+def test_a_dataset_whose_job_was_interrupted_loses_no_clip_to_a_concept(out, videos):
+    spec = job(videos / "later", out, **EMBEDDED)
+    with patch("pipelines.job.curate.compact", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        curate(spec, add=True)
+    clipmill.open(out).concept("cab", yes=by_video(out, "clip_id")["taxi"], progress=False)
+    assert likely(out, "cab") == {"taxi", "taxi2"}
+    curate(spec, add=True)
+    assert likely(out, "cab") == {"taxi", "taxi2"}
+    assert len(clipmill.open(out)) == len(SHOTS)
+
+
+def test_clips_that_are_embedded_later_get_a_value_also_after_an_interruption(videos, tmp_path, monkeypatch):
+    monkeypatch.setattr(concept, "SEARCH_MODEL", "conse")
+    out = curate(job(videos / "first", tmp_path / "out", **SETTINGS)).storage.local()
+    clips = clipmill.open(out)
+    clips.decide({"duration_s": {"min": 2}}, "long")
+    clips.concept("hero", yes=by_video(out, "clip_id")["rabbit"], decision="long", progress=False)
+    assert by_video(out, "hero_error") == {"rabbit": None, "taxi": "no_embedding"}
+    with patch("pipelines.job.score._compact", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        clips.concept("hero", progress=False)
+    clips.concept("hero", progress=False)
+    assert by_video(out, "hero_error") == {"rabbit": None, "taxi": None}
 
 
 def answered(**probabilities):
