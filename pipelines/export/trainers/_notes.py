@@ -51,9 +51,12 @@ def _audio_notes(plan: Plan, trainer: Trainer, files: int) -> list[str]:
             f"only some clips have audio, so train with batch_size: 1; {trainer.name} cannot mix them in a batch"
         )
     untranscribed = _files(clip for clip in audible if clip_transcript(clip.row) is None)
-    if plan.template and plan.template.has_speech and untranscribed:
+    effects = ["their captions lack any spoken words"] if plan.template and plan.template.has_speech else []
+    if has_audio_loss and plan.at_pauses:
+        effects.append("they may end in the middle of a sentence")
+    if untranscribed and effects:
         found.append(
-            f"{untranscribed} of {files} files have audio but no transcript, so their captions lack any spoken words; "
+            f"{untranscribed} of {files} files have audio but no transcript, so {' and '.join(effects)}; "
             "add it with clipmill score and --set models.roles.transcript=whisper_base"
         )
     if cut := sum(len(clip.mid_sentence) for clip in plan.clips):

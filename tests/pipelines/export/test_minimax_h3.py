@@ -185,8 +185,15 @@ def test_other_lengths_are_refused(tmp_path: Path, frames: int) -> None:
 
 
 def test_a_missing_transcript_is_pointed_out(tmp_path: Path) -> None:
-    plan = preview(dataset_of(tmp_path, transcript=None), order())
-    assert any("no transcript" in note and "whisper_base" in note for note in plan.notes)
+    dataset = dataset_of(tmp_path, transcript=None)
+
+    def note(asked: Order) -> str:
+        return next((each for each in preview(dataset, asked).notes if "no transcript" in each), "")
+
+    assert "lack any spoken words" in note(order())
+    assert "so they may end in the middle of a sentence; add it" in note(Order("ltx", model="ltx-2"))
+    assert "whisper_base" in note(order())
+    assert not note(Order("musubi-tuner", model="wan"))
 
 
 @pytest.fixture
