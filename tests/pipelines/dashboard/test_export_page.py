@@ -3,6 +3,7 @@
 import base64
 import html
 import io
+import json
 import re
 import shlex
 import time
@@ -150,6 +151,19 @@ def test_fixes_and_drops_change_the_export_and_the_command_writes_the_same(page:
     result = CliRunner().invoke(main, [*command[1:], str(tmp_path / "again")])
     assert result.exit_code == 0, result.output
     assert contents(tmp_path / "again") == written
+
+
+def test_a_running_job_is_pointed_out_and_the_plan_is_renewed_at_its_end(page: Page, dataset: Path) -> None:
+    job = {"stage": "curating", "sources": 12, "sources_done": 5, "failed": 0, "clips": 4, "waiting": 7, "next": []}
+    job |= {"video_s": 90.0, "elapsed_s": 30.0, "left_s": 40.0, "written": time.time() + 3600}
+    (dataset / "progress.json").write_text(json.dumps(job))
+    page.reload()
+    expect(page.locator("#job")).to_contain_text("still running (5 of 12 videos done")
+    expect(page.locator("#summary")).to_contain_text("no caption. Generate captions")
+    expect(page.locator("#summary")).not_to_contain_text("clipmill score")
+    with page.expect_request(re.compile("export/plan")):
+        (dataset / "progress.json").unlink()
+    expect(page.locator("#job")).to_be_hidden()
 
 
 def written(http: TestClient, **choices: Any) -> dict[str, Any]:
