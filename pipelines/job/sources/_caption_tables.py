@@ -32,6 +32,7 @@ TABLE = re.compile(
 VIDEO_LINES = ("videos.txt", "video.txt")
 CAPTION_LINES = ("prompts.txt", "prompt.txt", "captions.txt", "caption.txt")
 _SENTENCE = re.compile(r"[^\W\d]+,? [^\W\d]+,? [^\W\d]+|[\u3040-\u9fff]{6}")  # three words, or Chinese or Japanese
+_LIKE_CAPTION = re.compile(r"(?i)caption|prompt|desc|sentence")  # in a column's name
 _ROWS_CHECKED = 100
 
 
@@ -70,7 +71,8 @@ class CaptionTable:
         if any(clip.caption for clip in clips):
             return
         cells = (each for clip in clips[:_ROWS_CHECKED] for each in clip.cells.items())
-        if column := next((name for name, cell in cells if _SENTENCE.search(str(cell))), None):
+        likely = (name for name, cell in cells if cell and (_LIKE_CAPTION.search(name) or _SENTENCE.search(str(cell))))
+        if column := next(likely, None):
             setting = shlex.quote(f"input.caption={column}")
             reading.say(f"{self.path}: gives no captions; if its column {column} holds them: --set {setting}")
 

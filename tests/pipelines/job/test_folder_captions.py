@@ -108,6 +108,9 @@ def test_sentences_under_an_unknown_name_are_pointed_out(tmp_path: Path) -> None
     assert captions(tmp_path, said) == dict.fromkeys(BOTH)
     assert said[0].endswith("gives no captions; if its column summary holds them: --set input.caption=summary")
     assert captions(tmp_path, caption="summary") == BOTH
+    (tmp_path / "metadata.csv").write_text("file_name,description\na.mp4,dog\nb.mp4,cars\n")
+    captions(tmp_path, said)
+    assert said[-1].endswith("--set input.caption=description")
 
 
 def test_lists_that_are_not_used_are_named(tmp_path: Path) -> None:
