@@ -224,7 +224,7 @@ class Sequences(RuleBasedStateMachine):
     @rule(data=st.data(), kill=st.none() | st.integers(0, 8))
     def split(self, data, kill):
         name, oracle, clip, row, _ = self.pick(data)
-        seams = [each.start for stored in oracle.sources for each in stored if (clip.video, each.start) in clip.each()]
+        seams = [each.start for stored in oracle.sources for each in stored if each.each()[0] in clip.each()]
         places = [*range(clip.start + 1, clip.end)]
         if not places:
             return
