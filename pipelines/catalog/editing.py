@@ -35,6 +35,7 @@ from pipelines.catalog.edits import (
     counted,
 )
 from pipelines.catalog.footage.follow import finish_change
+from pipelines.catalog.footage.layouts import count_pruned
 from pipelines.catalog.footage.record import restate
 from pipelines.catalog.footage.rule import DECISION
 from pipelines.catalog.unfinished import check_finished
@@ -207,4 +208,8 @@ def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, st
         rules, before = with_manual(rules, choices)
         decision = write_decision(dataset, scores, rules, name)
         restate(dataset, DECISION + name, choices.keys())
+        kept = [clip_id for clip_id, choice in choices.items() if choice == "keep"]
+        if pruned := count_pruned(open_catalog(dataset).edits.refresh(), kept):
+            lost = f"`clipmill prune` has deleted the video of {pruned} of these clips, so exports leave it out"
+            warning = "; ".join(filter(None, [warning, lost]))
         return Chosen(decision, before, warning)

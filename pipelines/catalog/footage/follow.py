@@ -21,10 +21,13 @@ from pipelines.catalog.footage.cuts import Layout
 from pipelines.catalog.footage.following import Fixed, Following
 from pipelines.catalog.footage.layouts import videos_of
 from pipelines.catalog.footage.record import File, Record, read_records, write_records
-from pipelines.catalog.footage.rule import DECISION, Conflict
+from pipelines.catalog.footage.rule import DECISION, DROP, Conflict
+from pipelines.catalog.footage.spans import without
 from pipelines.catalog.footage.writes import finish_writes, write
 from pipelines.catalog.snapshot import table_files
 from pipelines.catalog.unfinished import HELD, JOB, WRITES, Held, check_finished, read_held
+
+_TAKES_DROPPED = ", which takes in frames that were dropped"
 
 
 @contextmanager
@@ -82,10 +85,26 @@ def correct(
         for video, before in following.layouts.items():
             after = before.changed(footages)
             fixed = {**_retained(following, video, after, parents), **values}
+            for conflict, is_dropped in _partly_dropped(following.records[video], after, fixed):
+                if is_dropped:
+                    following.conflicts.append(conflict)
+                elif undoes is None and _TAKES_DROPPED not in action:
+                    action += _TAKES_DROPPED
             following.give(video, after, {key: value for key, value in fixed.items() if key[0] != FOOTAGE})
         change = write(catalog, following.writes(action, undoes)) if following.fields else None
-    conflicts = tuple(str(each) for each in following.conflicts if each.clip_id not in parents)
+    conflicts = tuple(str(each) for each in dict.fromkeys(following.conflicts) if each.clip_id not in parents)
     return change and replace(change, conflicts=conflicts)
+
+
+def _partly_dropped(record: Record, after: Layout, fixed: Fixed) -> Iterator[tuple[Conflict, bool]]:
+    """Yield the changed clips that have both dropped frames and others, each with whether it ends up dropped."""
+    changed = [clip for clip in after.clips() if record.clips.get(clip.clip_id) != clip.span]
+    for name in sorted(name for name in record.chosen.fields() if name.startswith(DECISION)):
+        dropped = record.chosen.chosen(name, DROP)
+        for clip in changed:
+            value = record.chosen.value(name, clip)
+            if value == DROP and without([clip.span], dropped):
+                yield Conflict(name, clip.clip_id), fixed.get((name, clip.clip_id), value) == DROP
 
 
 def _retained(following: Following, video: str, after: Layout, parents: Mapping[str, str]) -> Fixed:

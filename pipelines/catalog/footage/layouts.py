@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from curation.clips.correction import PART
 from curation.dataset.entries import MARK
 from curation.dataset.schema import CLIPS
+from curation.dataset.segment import PRUNED
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.decisions.columns import filterable, is_joined
 from curation.errors import CannotDecode
@@ -37,6 +38,14 @@ def videos_of(edits: Edits, clip_ids: Iterable[str]) -> set[str]:
     """Return the videos of those of these clips that the dataset has."""
     stored_ids = {_first_stored(clip_id, edits.value(FOOTAGE, clip_id)) for clip_id in clip_ids}
     return set(map(video_id, rows_of_clips(edits.dataset, CLIPS, stored_ids, VIDEO_COLUMNS)))
+
+
+def count_pruned(edits: Edits, clip_ids: Iterable[str]) -> int:
+    """Return how many of these clips have lost their media to `prune`."""
+    stored_ids = [_first_stored(clip_id, edits.value(FOOTAGE, clip_id)) for clip_id in clip_ids]
+    rows = rows_of_clips(edits.dataset, CLIPS, set(stored_ids), ["clip_id", "media_file"]) if stored_ids else []
+    pruned = {row["clip_id"] for row in rows if row["media_file"] == PRUNED}
+    return sum(each in pruned for each in stored_ids)
 
 
 def read_layouts(edits: Edits, videos: Collection[str]) -> dict[str, Layout]:

@@ -27,7 +27,7 @@ class Owner:
 
     def __init__(self, dataset: Dataset) -> None:
         self._dataset, self._id, self._place = dataset, dataset_id(dataset), dataset.storage.url()
-        self._removed = _removed_clips(dataset)
+        self._removed = removed_clips(dataset)
 
     def stamp(self, source_uri: str) -> dict[str, str]:
         """Return what the folder's record says about the origin of a file from this video."""
@@ -74,8 +74,8 @@ def _is_gone(place: str) -> bool:
         return False
 
 
-def _removed_clips(dataset: Dataset) -> set[str]:
-    """A job reports a damaged line of this file. An export goes by the others."""
+def removed_clips(dataset: Dataset) -> set[str]:
+    """Return the clip ids in `removed.jsonl`. A job reports a damaged line; an export goes by the others."""
     found: set[str] = set()
     with suppress(FileNotFoundError):
         for line in dataset.storage.read("removed.jsonl").splitlines():

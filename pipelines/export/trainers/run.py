@@ -11,6 +11,7 @@ from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, check_name
 from pipelines.export.trainers._notes import notes
+from pipelines.export.trainers._owners import clip_id_of, removed_clips
 from pipelines.export.trainers._piece_captions import roles_for
 from pipelines.export.trainers._shared_sizes import Sizing
 from pipelines.export.trainers._template import OF_MODEL, Template
@@ -71,19 +72,24 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         caption = captioner(order.caption, order.trigger)
     else:
         caption = captioner(order.caption) if order.caption != "none" else lambda row: ""
-    found = plan(
-        dataset,
-        order.decision,
-        model,
-        caption,
-        lengths=_lengths(order, model),
-        size=order.size,
-        known=record.buckets,
-        split=order.split,
-        sizing=_sizing(order, trainer, model, record) if model else None,
-        template=template,
-        known_lengths=tuple(record.lengths),
-    )
+    try:
+        found = plan(
+            dataset,
+            order.decision,
+            model,
+            caption,
+            lengths=_lengths(order, model),
+            size=order.size,
+            known=record.buckets,
+            split=order.split,
+            sizing=_sizing(order, trainer, model, record) if model else None,
+            template=template,
+            known_lengths=tuple(record.lengths),
+        )
+    except DatasetError as error:
+        if removed_clips(dataset).isdisjoint(map(clip_id_of, record.files)):
+            raise
+        raise DatasetError(f"{error}. {folder} still holds clips of removed videos: delete that folder") from None
     found.clips = [
         replace(clip, even_motion=order.even_motion, silent=trainer.needs_audio and not clip.row["has_audio"])
         for clip in found.clips

@@ -414,3 +414,21 @@ def test_a_join_names_the_choices_that_meet_and_a_drop_wins(out, clips, ids):
     said = edit("join", out, ids[0], ids[1]).output
     assert f"where a drop wins and else the earlier one: the choice of clip {ids[0]} in decision default" in said
     assert "default: dropped" in said
+
+
+def test_a_correction_that_unites_dropped_frames_with_others_says_so(out, clips, ids):
+    _, second = clips.split_clip(ids[0], 1)
+    clips.where(f"clip_id={second.clip_id}").drop()
+    clips.trim_clip(second.clip_id, start=1.5)
+    assert "takes in frames that were dropped" in edit("trim", out, ids[0], "--end", 1.5).output
+    _, second = clips.split_clip(ids[1], 1)
+    clips.where(f"clip_id={second.clip_id}").drop()
+    assert f"a drop wins and else the earlier one: the choice of clip {ids[1]}" in clips.undo_edit()
+
+
+def test_a_refused_export_says_that_its_folder_still_has_a_removed_video(out, clips, ids, tmp_path):
+    clips.decision().export(tmp_path / "set", caption="none", trigger="x")
+    remove_videos(out, [ids[0]], False, lambda _: True, lambda _: None)
+    clipmill.open(out).drop()
+    with pytest.raises(clipmill.DatasetError, match="set still holds clips of removed videos: delete that folder"):
+        clipmill.open(out).decision().export(tmp_path / "set", caption="none", trigger="x")

@@ -88,6 +88,8 @@ def test_prune_spares_what_a_merged_dataset_keeps_and_a_copy_of_the_part_leaves_
     assert (done.clips, done.merged) == (1, {str(whole): 1})
     assert [each.clip_id for each in clipmill.open(str(whole)) if each.media_file == "pruned"] == [pruned]
     assert all(each.read_bytes() for each in clipmill.open(str(whole)).decision())
+    with pytest.warns(UserWarning, match="has deleted the video of 1 of these clips"):
+        one(whole, pruned).keep()
     assert not Dataset(str(part)).storage.exists("media/part-00000.tar")
 
 
