@@ -101,6 +101,7 @@ def test_every_piece_plays_with_the_pixels_length_and_caption_of_its_file(page: 
     expect(page.locator(".text").first).to_have_text("ohwx, clip <b>9</b>")
     expect(page.locator("#total")).to_contain_text("4 files from 2 clips")
     expect(page.locator(".notes")).to_contain_text("1 clip has been trimmed, split or cropped since scoring")
+    expect(page.locator(".format").nth(1)).to_contain_text("At 5.")  # beside a long name, it would be cut off
     folder, shown = dataset / "exports/default/musubi-tuner-wan", {}
     for piece in page.locator(".piece").all():
         last = int(re.findall(r"(\d+) frames", piece.inner_text())[0]) - 1
