@@ -78,7 +78,8 @@ def definition(
     """Tell the clip ids from the paths of images, and read those. Raises DatasetError."""
     answers: dict[str, bool | None] = {}
     for listed, answer in ((yes, True), (no, False), (reset, None)):
-        for example in map(os.fspath, [listed] if isinstance(listed, str | os.PathLike) else listed):
+        for each in [listed] if isinstance(listed, str | os.PathLike) else listed:
+            example = os.fspath(each)
             if answers.setdefault(example, answer) is not answer:
                 raise DatasetError(f"{example} has two different answers")
     clips = {example: answer for example, answer in answers.items() if is_clip_id(example)}
