@@ -8,7 +8,7 @@ from pydantic import AfterValidator, StringConstraints, model_validator
 
 from curation.dataset.schema import CLIPS
 from curation.decisions.columns import BUILT_IN, RESERVED
-from curation.scorers.concepts.question import FRAMES, prompt_for
+from curation.scorers.concepts.scorer import FRAMES, prompt_for
 from curation.scoring.column import SCORED_ON
 from curation.weights.implementations import IMPLEMENTATIONS, LOCAL_CAPTIONER
 from curation.weights.registry import Choice

@@ -22,7 +22,7 @@ from curation.decisions.rules import Rule, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
 from curation.scorers.built_in import SCORERS
 from curation.scorers.concepts.column import concept_column
-from curation.scorers.concepts.question import ROLE, Question
+from curation.scorers.concepts.scorer import ROLE, Question
 from curation.scoring.column import all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import Task, given_by, plan, uses
