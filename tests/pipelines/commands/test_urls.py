@@ -30,6 +30,7 @@ NAMES_A_PATH = re.compile(r"dataset|dir|file|folder|input|output|path|picture|sh
 TAKES_URLS = {
     "ablate": "dataset",
     "browse": "dataset",
+    "concept": "dataset",
     "curate": "what more output",
     "dashboard": "datasets",
     "decide": "dataset",
@@ -123,6 +124,9 @@ def test_commands_work_on_an_object_store(bucket: str, tmp_path: Path) -> None:
     clipmill(f"ablate {out} --axis motion")
     clipmill(f"plan {spec} --measured {out} --hours 10")
     assert "nothing found" in clipmill(f"find {out} bicycle --captions")
+    with in_process():
+        clipmill(f"score {out} --set models.roles.similarity=conse")
+        assert "of 3 scored clips" in clipmill(f"concept {out} taxi --text taxi")
     assert "again" in Registry([out]).get("out").decisions()  # the dashboard's view
 
 
