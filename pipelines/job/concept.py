@@ -18,6 +18,7 @@ from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.segment import PRUNED
 from curation.decisions.rules import parse_rules
 from curation.scorers.concepts.calibration import is_calibrated
+from curation.scorers.embedding.frame_size import MIN_SIDE_PX
 from curation.weights.fetch import fetch_missing
 from curation.weights.implementations import IMPLEMENTATIONS, SEARCH_MODEL
 from curation.weights.registry import formerly
@@ -41,8 +42,6 @@ from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.store import output
 from pipelines.job.store.commit import finish_compaction
 from pipelines.job.store.concepts import check_names, drop_concept, update_concepts
-
-_MIN_SIDE_PX = 32  # of an image, for every embedding model
 
 Example = str | os.PathLike[str]
 """A clip's id, or the path of an image."""
@@ -225,8 +224,8 @@ def _has_yes(given: Definition) -> bool:
 
 
 def _check_examples(dataset: Dataset, given: Definition) -> None:
-    if any(min(frame.shape[:2]) < _MIN_SIDE_PX for frame, _ in given.images):
-        raise DatasetError(f"an image needs at least {_MIN_SIDE_PX} px a side to be an example")
+    if any(min(frame.shape[:2]) < MIN_SIDE_PX for frame, _ in given.images):
+        raise DatasetError(f"an image needs at least {MIN_SIDE_PX} px a side to be an example")
     if given.clips:
         found = over_parts(_among, clip_parts(dataset), pa.array(given.clips, pa.string()), step="finding examples")
         if unknown := set(given.clips).difference(*found):

@@ -15,13 +15,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.errors import CannotScore
 from curation.scorers.embedding.clip_texts import ClipTexts
+from curation.scorers.embedding.frame_size import check_size
 from curation.scoring.batching import Batches
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
-
-_MIN_SIDE_PX = 32
 
 
 class ClipSimilarity:
@@ -75,9 +73,7 @@ class ClipSimilarity:
         import torch
 
         for frame in frames:
-            if min(frame.shape[:2]) < _MIN_SIDE_PX:
-                size = f"{frame.shape[1]}x{frame.shape[0]}"
-                raise CannotScore("too_small", f"{size} px: the image encoder needs {_MIN_SIDE_PX} px a side")
+            check_size(frame)
 
         def run(batch: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
             with torch.inference_mode():

@@ -23,8 +23,8 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.errors import CannotScore
 from curation.scorers.embedding.class_vectors import class_sentences, imagenet_names, kept
+from curation.scorers.embedding.frame_size import check_size
 from curation.scorers.embedding.minilm import MiniLM
 from curation.scoring.batching import Batches
 from curation.weights.compat import ensure_torchvision
@@ -35,7 +35,6 @@ __all__ = ["CLASSES_KEPT", "ConseSimilarity", "centre_square", "imagenet_names"]
 
 CLASSES_KEPT = 50
 _INPUT_PX = 224
-_MIN_SIDE_PX = 32
 
 
 class ConseSimilarity:
@@ -122,9 +121,8 @@ def centre_square(frame: NDArray[np.uint8], side_px: int, share: float = 1.0) ->
     Raises:
         CannotScore: `too_small`.
     """
+    check_size(frame)
     height, width = frame.shape[:2]
-    if min(height, width) < _MIN_SIDE_PX:
-        raise CannotScore("too_small", f"{width}x{height} px: the image encoder needs {_MIN_SIDE_PX} px a side")
     side = round(min(height, width) * share)
     top, left = (height - side) // 2, (width - side) // 2
     square = frame[top : top + side, left : left + side]

@@ -12,12 +12,11 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from curation.errors import CannotScore
+from curation.scorers.embedding.frame_size import check_size
 from curation.scoring.batching import Batches
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
-_MIN_SIDE_PX = 32
 _CPU_BATCH = 2  # so that activations stay in the CPU's cache
 
 
@@ -56,9 +55,7 @@ class Siglip:
         import torch
 
         for frame in frames:
-            if min(frame.shape[:2]) < _MIN_SIDE_PX:
-                size = f"{frame.shape[1]}x{frame.shape[0]}"
-                raise CannotScore("too_small", f"{size} px: the image encoder needs {_MIN_SIDE_PX} px a side")
+            check_size(frame)
 
         def run(batch: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
             square = (self.frame_short_side_px,) * 2
