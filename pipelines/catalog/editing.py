@@ -209,7 +209,7 @@ def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, st
         decision = write_decision(dataset, scores, rules, name)
         restate(dataset, DECISION + name, choices.keys())
         kept = [clip_id for clip_id, choice in choices.items() if choice == "keep"]
-        if pruned := count_pruned(open_catalog(dataset).edits.refresh(), kept):
+        if kept and (pruned := count_pruned(open_catalog(dataset).edits.refresh(), kept)):
             lost = f"`clipmill prune` has deleted the video of {pruned} of these clips, so exports leave it out"
             warning = "; ".join(filter(None, [warning, lost]))
         return Chosen(decision, before, warning)

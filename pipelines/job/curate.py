@@ -239,14 +239,15 @@ def finish(
     catalog = open_catalog(dataset)  # while it is open, shards and report use the scores that it has read
     with catalog.lock, showing(partial(tell, "deciding")):
         scores = whole_scores(catalog, every_score=True)
-        gaps = find_gaps(spec, scores) if rules is None else Gaps()
         if rules is None:
+            gaps = find_gaps(spec, scores)
             fitted = without_gaps(spec, gaps)
             with decisions_locked(dataset):  # a person may be saving filters just now
                 changes = SavedChanges(spec, dataset, scores, gaps)
                 changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
                 progress.warn(changes.remember(write_decision(dataset, scores, changed, name)))
         else:
+            gaps = Gaps()
             write_decision(dataset, scores, job_rules(spec, scores, rules), name)
     record_left_out(dataset, gaps)
     progress.warn(gaps.warnings(spec))

@@ -43,7 +43,7 @@ def videos_of(edits: Edits, clip_ids: Iterable[str]) -> set[str]:
 def count_pruned(edits: Edits, clip_ids: Iterable[str]) -> int:
     """Return how many of these clips have lost their media to `prune`."""
     stored_ids = [_first_stored(clip_id, edits.value(FOOTAGE, clip_id)) for clip_id in clip_ids]
-    rows = rows_of_clips(edits.dataset, CLIPS, set(stored_ids), ["clip_id", "media_file"]) if stored_ids else []
+    rows = rows_of_clips(edits.dataset, CLIPS, set(stored_ids), ["clip_id", "media_file"])
     pruned = {row["clip_id"] for row in rows if row["media_file"] == PRUNED}
     return sum(each in pruned for each in stored_ids)
 
