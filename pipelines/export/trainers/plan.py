@@ -47,6 +47,10 @@ class NoCaptions(DatasetError):
     """No clip has the caption that is asked for."""
 
 
+class NothingKept(DatasetError):
+    """The decision keeps no clip."""
+
+
 @dataclass(frozen=True)
 class Planned:
     """A clip with its caption and the stretches of it that are written, all of one size. None: it is copied whole."""
@@ -249,7 +253,7 @@ def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, 
     """The kept clips in order of their ids, in the size and rate that their `_delivery` gives."""
     decision, limit = exported.record["name"], exported.clips.crop_limit
     if not len(exported.clips):
-        raise DatasetError(
+        raise NothingKept(
             f"decision {decision!r} keeps no clip: decide with wider rules (clipmill decide), or export another"
         )
     rows = []

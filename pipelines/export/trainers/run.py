@@ -19,7 +19,7 @@ from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.captions import captioner, generated_kind
 from pipelines.export.trainers.lengths import Lengths
 from pipelines.export.trainers.locations import remember
-from pipelines.export.trainers.plan import Plan, plan
+from pipelines.export.trainers.plan import NothingKept, Plan, plan
 from pipelines.export.trainers.sizes import Size
 from pipelines.export.trainers.target import MODELS, Model, Trainer
 from pipelines.export.trainers.write import Record, Written, open_folder, write
@@ -86,7 +86,7 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
             template=template,
             known_lengths=tuple(record.lengths),
         )
-    except DatasetError as error:
+    except NothingKept as error:  # after any other error, the corrected command removes those clips
         if removed_clips(dataset).isdisjoint(map(clip_id_of, record.files)):
             raise
         raise DatasetError(f"{error}. {folder} still holds clips of removed videos: delete that folder") from None
