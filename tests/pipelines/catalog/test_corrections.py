@@ -429,8 +429,8 @@ def test_a_correction_that_unites_dropped_frames_with_others_says_so(out, clips,
 def test_a_refused_export_says_that_its_folder_still_has_a_removed_video(out, clips, ids, tmp_path):
     clips.decision().export(tmp_path / "set", caption="none", trigger="x")
     remove_videos(out, [ids[0]], False, lambda _: True, lambda _: None)
-    with pytest.raises(clipmill.DatasetError, match="has such a caption") as refused:
-        clipmill.open(out).decision().export(tmp_path / "set", caption="temporal")
+    with pytest.raises(clipmill.DatasetError, match="copies clips as they were cut") as refused:
+        clipmill.open(out).decision().export(tmp_path / "set", caption="none", trigger="x", lengths=(20,))
     assert "delete" not in str(refused.value)
     clipmill.open(out).drop()
     with pytest.raises(clipmill.DatasetError, match="set still holds clips of removed videos: delete that folder"):
