@@ -44,11 +44,12 @@ class StoredClipStage:
         chosen = self.settings
         # The 2 fps frames of a crop take their detail from the luma frames.
         is_cropped = chosen.small_frames and plan_delivery(clip.row, chosen.crop_limit).is_cropped
-        needs_luma = is_cropped or (chosen.motion and self._scorers.need_frames)
+        needs_luma = is_cropped or chosen.rough_key_frames or (chosen.motion and self._scorers.need_frames)
+        has_grid = self._scorers.need_frames or chosen.rough_key_frames
         try:
             with probed(clip.data) as info:
                 frames = FilmFrames(info, small_short_side_px=SMALL_SHORT_SIDE_PX)
-                grid = _film_grid(info, clip.row, film_frames) if self._scorers.need_frames else info.pts[:0]
+                grid = _film_grid(info, clip.row, film_frames) if has_grid else info.pts[:0]
                 keys = _key_pts(info, clip.row) if chosen.key_frames else []
                 luma = ClipLuma(info, np.arange(info.frames), grid)
                 with collecting(frames, [luma] if needs_luma else []):
@@ -56,7 +57,8 @@ class StoredClipStage:
                 pictures = dict(frames.full(keys, short_side_px=KEY_SHORT_SIDE_PX)) if keys else {}
                 if all(pts in pictures for pts in keys):
                     clip.frames = [pictures[pts] for pts in keys]
-                clip.luma = LumaFrames(*luma.frames())
+                clip.luma, clip.source = LumaFrames(*luma.frames()), {"timing": luma.timing()}
+                clip.rough = luma.key_frames() if chosen.rough_key_frames else []
                 self._scorers.score(clip, info, frames, grid, int(info.pts[0]))
         except CannotDecode as error:
             self._scorers.fail(clip, error.reason)

@@ -77,7 +77,7 @@ class ScorerActor:
         if task.scorer.timeout_s is None:
             return _timed_by_batch(in_this_process(task, context, loaded))
         isolated = Isolated(task, context, self._clock)
-        return Runner(task.scorer, isolated, task.models(), context.threads, isolated.spent)
+        return Runner(task.scorer, isolated, task.models(), context.threads, isolated.spent, task.frames)
 
     def _spent(self) -> dict[str, float]:
         spent: Counter[str] = Counter()

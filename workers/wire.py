@@ -11,6 +11,7 @@ from typing import Any, Literal
 import numpy as np
 import pyarrow as pa
 
+from curation.clips.clean_range import clean_range
 from curation.clips.delivery import Box
 from curation.dataset.segment import Segment
 from curation.scoring.finished_clip import Cropped, FinishedClip
@@ -40,7 +41,10 @@ _MEDIA = pa.schema(
         pa.field("data", pa.large_binary()),
         pa.field("thumbnail", pa.large_binary()),
         *_FRAMES,
+        pa.field("rough", _FRAMES.field("pictures").type),
+        pa.field("rough_shapes", _FRAMES.field("picture_shapes").type),
         pa.field("crop", pa.list_(pa.int32())),
+        pa.field("is_trimmed", pa.bool_()),
         *(field.with_name(_CROPPED + field.name) for field in _FRAMES),
     ]
 )
@@ -77,8 +81,11 @@ def pack(segment: Segment) -> pa.Buffer:
     media["data"] = [bytes(clip.data) for clip in segment.clips]
     media["thumbnail"] = [bytes(clip.thumbnail) for clip in segment.clips]
     media |= _packed_frames(segment.clips)
+    media["rough"] = [[image.tobytes() for image in clip.rough] for clip in segment.clips]
+    media["rough_shapes"] = [[image.shape for image in clip.rough] for clip in segment.clips]
     cropped = [clip.cropped for clip in segment.clips]
     media["crop"] = [None if each is None else list(each.box) for each in cropped]
+    media["is_trimmed"] = [bool(each and each.trim) for each in cropped]
     media |= _packed_frames(cropped, _CROPPED)
     schema = pa.schema([*segment.schema, *_MEDIA], segment.schema.metadata)
     arrays = [pa.array(columns[field.name], field.type) for field in segment.schema]
@@ -98,8 +105,10 @@ def unpack(source_id: str, index: int, clips: pa.Buffer) -> Segment:
     for k, row in enumerate(rows.to_pylist()):
         data, thumbnail = (memoryview(table[name][k].as_buffer()) for name in ("data", "thumbnail"))
         clip = FinishedClip(row, data, thumbnail, *_unpacked_frames(table, k))
+        clip.rough = _images(table["rough"][k], table["rough_shapes"][k])
         if box := table["crop"][k].as_py():
-            clip.cropped = Cropped(Box(*box), *_unpacked_frames(table, k, _CROPPED))
+            trim = clean_range(row) if table["is_trimmed"][k].as_py() else None
+            clip.cropped = Cropped(Box(*box), *_unpacked_frames(table, k, _CROPPED), trim)
         finished.append(clip)
     return Segment(source_id, index, finished, rows.schema)
 
@@ -118,15 +127,17 @@ def _packed_frames(views: Sequence[FinishedClip | Cropped | None], prefix: str =
     return {prefix + name: values for name, values in columns.items()}
 
 
+def _images(pixels: pa.Scalar, shapes: pa.Scalar) -> list[np.ndarray]:
+    pairs = zip(pixels.values or (), shapes.as_py() or (), strict=True)
+    return [np.frombuffer(image.as_buffer(), np.uint8).reshape(shape) for image, shape in pairs]
+
+
 def _unpacked_frames(
     table: pa.Table, row: int, prefix: str = ""
 ) -> tuple[list[np.ndarray], tuple[np.ndarray, np.ndarray] | None]:
     """`frames` and `small` of one clip."""
     cells = {name: table[prefix + name][row] for name in _FRAMES.names}
-    pictures = [
-        np.frombuffer(picture.as_buffer(), np.uint8).reshape(shape)
-        for picture, shape in zip(cells["pictures"].values or (), cells["picture_shapes"].as_py() or (), strict=True)
-    ]
+    pictures = _images(cells["pictures"], cells["picture_shapes"])
     if not cells["small"].is_valid:
         return pictures, None
     small = np.frombuffer(cells["small"].as_buffer(), np.uint8).reshape(cells["small_shape"].as_py())

@@ -7,6 +7,7 @@ The steps, in order: the time range (`span`), the rectangle (`box`), repeated fr
 Whatever is re-encoded is upright, has square pixels and is tone-mapped.
 """
 
+import math
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from typing import Any, Literal, NamedTuple
 
 import numpy as np
 
+from curation.clips import clean_range
 from curation.clips.clip import Stretch
 from curation.clips.correction import CORRECTION, MANUAL_CROP, correction_of
 
@@ -30,6 +32,7 @@ BOX_COLUMNS = (
 COLUMNS = (
     *BOX_COLUMNS,
     *MANUAL_CROP,
+    *clean_range.COLUMNS,
     "frames",
     "rate_fps",
     "duration_s",
@@ -134,6 +137,8 @@ class Delivery:
     format: OutputFormat = AS_STORED
     pieces: tuple[Stretch, ...] = ()
     """Delivered frames that make one file each, in order and without overlap; none for one file of all frames."""
+    trim: clean_range.CleanRange | None = None
+    """The part of the clip's row that `span` is, if `crop: auto` has trimmed it."""
 
     @property
     def is_cropped(self) -> bool:
@@ -238,6 +243,10 @@ def plan_delivery(row: Mapping[str, Any], crop_limit: float | None, format: Outp
     if correction and (footage := correction.footage):  # the row's frames and duration are those of the span
         span = Stretch(footage.start, footage.frames)
         stored = stored._replace(frames=footage.stored_frames, duration_s=correction.stored_s)
+    trim = None if crop_limit is None else clean_range.clean_range(row)
+    if trim:
+        used = trim.span.frames
+        span = Stretch(trim.start + (span.start if span else 0), used)
     if crop_limit is None and row.get(MANUAL_CROP[0]) is None:
         return Delivery(stored, Box(0, 0, stored.width, stored.height), span=span, format=format)
     numbers = {name: np.array([row.get(name)], np.float64) for name in (*BOX_COLUMNS, *MANUAL_CROP, "true_fps")}
@@ -247,7 +256,14 @@ def plan_delivery(row: Mapping[str, Any], crop_limit: float | None, format: Outp
     rate_fps = float(delivered_rate(stored.rate_fps, numbers["true_fps"])[0])
     frames = max(1, int(used * rate_fps / stored.rate_fps + 0.01))
     distinct = Distinct(frames, rate_fps) if frames < used else None
-    return Delivery(stored, box, distinct, span, format)
+    if trim:  # at a variable frame rate, a part has a rate of its own
+        stored = stored._replace(rate_fps=_rate_of_part(stored.rate_fps, used / trim.duration_s))
+    return Delivery(stored, box, distinct, span, format, trim=trim)
+
+
+def _rate_of_part(whole_fps: float, part_fps: float) -> float:
+    """Keep the clip's rate where that of a part differs only by the rounding of its times."""
+    return whole_fps if math.isclose(whole_fps, part_fps, rel_tol=1e-3) else part_fps
 
 
 def boxes(columns: Mapping[str, np.ndarray], crop_limit: float | None) -> np.ndarray:

@@ -26,6 +26,10 @@ _SQL_TYPES = {
     pa.list_(pa.float32()): "FLOAT[]",
     pa.list_(pa.string()): "VARCHAR[]",
     schema.CLIPS.field("speech_times").type: "STRUCT(start_s DOUBLE, end_s DOUBLE)[]",
+    schema.CLIPS.field("overlay_boxes").type: (
+        'STRUCT("left" DOUBLE, top DOUBLE, "right" DOUBLE, bottom DOUBLE, start_s DOUBLE, end_s DOUBLE, '
+        "probability DOUBLE)[]"
+    ),
     schema.CLIPS.field("transcript_words").type: "STRUCT(word VARCHAR, start_s DOUBLE, end_s DOUBLE)[]",
 }
 

@@ -76,6 +76,26 @@ def _automatic_loss(crop_area: np.ndarray, picture_area: np.ndarray, manual_left
     return np.where(np.isnan(manual_left), crop_loss(crop_area, picture_area), 0)
 
 
+def _trimmed(whole: np.ndarray, start: np.ndarray, end: np.ndarray) -> np.ndarray:
+    return np.where(np.isnan(start), whole, end - start)
+
+
+def _trim_loss(duration_s: np.ndarray, start_s: np.ndarray, end_s: np.ndarray) -> np.ndarray:
+    return np.asarray(1 - _trimmed(duration_s, start_s, end_s) / duration_s)
+
+
+def _in_clean_range(score: str) -> Column:
+    """The twin of a score that is also stored for the clean range, as `clean_SCORE`."""
+
+    def values(whole: np.ndarray, inside: np.ndarray, start_s: np.ndarray) -> np.ndarray:
+        return np.where(np.isnan(start_s) | np.isnan(inside), whole, inside)
+
+    plain = next(each for each in schema.SCORES if each.name == score)
+    inputs = (score, f"clean_{score}", "clean_start_s")
+    doc = f"{score} after `crop: auto`"
+    return Column(f"{score}.cropped", "number", plain.unit, doc, plain.better, inputs=inputs, formula=values)
+
+
 DERIVED = (
     Column("aspect_ratio", "number", "", "width / height", inputs=("width", "height"), formula=np.divide),
     Column("short_side", "number", "px", "the smaller of width and height", inputs=("width", "height"),
@@ -85,6 +105,9 @@ DERIVED = (
     Column("crop_loss", "number", "fraction", "part of the image inside the bars that the crop removes", "low",
            inputs=("crop_area", "picture_area", "manual_left"), formula=_automatic_loss,
            words=Words("loss by cropping", high="overlay cannot be cropped")),
+    Column("trim_loss", "number", "fraction", "part of the clip's time that `crop: auto` trims off", "low",
+           inputs=("duration_s", "clean_start_s", "clean_end_s"), formula=_trim_loss,
+           words=Words("loss by trimming", high="too much trimmed off")),
 )  # fmt: skip
 
 
@@ -106,6 +129,12 @@ CROPPED = (
     _of_rectangle("aspect_ratio", "", np.divide),
     Column("rate_fps.cropped", "number", "1/s", "rate_fps after `crop: auto`", inputs=("rate_fps", "true_fps"),
            formula=delivered_rate),
+    Column("duration_s.cropped", "number", "s", "duration_s after `crop: auto`",
+           inputs=("duration_s", "clean_start_s", "clean_end_s"), formula=_trimmed),
+    Column("frames.cropped", "number", "", "frames in the clean range",
+           inputs=("frames", "clean_start_frame", "clean_end_frame"), formula=_trimmed),
+    _in_clean_range("continuity"),
+    _in_clean_range("black"),
 )  # fmt: skip
 """With `crop: auto`, a rule on NAME reads NAME.cropped where there is such a score or column."""
 

@@ -361,13 +361,14 @@ def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
 
 
 def repairs(scores: PartScores) -> dict[str, np.ndarray]:
-    """Which clips `crop: auto` crops, and which lose repeated frames: bool (clips,)."""
+    """Which clips `crop: auto` crops, which it trims, and which lose repeated frames: bool (clips,)."""
 
     def shrinks(name: str) -> np.ndarray:
         after, before = (scores.column(scores.score(each).name) for each in (f"{name}.cropped", name))
         return after < before
 
-    return {"cropped": shrinks("width") | shrinks("height"), "retimed": shrinks("rate_fps")}
+    cropped = shrinks("width") | shrinks("height")
+    return {"cropped": cropped, "trimmed": shrinks("frames"), "retimed": shrinks("rate_fps")}
 
 
 def repaired(scores: Scores, kept: ClipSet) -> dict[str, ClipSet]:

@@ -17,6 +17,7 @@ from curation.clips.delivery import BOX_COLUMNS, boxes
 from curation.dataset.schema import CLIPS
 from curation.scoring.column import SCORED_ON
 
+_RANGE = ("clean_start_frame", "clean_end_frame")
 _NAMED = 12  # scores in a warning
 
 
@@ -28,7 +29,7 @@ def recorded(clips: pa.Schema) -> list[str]:
 def columns_to_read(scores: Iterable[str]) -> list[str]:
     """Those that tell whether these scores are stale."""
     records = (score + end for score in scores for end in (SCORED_ON, "_model", "_error"))
-    return [*BOX_COLUMNS, *MANUAL_CROP, CORRECTION, *records]
+    return [*BOX_COLUMNS, *MANUAL_CROP, *_RANGE, CORRECTION, *records]
 
 
 def stale_scores(clips: pa.Table, scores: Iterable[str], crop_limit: float | None) -> dict[str, np.ndarray]:
@@ -92,10 +93,14 @@ def stale_words(affected: int, scores: Counter[str], dataset: str, decision: str
 
 
 def _delivered_crops(clips: pa.Table, crop_limit: float | None) -> pa.Array:
-    """Each clip's crop as a score records it; empty for the whole frame."""
+    """Each clip's crop and clean range as a score records them; empty for the whole clip."""
     names = {*BOX_COLUMNS, *MANUAL_CROP}.intersection(clips.column_names)
     numbers = {name: np.asarray(clips[name].cast(pa.float64())) for name in names}
     found = boxes(numbers, crop_limit)
     is_cropped = (found[:, 2] != numbers["width"]) | (found[:, 3] != numbers["height"])
     written = pc.binary_join_element_wise(*(pa.array(side).cast(pa.string()) for side in found.T), ",")
-    return pc.if_else(pa.array(is_cropped), written, "")
+    crops = pc.if_else(pa.array(is_cropped), written, "")
+    if crop_limit is None or _RANGE[0] not in clips.column_names:
+        return crops
+    edges = (clips[name].combine_chunks().cast(pa.string()) for name in _RANGE)
+    return pc.coalesce(pc.binary_join_element_wise(written, *edges, ","), crops)

@@ -4,10 +4,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from curation.clips.clean_range import clean_range
 from curation.errors import CannotScore
 from curation.scorers.overlays.bars import Box, Luma, inside_bars
 from curation.scorers.overlays.overlays import SourceLayout
-from curation.scoring.scorer import ClipInput
+from curation.scoring.scorer import ClipInput, LumaFrames
 
 _MIN_SIDE_PX = 16
 
@@ -48,6 +49,18 @@ def evidence_of(clip: ClipInput) -> Evidence:
 def clean_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
     """A clip's clean rectangle in a frame of this size; None if it has none."""
     return _box(row, "clean", height, width) if row.get("crop_area") else None
+
+
+def in_clean_range(clip: ClipInput) -> LumaFrames:
+    """Return the luma frames of a clip that lie in its clean range, or all if it has none."""
+    assert clip.luma is not None
+    (frames, run), trim, timing = clip.luma, clean_range(clip.row), clip.source.get("timing")
+    if trim is None or timing is None:
+        return clip.luma
+    is_inside = (timing.numbers >= trim.start) & (timing.numbers < trim.end)
+    run_start = (len(timing.edges_s) - 1 - len(run)) // 2  # that of a very long clip is its middle
+    run = run[max(0, trim.start - run_start) : max(0, trim.end - run_start)]
+    return LumaFrames(frames[is_inside], run) if is_inside.any() else clip.luma
 
 
 def _box(row: Mapping[str, Any], prefix: str, height: int, width: int) -> Box:

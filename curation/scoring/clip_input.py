@@ -7,6 +7,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.clips.clean_range import CleanRange
 from curation.errors import NO_AUDIO, CannotDecode
 from curation.scoring.finished_clip import Cropped, FinishedClip
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, Audio, ClipInput, Frames, LumaFrames, covers
@@ -23,7 +24,8 @@ def clip_input(clip: FinishedClip, wanted: Frames | None, *, needs_luma: bool = 
     if wanted is None:
         return given
     cropped = None if wanted.whole else clip.cropped
-    given = replace(given, crop=cropped.box if cropped else None)
+    if cropped:
+        given = replace(given, crop=cropped.box, trim=cropped.trim)
     frames, times = _shared_frames(cropped or clip, clip.row, wanted) or given.sample(wanted, threads)
     return replace(given, frames=frames, times=times)
 
@@ -41,9 +43,13 @@ def with_audio(given: ClipInput, wanted: Audio | None) -> ClipInput:
 def _shared_frames(view: FinishedClip | Cropped, row: Mapping[str, Any], wanted: Frames) -> TimedFrames | None:
     """None if the frames that travel with the clip are not the wanted ones."""
     if covers(KEY_FRAMES, wanted):
-        if view.frames:
-            last_s = row.get("duration_s", 0.0) * (1 - 1 / (row.get("frames") or 1))
-            return _reduced(view.frames, wanted.short_side), np.linspace(0, last_s, len(view.frames))
+        # Rough frames come first also where exact ones are at hand, or a score would depend on the other scorers.
+        rough = view.rough if isinstance(view, FinishedClip) and not wanted.exact else []
+        if key_frames := rough or view.frames:
+            whole = CleanRange(0, row.get("frames") or 1, 0.0, row.get("duration_s", 0.0))
+            shown = (view.trim if isinstance(view, Cropped) else None) or whole
+            last_s = shown.end_s - shown.duration_s / shown.span.frames
+            return _reduced(key_frames, wanted.short_side), np.linspace(shown.start_s, last_s, len(key_frames))
         if isinstance(view, FinishedClip):
             raise CannotDecode("no_frames", "no frame was decoded")
     if covers(SMALL_FRAMES, wanted) and view.small is not None:

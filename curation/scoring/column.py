@@ -135,7 +135,7 @@ def all_fields(column: Column) -> list[pa.Field]:
     """Everything that is written when the column is."""
     fields = [*column.fields(), *column.beside]
     if column.scored_on:
-        doc = f"left,top,width,height of the crop that {column.name} saw; null for the whole frame"
+        doc = f"left,top,width,height that {column.name} saw, then start,end frame if trimmed; null for the whole clip"
         fields.append(field(column.scored_on, pa.string(), doc, "px"))
     return fields
 

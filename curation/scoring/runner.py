@@ -12,7 +12,7 @@ from curation.scoring.column import SCORED_ON
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.loaded import load
 from curation.scoring.plan import Task
-from curation.scoring.scorer import ClipInput, Context, Scorer, follows_crop
+from curation.scoring.scorer import ClipInput, Context, Frames, Scorer, follows_crop
 
 
 @dataclass
@@ -24,6 +24,7 @@ class Runner:
         score: gives the columns of each clip, as `curation.scoring.loaded.Loaded` does, here or in another process.
         models: the columns, and what measures each.
         take_usage: see `Scorer.take_usage`.
+        frames: those that it gets with the job's models; None for the ones that it declares.
     """
 
     scorer: Scorer
@@ -31,6 +32,7 @@ class Runner:
     models: Mapping[str, str]
     threads: int = 1
     take_usage: Callable[[], Mapping[str, float]] = dict
+    frames: Frames | None = None
 
     @property
     def sees_crop(self) -> bool:
@@ -52,7 +54,8 @@ class Runner:
         shown = []
         for clip in clips:
             try:
-                given = clip_input(clip, self.scorer.frames, needs_luma=self.scorer.needs_luma, threads=self.threads)
+                wanted = self.frames or self.scorer.frames
+                given = clip_input(clip, wanted, needs_luma=self.scorer.needs_luma, threads=self.threads)
                 shown.append((clip, with_audio(given, self.scorer.audio)))
             except CannotDecode as error:
                 self.fail(clip, error.reason)
@@ -78,7 +81,7 @@ def in_this_process(task: Task, context: Context, models: dict[str, Any]) -> Run
     loaded = load(task, context, models)
     scorer = loaded.scorer
     batches = Batches(scorer.batch, scorer.name)
-    return Runner(scorer, partial(batches.map, loaded), task.models(), context.threads, scorer.take_usage)
+    return Runner(scorer, partial(batches.map, loaded), task.models(), context.threads, scorer.take_usage, task.frames)
 
 
 def each_on_failure(

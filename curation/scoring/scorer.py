@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 from curation.scoring.column import Column
 
 if TYPE_CHECKING:
+    from curation.clips.clean_range import CleanRange
     from curation.clips.delivery import Box
     from curation.weights.registry import Choice
 
@@ -22,7 +23,7 @@ STAGES = (SOURCE, "text", "speech", "flow", "captions", "images")
 
 @dataclass(frozen=True)
 class Frames:
-    """The frames that a scorer looks at. Where the job's decision crops a clip, they show what is inside the crop.
+    """The frames that a scorer looks at. Where the job's decision crops or trims a clip, they show what is left.
 
     `Frames()` and `Frames(fps=2, short_side=128)`, or smaller, come from the decode that the job does anyway.
     Anything else decodes the clip again.
@@ -30,9 +31,8 @@ class Frames:
     Attributes:
         fps: frames per second; None for the first, middle and last frame.
         short_side: in pixels, at most. Frames are never enlarged.
-        exact: False if grey frames up to half a second from the first, middle and last one do as well. That can save
-            a decode.
-        whole: the whole stored frame, also of a clip that is cropped.
+        exact: False for grey frames up to half a second from the first, middle and last one, which saves a decode.
+        whole: the whole stored clip, also of one that is cropped or trimmed.
     """
 
     fps: float | None = None
@@ -99,11 +99,12 @@ class ClipInput:
         row: the clip's columns so far, by their names in Parquet. A missing value is None or absent.
         luma: for a scorer with `needs_luma`.
         source: what the decode of the whole source video has shown: its `layout` of bars and logos, and the clip's
-            `continuity`. Empty in later stages and for stored clips, so a scorer must also work without it.
+            `continuity`. Later stages and stored clips lack these, so a scorer must also work without them.
         crop: the part of the stored frame that `frames` show, as (left, top, width, height); None for all of it.
         audio: (channels, samples) from the clip's start, with full scale at 1; empty if the scorer asks for none.
         sample_rate: of `audio`, in Hz.
         channel_layout: FFmpeg's name for the channels of `audio`, such as `stereo` or `5.1`.
+        trim: the part of the clip that `frames` are from; None for all of it.
     """
 
     frames: NDArray[np.uint8]
@@ -116,6 +117,7 @@ class ClipInput:
     audio: NDArray[np.float32] = field(default_factory=lambda: np.zeros((0, 0), np.float32), repr=False)
     sample_rate: int = 0
     channel_layout: str = ""
+    trim: "CleanRange | None" = None
 
     def sample(self, wanted: Frames, threads: int = 1) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
         """Decode other frames than the declared ones; returns them and their times. Raises CannotDecode."""
@@ -123,7 +125,8 @@ class ClipInput:
 
         if self.crop is None or wanted.whole:
             return sample_clip(self.data, wanted.fps, wanted.short_side, threads=threads)
-        return sample_part(self.data, wanted.fps, wanted.short_side, self.crop.cut, threads=threads)
+        span = slice(self.trim.start, self.trim.end) if self.trim else None
+        return sample_part(self.data, wanted.fps, wanted.short_side, self.crop.cut, span=span, threads=threads)
 
     def cropped_data(self) -> bytes:
         """The MP4 of what `frames` show. A crop costs an encode. Raises CannotDecode."""
@@ -132,7 +135,8 @@ class ClipInput:
 
         if self.crop is None:
             return bytes(self.data)
-        return render(bytes(self.data), replace(plan_delivery(self.row, None), box=self.crop))
+        span = self.trim.span if self.trim else None
+        return render(bytes(self.data), replace(plan_delivery(self.row, None), box=self.crop, span=span))
 
 
 @dataclass(frozen=True)

@@ -145,8 +145,8 @@ class _ClipMaker:
         previews: list[bytes | None] = [None] * len(clips)
         lumas = [ClipLuma(info, _shown(info, clip), grid, overview) for clip, grid in zip(clips, grids, strict=True)]
         try:
-            with collecting(frames, lumas if chosen.motion else []):
-                frames.prefetch(motion_pts, _flat(wanted), short_side, loop_filter=exact or chosen.motion)
+            with collecting(frames, lumas if chosen.collects_luma else []):
+                frames.prefetch(motion_pts, _flat(wanted), short_side, loop_filter=exact or chosen.collects_luma)
             previews = [frames.preview(clip.span.start_pts, clip.span.end_pts) for clip in clips]
             middles = zip(previews, (_middle_pts(info, clip) for clip in clips), strict=True)
             full_pts = _flat([*wanted, [middle for preview, middle in middles if preview is None]])
@@ -163,9 +163,11 @@ class _ClipMaker:
             middle = pictures.get(_middle_pts(info, clip))
             thumbnail = preview or (b"" if middle is None else _thumbnail(middle))
             scored = FinishedClip(row, clip.data, thumbnail, shown if len(shown) >= len(keys) else [])
-            scored.luma, scored.source = LumaFrames(*luma.frames()), {"layout": layout}
+            scored.luma, scored.source = LumaFrames(*luma.frames()), {"layout": layout, "timing": luma.timing()}
+            scored.rough = luma.key_frames() if chosen.rough_key_frames else []
             if candidates is not None:
                 scored.source["continuity"] = continuity(candidates, clip.span.start_frame, clip.span.end_frame)
+                scored.source["candidates"] = _in_clip(candidates, clip.span, luma)
             self._scorers.score(scored, info, frames, grid, clip.span.start_pts, broken)
             finished.append(scored)
         return finished
@@ -202,6 +204,7 @@ class SharedFrameScorers:
             if self.need_frames:
                 used, small = frames.small(grid)
                 clip.small = small, (used - start_pts) * float(info.time_base)
+            clip.source["min_s"] = self._settings.min_s
             for runner in self._before_crop:
                 runner.run([clip])
             self._crop(clip)
@@ -219,8 +222,9 @@ class SharedFrameScorers:
 
     def _crop(self, clip: FinishedClip) -> None:
         delivery = plan_delivery(clip.row, self._settings.crop_limit)
-        if delivery.is_cropped:
-            clip.cropped = cropped_frames(clip, delivery.box, key_frames=self._settings.cropped_key_frames)
+        if delivery.is_cropped or delivery.trim:
+            key_frames = self._settings.cropped_key_frames
+            clip.cropped = cropped_frames(clip, delivery.box, key_frames=key_frames, trim=delivery.trim)
 
 
 def damage_in(info: VideoInfo, frames: FilmFrames, span: ClipSpan) -> ClipFailure | None:
@@ -261,6 +265,13 @@ def _batches(
             batch, held = [], 0
     if batch:
         yield batch
+
+
+def _in_clip(candidates: Sequence[Cut], span: ClipSpan, luma: ClipLuma) -> list[Cut]:
+    """The possible cuts inside a clip, with its own frame numbers as their start and end."""
+    inside = [each for each in candidates if span.start_frame < each.end_frame and each.start_frame < span.end_frame]
+    edges = (luma.numbers_of([each.start_frame, each.end_frame]).tolist() for each in inside)
+    return [replace(each, start_frame=start, end_frame=end) for each, (start, end) in zip(inside, edges, strict=True)]
 
 
 def _shown(info: VideoInfo, clip: Clip) -> np.ndarray:

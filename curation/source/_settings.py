@@ -35,6 +35,7 @@ class SourceSettings:
         range_frames: the usual length of the ranges into which a long video is split.
         job: changes with whatever decides the clips' rows, here or in a later stage. Saved steps of another are stale.
         audio_track: `auto`, a track's number from 1, or a language code.
+        rough_key_frames: keep the grey 2 fps frames that are nearest to the key frames, for `Frames(exact=False)`.
     """
 
     detector: str = "cascade"
@@ -50,7 +51,7 @@ class SourceSettings:
     min_confidence: float = 0.5
     thresholds: Sequence[float] | None = None
     overlays: bool = False
-    exact_key_frames: bool = True  # else the nearest 2 fps luma frames do, which saves a second decode
+    exact_key_frames: bool = True  # else the rough ones stand in for them
     crop_limit: float | None = None
     cropped_key_frames: bool = False
     columns: Collection[str] | None = None
@@ -58,7 +59,12 @@ class SourceSettings:
     range_frames: int = RANGE_FRAMES
     job: str = ""
     audio_track: int | str = "auto"
+    rough_key_frames: bool = False
 
     @property
     def decodes_key_frames(self) -> bool:
         return self.key_frames and (self.exact_key_frames or not self.motion)
+
+    @property
+    def collects_luma(self) -> bool:
+        return self.motion or self.rough_key_frames

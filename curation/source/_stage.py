@@ -92,7 +92,9 @@ class SourceStage:
         self.settings = settings
         self._detector: CutDetector = detector(settings.detector, settings.min_confidence, settings.thresholds)
         self._maker = _ClipMaker(settings)
-        self._detection = _Detection(self._detector, self._maker.frames_of, MOTION_FPS if settings.motion else None)
+        self._detection = _Detection(
+            self._detector, self._maker.frames_of, MOTION_FPS if settings.collects_luma else None
+        )
         self._speech = load(settings.speech) if settings.speech else None
         self._unfinished: _Source | None = None
 

@@ -63,16 +63,18 @@ def sample_part(
     short_side_px: int,
     cut: Callable[[np.ndarray, tuple[int, int]], np.ndarray],
     *,
+    span: slice | None = None,
     threads: int = 1,
 ) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
     """`sample_clip` of a part of the frame. It is cut out at full size, so `short_side_px` is that of the part.
 
     Args:
         cut: gives the part of an upright frame, from the frame and its (width, height).
+        span: the numbers of the frames to sample from; None for all.
     """
     with probed(data) as info:
         frames = FilmFrames(info, threads=threads)
-        wanted = _wanted_pts(frames, rate_fps).tolist()
+        wanted = _wanted_pts(frames, rate_fps, span).tolist()
         if rate_fps is None:  # few enough to hold at full size, and this pass skips what they do not need
             frames.prefetch(info.pts[:0], wanted, None)
         parts = {pts: reduced(cut(image, info.display_size), short_side_px) for pts, image in frames.full(wanted)}
@@ -90,6 +92,10 @@ def reduced(image: NDArray[np.uint8], short_side_px: int) -> NDArray[np.uint8]:
     return cv2.resize(image, size, interpolation=cv2.INTER_AREA)
 
 
-def _wanted_pts(frames: FilmFrames, rate_fps: float | None) -> np.ndarray:
-    info = frames.info
-    return np.unique(info.pts[[0, (info.frames - 1) // 2, -1]]) if rate_fps is None else frames.grid(rate_fps)
+def _wanted_pts(frames: FilmFrames, rate_fps: float | None, span: slice | None = None) -> np.ndarray:
+    pts = frames.info.pts[span] if span else frames.info.pts
+    if not len(pts):
+        return pts
+    if rate_fps is None:
+        return np.unique(pts[[0, (len(pts) - 1) // 2, -1]])
+    return frames.grid(rate_fps, int(pts[0]), int(pts[-1]) + 1) if span else frames.grid(rate_fps)

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
+from typing import NamedTuple
 
 import cv2
 import numpy as np
@@ -21,6 +22,13 @@ _KEPT_BYTES = 352 << 20  # ten minutes at 30 fps; the rest of a longer video is 
 KEPT_UP_TO_S = 900  # a longer video would be decoded again for the most part, so nothing of it is kept
 MAX_RUN_FRAMES = 2400  # 22 MB
 _FULL_RANGE = np.clip((np.arange(256) - 16) * 255 / 219, 0, 255).round().astype(np.uint8)
+
+
+class Timing(NamedTuple):
+    """The numbers of a clip's 2 fps frames among all its frames, and when each of all starts and the last one ends."""
+
+    numbers: NDArray[np.int64]
+    edges_s: NDArray[np.float64]
 
 
 class SourceLuma:
@@ -87,7 +95,7 @@ class ClipLuma:
     ) -> None:
         """`shown`: numbers of the source's frames that the clip shows. `source` gives up what it has of them."""
         grid = np.searchsorted(info.pts, grid_pts) if len(grid_pts) > 1 else shown[[0, -1]]
-        self._info, self._size = info, _detail_size(info)
+        self._info, self._size, self._shown = info, _detail_size(info), shown
         self._on_grid = set(grid[:: math.ceil(len(grid) / _DETAIL_FRAMES)].tolist())
         self._in_run = set(shown[max(0, (len(shown) - MAX_RUN_FRAMES) // 2) :][:MAX_RUN_FRAMES].tolist())
         self._detail = _taken(source.detail, self._on_grid) if source else {}
@@ -106,6 +114,15 @@ class ClipLuma:
     def frames(self) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
         """The 2 fps frames and the run, each (N, H, W)."""
         return _stacked(self._detail), _stacked(self._run)
+
+    def timing(self) -> Timing:
+        """When the frames of `frames` are shown."""
+        edges_s = np.append(self._info.times_s, self._info.duration_s)[np.append(self._shown, self._shown[-1] + 1)]
+        return Timing(self.numbers_of(sorted(self._detail)), edges_s - edges_s[0])
+
+    def numbers_of(self, source_frames: Sequence[int]) -> NDArray[np.int64]:
+        """The numbers in the clip of these frames of its source."""
+        return np.searchsorted(self._shown, source_frames)
 
     def key_frames(self) -> list[NDArray[np.uint8]]:
         """The first, middle and last of the 2 fps frames as grey RGB, in the video's shape and never enlarged."""

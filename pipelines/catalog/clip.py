@@ -14,6 +14,7 @@ from curation.fetch.member import file_name
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.media import clip_media
+from pipelines.catalog.retimed import delivered_columns
 
 
 class Clip(Mapping[str, Any]):
@@ -47,8 +48,8 @@ class Clip(Mapping[str, Any]):
 
     @property
     def transcript(self) -> str | None:
-        """What is said, with any edit; `clip["transcript"]` is the model's text."""
-        return clip_transcript(self._row)
+        """What is said in the delivered clip, with any edit; `clip["transcript"]` is the model's text."""
+        return clip_transcript(self._row | delivered_columns(self._row, self.delivery))
 
     @property
     def delivery(self) -> Delivery:

@@ -24,7 +24,7 @@ from pipelines.catalog import _columns, _saving, correcting, editing, formatting
 from pipelines.catalog.cache import Catalog, open_catalog
 from pipelines.catalog.clip import Clip
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import check_name, locked, names, write_decision
+from pipelines.catalog.decide import check_name, locked, names, read_decision, write_decision
 from pipelines.catalog.edits import CAPTION, TRANSCRIPT, Change, conflict_warnings
 from pipelines.catalog.footage.follow import finish_change, settle
 from pipelines.catalog.given_rules import GivenRules, read_rules
@@ -368,7 +368,7 @@ class Clips:
 
     def trim_clip(self, clip_id: str, start: float | None = None, end: float | None = None) -> Clip:
         """Set where a clip starts and ends, in seconds of the stored clip; None leaves that side as it is."""
-        return self._corrected(correcting.trim(self.catalog, clip_id, start, end))[0]
+        return self._corrected(correcting.trim(self.catalog, clip_id, start, end, editing_crop_limit(self)))[0]
 
     def split_clip(self, clip_id: str, at: float) -> tuple[Clip, Clip]:
         """Make two clips of one, at a time in seconds of the stored clip. The first keeps the id."""
@@ -381,7 +381,7 @@ class Clips:
 
     def crop_clip(self, clip_id: str, rectangle: correcting.Rectangle) -> Clip:
         """Crop a clip to (left, top, right, bottom), as fractions of the stored frame; or `"none"`, or `"auto"`."""
-        return self._corrected(correcting.crop(self.catalog, clip_id, rectangle))[0]
+        return self._corrected(correcting.crop(self.catalog, clip_id, rectangle, editing_crop_limit(self)))[0]
 
     def _corrected(self, done: correcting.Corrected) -> list[Clip]:
         for line in conflict_warnings(done.change.conflicts if done.change else ()):
@@ -406,6 +406,13 @@ class Clips:
             yield snapshot, places
             with self.current() as (_, after):
                 self._edited = _Edited(snapshot.files, places, after.places)
+
+
+def editing_crop_limit(clips: Clips) -> float | None:
+    """Return the `crop_limit` that a correction starts from: that of the selection, or of the decision `default`."""
+    if clips.crop_limit is None and clips.record is None and "default" in clips.decisions:
+        return limit_of(read_decision(clips.dataset, "default"))
+    return clips.crop_limit
 
 
 def _ids(snapshot: Snapshot, places: np.ndarray) -> pa.ChunkedArray:

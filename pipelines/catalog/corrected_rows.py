@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.clips.clean_range import clean_range, range_columns
 from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
 from curation.clips.delivery import plan_delivery
 from curation.dataset.extra_columns import conformed
@@ -21,12 +22,12 @@ from curation.dataset.segment import PRUNED
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import SCORED_ON
 from curation.scoring.dependencies import columns_of
-from pipelines.catalog._corrected_speech import retimed_speech
 from pipelines.catalog._finding import rows_of_clips
 from pipelines.catalog.corrected_columns import fitting, read_column_values
 from pipelines.catalog.corrected_scores import read_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import CROP, FOOTAGE, Edits
+from pipelines.catalog.retimed import retimed_repairs, retimed_speech, source_frames
 
 JOINED = "joined"
 _OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
@@ -34,7 +35,6 @@ _OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
 _RECTANGLES = {"picture_area": "crop", "crop_area": "clean"}
 _IN_STORED_FRAME = {*_RECTANGLES, *(each.name for area in _RECTANGLES for each in columns_of(SCORERS)[area].beside)}
 _OF_AUDIO = set(columns_of([each for each in SCORERS if each.audio and not each.frames]))
-_FRAMES_PER_FILM_FRAME = 5 / 4  # of a telecined source
 
 Row = dict[str, Any]
 
@@ -130,6 +130,15 @@ def corrected_clips(dataset: Dataset, columns: Sequence[str]) -> pa.Table:
     return CorrectedRows(dataset).applied(dataset.clips(["clip_id", *columns]))
 
 
+def leaves_clean_range(dataset: Dataset, clip_id: str, footage: Footage) -> bool:
+    """Whether `crop: auto` would leave out some or all frames of a clip, if it had this footage."""
+    stored = {row["clip_id"]: row for row in rows_of_clips(dataset, dataset.clip_schema(), set(footage.clips))}
+    parts = [stored[each] for each in footage.clips]
+    row = _corrected(clip_id, parts, footage, None, read_scores(dataset).get(clip_id, {}))
+    is_outside = row["crop_area"] == 0 and any(map(clean_range, parts))
+    return is_outside or clean_range(row) is not None
+
+
 def _corrected(
     clip_id: str, parts: list[Row], footage: Footage | None, crop: str | None, measured: Mapping[str, Row]
 ) -> Row:
@@ -143,9 +152,11 @@ def _corrected(
     earlier = [[states[name] | {"start_s": _State.parsed(name).start_s, "duration_s": math.inf}] for name in states]
     row |= _retimed(parts, footage) if footage else {}
     row |= retimed_speech([parts, *reversed(earlier)], row["start_s"], row["duration_s"])
+    if footage:
+        row |= retimed_repairs(_used(parts, footage), row)
     row |= (current := states.get(key, {}))
-    if rectangle:
-        row |= zip(MANUAL_CROP, rectangle, strict=True)
+    if rectangle:  # it replaces the automatic repair, in time as well
+        row |= dict(zip(MANUAL_CROP, rectangle, strict=True)) | range_columns(None)
         row |= dict.fromkeys((name for name in current if name.endswith(SCORED_ON)), _crop_seen(row))
     if footage and footage.is_joined and row["continuity"] is not None:
         row["continuity"] = 1.0  # a person has said that there is no cut
@@ -197,15 +208,13 @@ def _scores_in(row: Row) -> set[str]:
 def _retimed(parts: list[Row], footage: Footage) -> Row:
     """The columns that follow from a clip's footage."""
     first, duration_s = parts[0], footage.end_s - footage.start_s
-    used = {clip_id for clip_id, _, _ in footage.ranges()}
-    step = _FRAMES_PER_FILM_FRAME if first["scan"] == "detelecined" else 1
     is_pruned = any(each["media_file"] == PRUNED for each in parts)
     row = {
         "start_pts": first["start_pts"] + round(footage.start_s / first["time_base"]),
         "end_pts": first["start_pts"] + round(footage.end_s / first["time_base"]),
         "start_s": first["start_s"] + footage.start_s,
         "duration_s": duration_s,
-        "start_frame": first["start_frame"] + round(footage.start * step),
+        "start_frame": first["start_frame"] + source_frames(first, footage.start),
         "frames": footage.frames,
         "rate_fps": footage.frames / duration_s,
         "has_audio": any(each["has_audio"] for each in parts),
@@ -215,8 +224,14 @@ def _retimed(parts: list[Row], footage: Footage) -> Row:
         "media_size": sum(each["media_size"] for each in parts) * footage.frames // footage.stored_frames,
     } | dict.fromkeys(("media_offset", "thumbnail_offset", "thumbnail_size"))
     if footage.is_joined:
-        row |= _common_rectangles([each for each in parts if each["clip_id"] in used])
+        row |= _common_rectangles(_used(parts, footage))
     return row
+
+
+def _used(parts: list[Row], footage: Footage) -> list[Row]:
+    """The stored clips that a clip has frames of."""
+    used = {clip_id for clip_id, _, _ in footage.ranges()}
+    return [each for each in parts if each["clip_id"] in used]
 
 
 def _common_rectangles(parts: list[Row]) -> Row:

@@ -14,11 +14,11 @@ from numbers import Real
 from typing import Any, NamedTuple
 
 from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, Footage, correction_of, stored_parts
-from curation.clips.delivery import SMALLEST_PX, even_span
+from curation.clips.delivery import SMALLEST_PX, Delivery, even_span, plan_delivery
 from curation.errors import CannotDecode
 from pipelines.catalog import listing
 from pipelines.catalog.cache import Catalog
-from pipelines.catalog.corrected_rows import JOINED, Row, read_footage
+from pipelines.catalog.corrected_rows import JOINED, Row, leaves_clean_range, read_footage
 from pipelines.catalog.decide import DatasetError, locked
 from pipelines.catalog.edits import CROP, FOOTAGE, Change, Values
 from pipelines.catalog.footage import follow
@@ -40,21 +40,39 @@ class Corrected(NamedTuple):
     clip_ids: tuple[str, ...]
 
 
-def trim(catalog: Catalog, clip_id: str, start: float | None = None, end: float | None = None) -> Corrected:
-    """Set where a clip starts and ends; None leaves that side as it is."""
+def trim(
+    catalog: Catalog,
+    clip_id: str,
+    start: float | None = None,
+    end: float | None = None,
+    crop_limit: float | None = None,
+) -> Corrected:
+    """Set where a clip starts and ends; None leaves that side as it is.
+
+    Args:
+        crop_limit: that with which the person sees the clip. A trim that reaches beyond the automatic one makes the
+            automatic crop a manual one, as only that ends the automatic repair.
+    """
     if start is None and end is None:
         raise DatasetError("give a start, an end or both, in seconds of the stored clip")
     with _locked(catalog) as snapshot:
         row = _row(snapshot, clip_id)
         footage, times = _footage(snapshot, row)
-        first = footage.start if start is None else _edge(times, start, "start")
-        last = footage.end if end is None else _edge(times, end, "end")
+        delivery = plan_delivery(row, crop_limit)
+        shown = _shown(footage, times, delivery)
+        first = shown.start if start is None else _edge(times, start, "start")
+        last = shown.end if end is None else _edge(times, end, "end")
         if first >= last:
             raise DatasetError(
                 f"no frame is left from {times[first]:.3f} s to {times[last]:.3f} s; start before the end"
             )
-        values = {(FOOTAGE, clip_id): journal_value(clip_id, footage_between(footage.clips, times, first, last))}
+        wanted = footage_between(footage.clips, times, first, last)
+        values = {(FOOTAGE, clip_id): journal_value(clip_id, wanted)}
         action = f"trim to {times[first]:.3f}-{times[last]:.3f} s"
+        is_automatic = crop_limit is not None and row[MANUAL_CROP[0]] is None
+        if is_automatic and leaves_clean_range(snapshot.dataset, clip_id, wanted):
+            values[CROP, clip_id] = json.dumps(_as_fractions(delivery))
+            action += ", with the automatic crop as a manual one"
         return Corrected(_commit(catalog, action, values, parents={clip_id: clip_id}), (clip_id,))
 
 
@@ -101,13 +119,24 @@ def join(catalog: Catalog, clip_id: str, other_id: str) -> Corrected:
         return Corrected(_commit(catalog, "join", values), (kept,))
 
 
-def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle) -> Corrected:
-    """Set the rectangle that every export shows of a clip, whatever the decision's `crop` and `crop_loss` are."""
+def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle, crop_limit: float | None = None) -> Corrected:
+    """Set the rectangle that every export shows of a clip, whatever the decision's `crop` and `crop_loss` are.
+
+    Args:
+        crop_limit: that with which the person sees the clip. A manual crop ends the automatic repair, so an automatic
+            trim becomes a manual one.
+    """
     with _locked(catalog) as snapshot:
-        sides = _sides(_row(snapshot, clip_id), rectangle)
+        row = _row(snapshot, clip_id)
+        sides = _sides(row, rectangle)
         words = rectangle if isinstance(rectangle, str) else ",".join(f"{side:.3g}" for side in rectangle)
         values = {(CROP, clip_id): json.dumps(sides) if sides else None}
-        return Corrected(_commit(catalog, f"crop {words}", values), (clip_id,))
+        delivery, parents = plan_delivery(row, crop_limit), {}
+        if sides and delivery.trim:
+            values[FOOTAGE, clip_id] = journal_value(clip_id, _shown(*_footage(snapshot, row), delivery))
+            words += ", with the automatic trim as a manual one"
+            parents[clip_id] = clip_id
+        return Corrected(_commit(catalog, f"crop {words}", values, parents), (clip_id,))
 
 
 def undo(catalog: Catalog, number: int) -> Change | None:
@@ -201,6 +230,18 @@ def _footage(snapshot: Snapshot, row: Row) -> tuple[Footage, list[float]]:
             f"clip {row['clip_id']} is damaged: it has {len(times) - 1} of {footage.stored_frames} frames"
         )
     return footage, times
+
+
+def _shown(footage: Footage, times: Sequence[float], delivery: Delivery) -> Footage:
+    """The part of a clip's footage that is delivered."""
+    span = delivery.span
+    return footage_between(footage.clips, times, span.start, span.start + span.frames) if span else footage
+
+
+def _as_fractions(delivery: Delivery) -> list[float]:
+    """The delivered rectangle as the columns `MANUAL_CROP`."""
+    (left, top, width, height), stored = delivery.box, delivery.stored
+    return [left / stored.width, top / stored.height, (left + width) / stored.width, (top + height) / stored.height]
 
 
 def _times(snapshot: Snapshot, parts: Sequence[Mapping[str, Any]]) -> list[float]:

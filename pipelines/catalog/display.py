@@ -33,6 +33,8 @@ def shown_with_outline(row: Mapping[str, Any], crop_limit: float | None, *, expo
     """
     delivery = plan_delivery(row, crop_limit if exported or crop_limit is None else 1.0)
     uncropped = f"&delivery={delivery.key}&part=uncropped" if delivery.span else ""
+    if delivery.trim:
+        uncropped += f"&crop_limit={crop_limit!r}"
     return {"_box": delivery.box if delivery.is_cropped else None, "_repair": delivery.words(), "_uncropped": uncropped}
 
 
@@ -52,7 +54,7 @@ def part_of(delivery: Delivery, part: Part) -> Delivery:
     if part == "delivered":
         return delivery
     uncropped = replace(delivery, box=Box(0, 0, delivery.stored.width, delivery.stored.height))
-    return uncropped if part == "uncropped" else replace(uncropped, distinct=None, span=None)
+    return uncropped if part == "uncropped" else replace(uncropped, distinct=None, span=None, trim=None)
 
 
 def delivered_thumbnail(stored: bytes, delivery: Delivery) -> bytes:

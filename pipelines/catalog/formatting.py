@@ -124,4 +124,5 @@ def repair_words(decision: dict[str, Any]) -> str:
     """What `crop: auto` does to the kept clips; nothing for a decision without it."""
     if not (done := decision.get("repaired")):
         return ""
-    return f"{clip_count(done['cropped'])} cropped, {clip_count(done['retimed'])} with repeated frames removed"
+    trimmed = f"{clip_count(done['trimmed'])} trimmed, " if done.get("trimmed") else ""
+    return f"{clip_count(done['cropped'])} cropped, {trimmed}{clip_count(done['retimed'])} with repeated frames removed"

@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 from curation.clips.correction import correction_of
 from curation.dataset.schema import scores_of
 from pipelines.catalog import correcting
-from pipelines.catalog.clips import Clips, open_clips
+from pipelines.catalog.clips import Clips, editing_crop_limit, open_clips
 from pipelines.catalog.decide import read_rows
 from pipelines.catalog.edits import conflict_warnings
 from pipelines.catalog.reason_words import reasons_words
@@ -28,7 +28,7 @@ def _trim(dataset: str, clip_id: str, start: float | None, end: float | None) ->
     Times are seconds in the stored clip, also after an earlier trim, and go to the nearest frame.
     """
     clips = open_clips(dataset)
-    _report(clips, correcting.trim(clips.catalog, clip_id, start, end))
+    _report(clips, correcting.trim(clips.catalog, clip_id, start, end, editing_crop_limit(clips)))
 
 
 @click.command("split")
@@ -67,7 +67,7 @@ def _crop(dataset: str, clip_id: str, rectangle: str) -> None:
     sides: correcting.Rectangle = rectangle
     with suppress(ValueError):
         sides = [float(side) for side in rectangle.split(",")]
-    _report(clips, correcting.crop(clips.catalog, clip_id, sides))
+    _report(clips, correcting.crop(clips.catalog, clip_id, sides, editing_crop_limit(clips)))
 
 
 COMMANDS = (_trim, _split, _join, _crop)

@@ -277,7 +277,7 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
     if edit.action in CORRECTIONS:
         with browser.carrying_over(edit.listing or ""):
             done = correct(
-                browser.data, edit.action, edit.clips, start_s=edit.start_s, end_s=edit.end_s, rectangle=edit.rectangle
+                browser, edit.action, edit.clips, start_s=edit.start_s, end_s=edit.end_s, rectangle=edit.rectangle
             )
         return _done(done.change) | {"clip": done.clip_ids[0]}
     if edit.listing is None:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+from curation.clips.clip import Stretch
 from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, correction_of
 from curation.clips.delivery import plan_delivery
 from curation.decisions.reasons import crop_limit
@@ -11,7 +12,6 @@ from pipelines.catalog import correcting, display
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.media import frame_times
 from pipelines.dashboard._browser import Browser
-from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.files import check_parts
 
 CORRECTIONS = ("trim", "split", "join", "crop")
@@ -28,16 +28,18 @@ def footage_of(browser: Browser, clip_id: str) -> dict[str, Any]:
         raise DatasetError(str(error)) from None
     correction = correction_of(row)
     footage = correction.footage if correction else None
-    start, end = (footage.start, footage.end) if footage else (0, len(times) - 1)
+    delivery = plan_delivery(row, crop_limit(browser.bounds))
+    span = delivery.span or Stretch(0, len(times) - 1)
     manual = [row[side] for side in MANUAL_CROP]
     previous, following = correcting.neighbours(data.snapshot, clip_id)
     return {
         "times": times,
-        "origin_s": row["start_s"] - times[start],
-        "start": start,
-        "end": end,
+        "origin_s": row["start_s"] - times[footage.start if footage else 0],
+        "start": span.start,
+        "end": span.start + span.frames,
+        "is_trim_automatic": delivery.trim is not None,
         "size": (row["width"], row["height"]),
-        "box": plan_delivery(row, crop_limit(browser.bounds)).box,
+        "box": delivery.box,
         "crop": "auto" if manual[0] is None else "none" if manual == WHOLE_FRAME else "manual",
         "stored": display.stored_media(row),
         "previous": previous,
@@ -46,7 +48,7 @@ def footage_of(browser: Browser, clip_id: str) -> dict[str, Any]:
 
 
 def correct(
-    data: OpenDataset,
+    browser: Browser,
     action: str,
     clip_ids: Sequence[str],
     *,
@@ -55,15 +57,16 @@ def correct(
     rectangle: correcting.Rectangle,
 ) -> correcting.Corrected:
     """One of `CORRECTIONS`. A split's second part begins at `start_s`."""
-    catalog, needed = data.shown, 2 if action == "join" else 1
+    catalog, limit = browser.data.shown, crop_limit(browser.bounds)
+    needed = 2 if action == "join" else 1
     if len(clip_ids) != needed:
         raise DatasetError(f"{action} takes {needed} of the clips, not {len(clip_ids)}")
     if action == "join":
         return correcting.join(catalog, *clip_ids)
     if action == "crop":
-        return correcting.crop(catalog, clip_ids[0], rectangle)
+        return correcting.crop(catalog, clip_ids[0], rectangle, limit)
     if action == "split" and start_s is not None:
         return correcting.split(catalog, clip_ids[0], start_s)
     if action == "split":
         raise DatasetError("say where to split the clip")
-    return correcting.trim(catalog, clip_ids[0], start_s, end_s)
+    return correcting.trim(catalog, clip_ids[0], start_s, end_s, limit)

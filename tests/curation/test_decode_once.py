@@ -3,10 +3,13 @@
 import numpy as np
 import pytest
 
+from curation.scoring.clip_input import clip_input
+from curation.scoring.scorer import Frames
 from curation.source import SourceSettings, SourceStage
 from curation.video import frames
 from curation.video import luma as _luma
 from tests.media import Shot, make_film
+from workers.wire import pack, unpack
 
 SETTINGS = SourceSettings(min_s=1.0, key_frames=True, exact_key_frames=False)
 
@@ -45,3 +48,16 @@ def test_a_video_too_long_to_keep_gets_the_same_scores(curated, monkeypatch):
     assert len(decoded) > 80
     assert [clip.row for clip in clips] == [clip.row for clip in kept]
     assert np.array_equal([clip.frames for clip in clips], [clip.frames for clip in kept])
+
+
+def test_a_scorer_of_rough_frames_gets_the_same_ones_whatever_else_runs(tmp_path):
+    make_film(tmp_path / "a.mp4", [Shot("bikes.2", 40)])
+    given = []
+    for others in ({}, {"key_frames": True}, {"motion": False}):
+        settings = SourceSettings(min_s=1.0, rough_key_frames=True, **others)
+        segment, _ = SourceStage(settings).run(tmp_path / "a.mp4")
+        (clip,) = unpack("", 0, pack(segment)).clips
+        given.append(clip_input(clip, Frames(whole=True, exact=False)).frames)
+    assert given[0].shape[0] == 3
+    assert np.array_equal(given[0], given[1])
+    assert np.array_equal(given[0], given[2])

@@ -12,7 +12,7 @@ from curation.scorers.overlays._face_network import Face
 from curation.scorers.overlays.bars import Box
 
 CERTAIN_FACE = 0.85
-_ENOUGH = 0.6  # of the image; the preset drops a clip with a smaller crop
+ENOUGH = 0.6  # of the image; the preset drops a clip with a smaller crop
 _KEPT_OF_FACE = 0.92  # of its box
 _FACE_RISK = 0.5  # a crop through a possible face loses this fraction of its worth, times the face's probability
 _KEPT_OF_SUBJECT = 0.9  # its worth over its area; with less, the subject is in what the crop removes
@@ -33,7 +33,7 @@ def best_rectangle(picture: Box, overlays: Sequence[Box], faces: Sequence[Face],
         return [p for face, p in faces if face.within(box).area < _KEPT_OF_FACE * face.within(picture).area]
 
     def rank(box: Box) -> tuple[bool, float]:
-        return box.area >= _ENOUGH * picture.area, worth(box) * math.prod(1 - _FACE_RISK * p for p in cut_faces(box))
+        return box.area >= ENOUGH * picture.area, worth(box) * math.prod(1 - _FACE_RISK * p for p in cut_faces(box))
 
     def is_harmless(box: Box) -> bool:
         return (

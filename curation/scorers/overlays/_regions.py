@@ -32,6 +32,7 @@ WEIGHTS = {
     "inner_shape": -0.95,
 }
 _OUTLINE, _FAINT_OUTLINE = 0.7, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
+_GONE, _ALIKE = 0.25, 0.5  # below this peak, and this correlation with its clearest frame, a region has gone
 _MOST_REGIONS = 12
 _AROUND_PX = 48, 16
 _BORDER = 0.25  # of the side
@@ -46,10 +47,11 @@ _FINE = 4  # masks are enlarged so many times, to find edges inside their cells
 
 @dataclass(frozen=True)
 class Region:
-    """A possible overlay."""
+    """A possible overlay. `shown`: in which of the frames it may be there."""
 
     box: Box
     cues: dict[str, float]
+    shown: NDArray[np.bool_]
 
     @property
     def probability(self) -> float:
@@ -84,7 +86,9 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
         cues["shared_mark"] = bool(own_marks)
         cues["lone_shared_mark"] = bool(own_marks) and _is_lone(shared, own_marks, picture)
         cues |= _place(whole, picture, is_text=bool(lines or lasting))
-        regions.append(Region(_with_plate(whole, frame, picture) if lines else whole, cues))
+        is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
+        shown = np.ones(len(frames), bool) if is_faint else _shown(whole.of(frames), peaks)
+        regions.append(Region(_with_plate(whole, frame, picture) if lines else whole, cues, shown))
     return regions
 
 
@@ -99,6 +103,14 @@ def patches(masks: Masks, level: Masks, picture: Box) -> Iterator[tuple[Box, Mas
         box = Box(*(scale * (x, y, x + width, y + height)).round().astype(int).tolist())
         if box.area:
             yield box.moved(picture.left, picture.top), np.sort(masks[:, cells == label])[:, -3:].mean(axis=1)
+
+
+def _shown(patch: Luma, peaks: Masks) -> NDArray[np.bool_]:
+    """In which frames a region may show. The network misses it in some, but these have the same fine detail."""
+    detail = np.stack([(each - cv2.blur(each, (5, 5))).ravel() for each in patch.astype(np.float32)])
+    detail /= np.linalg.norm(detail, axis=1, keepdims=True) + 1
+    likeness = detail @ detail[peaks.argmax()]
+    return np.asarray((peaks > _GONE) | (likeness > _ALIKE))
 
 
 def _touches(box: Box, others: Iterable[Box]) -> bool:

@@ -1,4 +1,4 @@
-"""What was laid over a clip's scene, the rectangle to keep, and what is left in it.
+"""What was laid over a clip's scene, the rectangle and the frames to keep, and what is left in them.
 
 Frames are (N, H, W) full-range luma at 2 fps, of about 512x288 pixels. The constants were chosen on videos of the
 tuning part of tests/benchmarks/clean.py that the network was not trained on.
@@ -15,11 +15,12 @@ from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
+from curation.scorers.overlays._repair import CERTAIN, Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
 
-_CERTAIN = 0.8  # the probability from which an overlay is cropped away
+_TITLE_CARD = 0.7  # the probability from which a frame is one
 _FRAMES, _CHECKED_FRAMES, _FACE_FRAMES = 16, 3, 4
 _MARGIN_PX = 6
 _CROPS = 2  # a crop that still shows a certain overlay is made once more
@@ -54,6 +55,8 @@ class Findings:
         left: the probability of the likeliest overlay inside the rectangle.
         kinds: the probability of each of the network's `KINDS`.
         faces: the box around the main faces; None without any.
+        frames: the ones to keep.
+        possible: all overlays, also the uncertain ones.
     """
 
     overlays: list[Box]
@@ -61,6 +64,8 @@ class Findings:
     left: float
     kinds: dict[str, float]
     faces: Box | None = None
+    frames: range = range(0)
+    possible: Sequence[Overlay] = ()
 
 
 class OverlaySearch:
@@ -70,30 +75,45 @@ class OverlaySearch:
         self._network, self._find_text = network, PPOCRTextArea(surely=_SURE_TEXT).boxes
         self._face_network = FaceNetwork()
 
-    def search(self, frames: Luma, picture: Box, source: SourceLayout | None) -> Findings:
-        """`picture`: the image inside the bars."""
-        frames, shared = evenly(frames, _FRAMES), source.shared if source else None
+    def search(
+        self, frames: Luma, picture: Box, source: SourceLayout | None, timeline: Timeline | None = None
+    ) -> Findings:
+        """`picture`: the image inside the bars. Without a `timeline`, the clip is not trimmed."""
+        timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
+        frames, timeline = evenly(frames, _FRAMES), timeline._replace(numbers=evenly(timeline.numbers, _FRAMES))
+        shared = source.shared if source else None
         seen, regions = self.look(frames, shared, picture, range(len(frames)))
-        overlays = _certain(regions, picture)
-        with_faces = evenly(frames, _FACE_FRAMES) if overlays else frames[None, len(frames) // 2]
-        faces = self._faces(with_faces, picture, overlays)
-        rectangle, kinds = picture, _kinds(seen)
-        if overlays:
-            subject = subject_weights(frames, picture, overlays)
-            numbers = evenly(np.arange(len(frames)), _CHECKED_FRAMES).tolist()
-            # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
-            for crop in range(1, _CROPS + 1):
-                rectangle = best_rectangle(picture, overlays, faces, subject)
-                if rectangle.area < _SMALLEST_CHECKED * picture.area:
-                    break
-                seen, again = self.look(frames, shared, rectangle, numbers)
-                regions += again
-                kinds["inset"] = _kinds(seen)["inset"]  # the crop may have removed it
-                if crop == _CROPS or not (more := _certain(again, picture)):
-                    break
-                overlays += more
-        left = (each.probability for each in regions if 2 * each.box.within(rectangle).area > each.box.area)
-        return Findings(overlays, rectangle, max(left, default=0.0), kinds, _around_main(faces))
+        found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
+        is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
+        timeline = timeline._replace(flawed=(*timeline.flawed, *timeline.around(is_card)))
+
+        certain = _certain(found)
+        faces = self._faces(
+            evenly(frames, _FACE_FRAMES) if certain else frames[None, len(frames) // 2], picture, certain
+        )
+        subject = subject_weights(frames, picture, certain) if certain else np.ones((0, 0), np.float32)
+        inset = None
+        # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
+        for _ in range(_CROPS):
+            repair = best_repair(picture, found, timeline, lambda boxes: best_rectangle(picture, boxes, faces, subject))
+            is_kept = (timeline.numbers >= repair.frames.start) & (timeline.numbers < repair.frames.stop)
+            is_cropped = _SMALLEST_CHECKED * picture.area <= repair.rectangle.area < picture.area
+            if not is_cropped or is_kept.sum() < 2:
+                break
+            numbers = evenly(np.arange(is_kept.sum()), _CHECKED_FRAMES).tolist()
+            checked, regions = self.look(frames[is_kept], shared, repair.rectangle, numbers)
+            inset = _kinds(checked.kinds)["inset"]  # the crop may have removed it
+            found += (again := [_overlay(each, picture, (timeline.whole,)) for each in regions])
+            if not _certain(again):
+                break
+
+        kinds = _kinds(seen.kinds[is_kept] if is_kept.any() else seen.kinds)
+        kinds["inset"] = kinds["inset"] if inset is None else inset
+        left = [each.probability for each in found if each.shows_in(repair.frames) and each.is_inside(repair.rectangle)]
+        overlays = _certain(found)
+        return Findings(
+            overlays, repair.rectangle, max(left, default=0.0), kinds, _around_main(faces), repair.frames, found
+        )
 
     def look(
         self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]
@@ -111,12 +131,16 @@ class OverlaySearch:
         return [Face(box, p) for box, p in found if all(box.within(each).area < 0.8 * box.area for each in overlays)]
 
 
-def _certain(regions: Sequence[Region], picture: Box) -> list[Box]:
-    return [each.box.grown(_MARGIN_PX, _MARGIN_PX).within(picture) for each in regions if each.probability >= _CERTAIN]
+def _overlay(region: Region, picture: Box, during: tuple[range, ...]) -> Overlay:
+    return Overlay(region.box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), region.probability, during)
 
 
-def _kinds(seen: Prediction) -> dict[str, float]:
-    return dict(zip(KINDS, seen.kinds.mean(axis=0).tolist(), strict=True))
+def _certain(overlays: Sequence[Overlay]) -> list[Box]:
+    return [each.box for each in overlays if each.probability >= CERTAIN]
+
+
+def _kinds(of_frames: np.ndarray) -> dict[str, float]:
+    return dict(zip(KINDS, of_frames.mean(axis=0).tolist(), strict=True))
 
 
 def _around_main(faces: Sequence[Face]) -> Box | None:

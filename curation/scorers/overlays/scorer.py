@@ -1,15 +1,21 @@
-"""The image inside the bars, inside that the rectangle without overlays, and what kind of clip it is."""
+"""The image inside the bars, the rectangle and the frames without overlays, and what kind of clip it is."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
 
+from curation.clips.clean_range import CleanRange, range_columns
+from curation.clips.correction import MANUAL_CROP
 from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SOURCE, ClipInput, Context
+
+if TYPE_CHECKING:
+    from curation.scorers.evidence import Evidence
+    from curation.scorers.overlays._repair import Overlay, Timeline
 
 
 def _edges(prefix: str, of: str) -> tuple[pa.Field, ...]:
@@ -17,6 +23,27 @@ def _edges(prefix: str, of: str) -> tuple[pa.Field, ...]:
         field(f"{prefix}_{edge}", pa.float32(), f"{edge} edge of {of}", f"fraction of the {side}")
         for edge, side in (("left", "width"), ("top", "height"), ("right", "width"), ("bottom", "height"))
     )
+
+
+_RANGE = (
+    field("clean_start_frame", pa.int32(), "first frame that `crop: auto` delivers; null if it trims nothing"),
+    field("clean_end_frame", pa.int32(), "the frame after the last one that it delivers"),
+    field("clean_start_s", pa.float64(), "time of clean_start_frame in the clip", "s"),
+    field("clean_end_s", pa.float64(), "time of clean_end_frame in the clip", "s"),
+    field("clean_continuity", pa.float32(), "continuity between these frames", "0 to 1"),
+    field("clean_black", pa.float32(), "black frames between these frames", "fraction of the frames"),
+)
+_OVERLAY = pa.struct(
+    [(name, pa.float64()) for name in ("left", "top", "right", "bottom", "start_s", "end_s", "probability")]
+)
+_BOXES = field(
+    "overlay_boxes",
+    pa.list_(_OVERLAY),
+    "each probable overlay: its box in fractions of the frame, and a time in the clip in which it may show",
+)
+_SHORTEST_S = 1.0  # whatever `clips.min_s` is: the scores need two frames at 2 fps
+_STORED_FROM = 0.5  # the probability of an overlay
+_POSSIBLE_CUT = 0.3  # the confidence from which the preset drops a clip
 
 
 class Bars(BuiltIn):
@@ -44,14 +71,14 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 3
+    version = 4
     columns = (
         Column(
             "crop_area",
             unit="fraction of the frame",
             doc="rectangle without bars and overlays that keeps the faces; `crop: auto` delivers it",
             better="high",
-            beside=(*_edges("clean", "the clean rectangle"), *_edges("face", "the box around the main faces")),
+            beside=(*_edges("clean", "the clean rectangle"), *_edges("face", "the box around the main faces"), *_RANGE),
             words=Words("area after cropping", low="little left after cropping"),
         ),
         Column(
@@ -60,6 +87,7 @@ class Overlays(BuiltIn):
             "fraction of the image",
             "area under a logo, watermark or subtitle",
             "low",
+            beside=(_BOXES,),
             words=Words("area of logos and subtitles", high="logo or subtitles"),
         ),
         Column(
@@ -125,15 +153,60 @@ class Overlays(BuiltIn):
         count, height, width = seen.frames.shape
         if count < 2:
             return CannotScore("too_short", "an overlay shows between two frames")
-        found = self._search.search(seen.frames, seen.picture, seen.source)
+        timeline = _timeline(clip, seen)
+        found = self._search.search(seen.frames, seen.picture, seen.source, timeline)
         covered = np.zeros((height, width), bool)
         for box in found.overlays:
             box.of(covered)[:] = True
         left, top, right, bottom = seen.picture  # a bar may end inside the next pixel
         safe = Box(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
         rectangle = found.rectangle.within(safe) if found.rectangle.area else found.rectangle
-        columns = seen.columns(rectangle, "crop_area", "clean") | found.kinds
+        columns: dict[str, Any] = seen.columns(rectangle, "crop_area", "clean") | found.kinds
         if found.faces:
             edges = zip(Box._fields, found.faces, (width, height) * 2, strict=True)
             columns |= {f"face_{name}": at / side for name, at, side in edges}
+        columns |= _range_columns(clip, seen, timeline, found.frames)
+        columns["overlay_boxes"] = _stored_boxes(found.possible, timeline, (width, height))
         return columns | {"overlay_area": seen.picture.of(covered).mean(), "overlay_left": found.left}
+
+
+def _timeline(clip: ClipInput, seen: "Evidence") -> "Timeline":
+    from curation.scorers.overlays._fades import dark_ranges
+    from curation.scorers.overlays._repair import Timeline
+
+    if "timing" not in clip.source:
+        count = len(seen.frames)
+        return Timeline(np.arange(count), np.linspace(0, clip.row.get("duration_s", count / 2), count + 1))
+    timeline = Timeline(*clip.source["timing"])
+    if clip.row.get(MANUAL_CROP[0]) is not None:  # a manual crop replaces the automatic repair
+        return timeline
+    cuts = (each for each in clip.source.get("candidates", ()) if each.confidence > _POSSIBLE_CUT)
+    flawed = [range(each.start_frame, each.end_frame) for each in cuts]
+    if len(seen.run) == len(timeline.whole):
+        flawed += dark_ranges(seen.run)
+    return timeline._replace(flawed=tuple(flawed), min_s=max(_SHORTEST_S, clip.source.get("min_s", 0.0)))
+
+
+def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", frames: range) -> dict[str, Any]:
+    from curation.cuts.continuity import continuity
+    from curation.scorers.flaws.measures import is_black
+
+    columns: dict[str, Any] = {each.name: None for each in _RANGE}
+    if frames == timeline.whole:
+        return columns
+    start_s, end_s = timeline.edges_s[[frames.start, frames.stop]].round(6).tolist()
+    columns |= range_columns(CleanRange(frames.start, frames.stop, start_s, end_s))
+    if "candidates" in clip.source:
+        columns["clean_continuity"] = continuity(clip.source["candidates"], frames.start, frames.stop)
+    if len(seen.run) == len(timeline.whole):
+        columns["clean_black"] = float(is_black(seen.run[frames.start : frames.stop]).mean())
+    return columns
+
+
+def _stored_boxes(overlays: Sequence["Overlay"], timeline: "Timeline", size: tuple[int, int]) -> list[dict[str, float]]:
+    stored = []
+    for box, probability, during in overlays:
+        for frames in during if probability >= _STORED_FROM else ():
+            values = (*np.divide(box, size * 2), *timeline.edges_s[[frames.start, frames.stop]], probability)
+            stored.append({name: round(float(value), 4) for name, value in zip(_OVERLAY.names, values, strict=True)})
+    return stored

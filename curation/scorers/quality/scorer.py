@@ -1,4 +1,4 @@
-"""Blur, exposure, shake, repeated frames, stills and graphics, measured inside the clean rectangle."""
+"""Blur, exposure, shake, repeated frames, stills and graphics, measured inside the clean rectangle and range."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -98,7 +98,7 @@ class Quality(BuiltIn):
         return [self._score(clip) for clip in clips]
 
     def _score(self, clip: ClipInput) -> Any:
-        from curation.scorers.evidence import clean_box, evidence_of
+        from curation.scorers.evidence import clean_box, evidence_of, in_clean_range
         from curation.scorers.overlays.bars import Box, split_screen
         from curation.scorers.quality import _measures as quality
         from curation.video import repeats
@@ -108,18 +108,19 @@ class Quality(BuiltIn):
         box = clean_box(clip.row, *seen.frames.shape[1:])
         if box is None or box.area < 0.5 * seen.picture.area:  # a scrap between titles says little about the clip
             box = seen.picture
-        frames = box.of(seen.frames)
+        inside = in_clean_range(clip)
+        frames = box.of(inside.frames)
         measures = (quality.sharpness, quality.exposure, quality.graphics, split_screen)
         values = {measure.__name__: round(measure(frames), 4) for measure in measures}
-        if min(len(frames), len(seen.run)) < 2:
+        if min(len(frames), len(inside.run)) < 2:
             missing = CannotScore("too_short", "motion shows between two frames")
             return {column.name: values.get(column.name, missing) for column in self.columns}
-        run = Box(*(edge * seen.run.shape[1] // seen.frames.shape[1] for edge in box)).of(seen.run)
+        run = Box(*(edge * seen.run.shape[1] // seen.frames.shape[1] for edge in box)).of(inside.run)
         rate_fps = clip.row["rate_fps"]
         changes = repeats.frame_changes(run)
         repeated = repeats.find_repeats(changes, rate_fps)
         fraction = float(repeated.mean())
-        is_whole_clip = len(run) < MAX_RUN_FRAMES
+        is_whole_clip = len(seen.run) < MAX_RUN_FRAMES
         fps = repeats.true_fps(changes, rate_fps) if fraction and is_whole_clip else rate_fps
         shake = quality.shake(run[~repeated], rate_fps * (1 - fraction))
         values |= {"slideshow": quality.slideshow(frames), "shake": round(shake, 3)}

@@ -8,6 +8,7 @@ from typing import Any, Protocol, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.clips.clean_range import clean_range
 from curation.errors import CannotScore
 from curation.scorers.evidence import clean_box
 from curation.scorers.text.fast_text import FastTextArea
@@ -92,5 +93,18 @@ def _columns(frames: Images, row: Mapping[str, Any], found: Sequence[_Found]) ->
     columns["text_area"] = [np.count_nonzero(mask) / mask.size for mask in masks]
     columns["text_area_by"] = [each.by for each in found]
     if (box := clean_box(row, *masks[0].shape)) and box.area:
-        columns["text_area_cropped"] = [np.count_nonzero(box.of(mask)) / box.area for mask in masks]
+        columns["text_area_cropped"] = _in_clean_range(
+            row, [np.count_nonzero(box.of(mask)) / box.area for mask in masks]
+        )
     return columns
+
+
+def _in_clean_range(row: Mapping[str, Any], areas: list[float]) -> list[float]:
+    """Give the frames that are trimmed off the least text of any, so that they do not count against the clip."""
+    trim = clean_range(row)
+    if trim is None:
+        return areas
+    numbers = np.linspace(0, row["frames"] - 1, len(areas))
+    return [
+        area if trim.start <= number < trim.end else min(areas) for area, number in zip(areas, numbers, strict=True)
+    ]

@@ -15,6 +15,7 @@ from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
 from curation.dataset import schema
 from pipelines.catalog.media import BLOCK
+from pipelines.catalog.retimed import delivered_columns
 from pipelines.export.shards.video_format import as_json
 
 POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
@@ -94,7 +95,7 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
 def delivered(row: dict[str, Any], format: SampleFormat) -> tuple[Delivery, dict[str, Any]]:
     """Change a stored row into the delivered one. Returns its delivery, and the values that were replaced."""
     delivery = plan_delivery(row, format.crop_limit, format.video)
-    changed = delivery.columns()
+    changed = delivered_columns(row, delivery)
     stored = {name: row[name] for name in changed}
     row |= changed
     return delivery, stored

@@ -20,7 +20,7 @@ from pipelines.export.shards._kept_files import KeptPart, connected
 from pipelines.export.shards._samples import POINTERS, Sample, SampleFormat, delivered, samples
 from pipelines.export.shards.layout import ShardLimits, placed_among, plan
 
-_OF_ROW = tuple(dict.fromkeys(["clip_id", "source_id", "copied_s", *POINTERS, *COLUMNS]))
+_OF_ROW = tuple(dict.fromkeys(["clip_id", "source_id", "start_s", "copied_s", *POINTERS, *COLUMNS]))
 _SPILLED = pa.schema([*map(CLIPS.field, _OF_ROW), ("meta", pa.binary()), ("caption", pa.binary())])
 
 

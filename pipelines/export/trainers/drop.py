@@ -6,7 +6,6 @@ Both are ordinary edits of the dataset, so every later export, from a page or a 
 from bisect import bisect_left, bisect_right
 from typing import NamedTuple
 
-from curation.clips.correction import correction_of
 from curation.errors import CannotDecode
 from pipelines.catalog import correcting, editing
 from pipelines.catalog.cache import open_catalog
@@ -62,8 +61,8 @@ def _stored_times(dataset: Dataset, clip: Planned, model: Model | None, number: 
         edges = frame_times(dataset, clip.row)
     except CannotDecode as error:
         raise DatasetError(f"clip {clip.row['clip_id']} cannot be read: {error}") from None
-    correction = correction_of(clip.row)
-    origin_s = edges[correction.footage.start if correction and correction.footage else 0]
+    span = clip.delivery(model, "keep").span
+    origin_s = edges[span.start if span else 0]
     piece = clip.pieces(model)[number]
     first = bisect_left(edges, origin_s + piece.start_s - _SAME_TIME_S)
     last = bisect_right(edges, origin_s + piece.end_s + _SAME_TIME_S) - 1

@@ -16,6 +16,7 @@ from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.missing_captions import caption_command, missing_captions_note
+from pipelines.catalog.retimed import delivered_columns
 from pipelines.export.kept import Kept, open_kept
 from pipelines.export.trainers import _framing, sizes
 from pipelines.export.trainers._pauses import Speech, with_lengths_for_speech
@@ -260,7 +261,7 @@ def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, 
     for side, clips in (exported.splits() or {"train": exported.clips}).items():
         for row in clips.to_arrow(list(dict.fromkeys([*_COLUMNS, *columns]))).to_pylist():
             delivery = plan_delivery(row, limit)
-            rows.append(row | delivery.columns() | {"_delivery": delivery, "_split": side})
+            rows.append(row | delivered_columns(row, delivery) | {"_delivery": delivery, "_split": side})
     if not any(row["_split"] == split for row in rows):
         raise DatasetError(f"decision {decision!r} has no clip in the split {split!r}; see its rule validation_split")
     return sorted(rows, key=lambda row: row["clip_id"])

@@ -68,7 +68,7 @@ def test_clips_are_judged_by_what_is_left_inside_the_rectangle(root: Path) -> No
     made = decide(str(root), {"rules": rules, "crop": "auto"}, "clean")
     why = {row["clip_id"]: row["reasons"] for row in pq.read_table(root / "decisions/clean.parquet").to_pylist()}
     assert [why[each][:1] for each in ids] == [[], ["crop_loss above"], ["text_area above"], ["crop_loss unscored"]]
-    assert made["repaired"] == {"cropped": 1, "retimed": 1}
+    assert made["repaired"] == {"cropped": 1, "trimmed": 0, "retimed": 1}
     assert parse_rules(made) == parse_rules({"rules": rules, "crop": "auto"})
     assert [clip.clip_id for clip in clips.filter({"crop": "auto"}).filter({"height": {"min": 120}})] == [ids[2]]
     assert len(clips.filter({"crop": "auto", "crop_loss": {"max": 0.5}}).filter(rules).save("wide")) == 2
@@ -89,7 +89,7 @@ def test_a_job_takes_crop_from_its_spec_or_preset_and_rescoring_keeps_the_saved_
     assert with_preset(plain, "clean", print).decision.crop == "auto"
     for spec in (cropping, plain):
         finish(spec, dataset, Progress(), lambda _: None, saved_rules(dataset, "default"))
-        assert read_decision(dataset, "default")["repaired"] == {"cropped": 1, "retimed": 1}
+        assert read_decision(dataset, "default")["repaired"] == {"cropped": 1, "trimmed": 0, "retimed": 1}
 
 
 @pytest.mark.filterwarnings("ignore:preset clean")

@@ -1,0 +1,111 @@
+"""The repair that keeps most of a clip: a rectangle, a range of frames, or both."""
+
+import functools
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scorers.overlays._crop import ENOUGH
+from curation.scorers.overlays.bars import Box
+
+CERTAIN = 0.8
+"""The probability from which an overlay is cropped away."""
+LIKELY = 0.6
+"""The probability from which the preset drops a clip with an overlay. A trim is worth trying from here on."""
+
+
+class Overlay(NamedTuple):
+    """A possible overlay, and the frames of the clip in which it may show."""
+
+    box: Box
+    probability: float
+    during: tuple[range, ...]
+
+    def shows_in(self, frames: range) -> bool:
+        return any(each.start < frames.stop and frames.start < each.stop for each in self.during)
+
+    def is_inside(self, rectangle: Box) -> bool:
+        return 2 * self.box.within(rectangle).area > self.box.area
+
+
+class Timeline(NamedTuple):
+    """The frames of a clip in time.
+
+    Attributes:
+        numbers: of the frames that the search gets, among all of the clip.
+        edges_s: when each frame of the clip starts, and the last one ends.
+        flawed: the frames that no crop can repair. An empty range stands for a cut before its frame.
+        min_s: the shortest clip that is worth delivering.
+    """
+
+    numbers: NDArray[np.int64]
+    edges_s: NDArray[np.float64]
+    flawed: tuple[range, ...] = ()
+    min_s: float = np.inf
+
+    @property
+    def whole(self) -> range:
+        return range(len(self.edges_s) - 1)
+
+    def duration_s(self, frames: range) -> float:
+        return float(self.edges_s[frames.stop] - self.edges_s[frames.start])
+
+    def around(self, is_shown: NDArray[np.bool_]) -> tuple[range, ...]:
+        """Return where something may show that was seen in these of `numbers`: up to the next ones without it."""
+        beside = np.concatenate([[-1], self.numbers, [len(self.whole)]])
+        runs = runs_of(is_shown)
+        return tuple(range(int(beside[run.start]) + 1, int(beside[run.stop + 1])) for run in runs)
+
+
+class Repair(NamedTuple):
+    """What is kept of a clip. The rectangle is empty if no crop removes the overlays."""
+
+    rectangle: Box
+    frames: range
+
+
+def runs_of(flags: NDArray[np.bool_]) -> list[range]:
+    """Return the ranges of consecutive true values."""
+    edges = np.flatnonzero(np.diff(flags, prepend=False, append=False)).tolist()
+    return list(map(range, edges[::2], edges[1::2]))
+
+
+def best_repair(
+    picture: Box, overlays: Sequence[Overlay], timeline: Timeline, crop: Callable[[tuple[Box, ...]], Box]
+) -> Repair:
+    """Return the clean repair with the most pixels times seconds, or if none is clean, the crop of the whole clip.
+
+    Args:
+        crop: gives the best rectangle without these boxes.
+    """
+    likely = [each for each in overlays if each.probability >= LIKELY]
+    crop = functools.cache(crop)
+
+    def repair_of(frames: range) -> Repair:
+        certain = tuple(each.box for each in likely if each.probability >= CERTAIN and each.shows_in(frames))
+        return Repair(crop(certain) if certain else picture, frames)
+
+    def is_clean(repair: Repair) -> bool:
+        left = (each for each in likely if each.shows_in(repair.frames) and each.is_inside(repair.rectangle))
+        return repair.rectangle.area >= ENOUGH * picture.area and not any(left)
+
+    def kept(repair: Repair) -> float:
+        return repair.rectangle.area * timeline.duration_s(repair.frames)
+
+    repairs = map(repair_of, _unflawed_ranges(likely, timeline))
+    return max(filter(is_clean, repairs), key=kept, default=None) or repair_of(timeline.whole)
+
+
+def _unflawed_ranges(overlays: Sequence[Overlay], timeline: Timeline) -> Iterator[range]:
+    """Yield the ranges without a flaw that start and end with the clip, at a flaw or at an overlay."""
+    bounds = [*timeline.flawed, *(each for overlay in overlays for each in overlay.during)]
+    starts = sorted({0, *(each.stop for each in bounds)})
+    stops = sorted({timeline.whole.stop, *(each.start for each in bounds)})
+    for frames in itertools.starmap(range, itertools.product(starts, stops)):
+        is_long = frames == timeline.whole or timeline.duration_s(frames) >= timeline.min_s
+        is_flawed = any(frames.start < flaw.stop and flaw.start < frames.stop for flaw in timeline.flawed)
+        if frames and is_long and not is_flawed:
+            yield frames

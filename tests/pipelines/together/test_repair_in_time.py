@@ -1,0 +1,131 @@
+"""A title in a clip's first second is trimmed off, for every reader, and a person's corrections start from that."""
+
+import io
+import json
+import shutil
+import subprocess
+import tarfile
+
+import av
+import cv2
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+import clipmill
+from curation.decisions.stale import stale_scores
+from pipelines.catalog.decide import read_decision
+from tests.media.packaged import rgb
+
+pytestmark = pytest.mark.xdist_group("repair_in_time")
+FPS, FRAMES, TITLE_FRAMES = 25, 125, 30
+RED = (255, 0, 0)
+
+
+@pytest.fixture(scope="module")
+def curated(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("titled")
+    frames = np.stack([cv2.resize(rgb("bigbuckbunny.mp4", number), (512, 288)) for number in range(132)])
+    changes = np.abs(np.diff(frames[:, ::4, ::4].astype(int), axis=0)).mean(axis=(1, 2, 3))
+    frames = np.delete(frames, 1 + changes.argsort()[:7], axis=0)  # the film repeats a frame each second
+    for frame in frames[:TITLE_FRAMES]:
+        for color, x in ((RED, 88), (RED, 91), ((255, 255, 255), 85)):
+            cv2.putText(frame, "EPISODE ONE", (x, 160), cv2.FONT_HERSHEY_SIMPLEX, 1.7, color, 4, cv2.LINE_AA)
+    command = f"ffmpeg -v error -f rawvideo -pix_fmt rgb24 -s 512x288 -r {FPS} -i - -f lavfi -i sine=d=5"
+    options = "-pix_fmt yuv420p -preset veryfast -threads 1"
+    subprocess.run([*command.split(), *options.split(), folder / "a.mp4"], input=frames.tobytes(), check=True)
+    clipmill.curate(folder / "a.mp4", folder / "out", preset="clean", progress=False)
+    return folder / "out"
+
+
+@pytest.fixture
+def out(curated, tmp_path):
+    return shutil.copytree(curated, tmp_path / "out")
+
+
+def kept(out):
+    return clipmill.open(out, "default")
+
+
+def shows_title(frames):
+    red, green, _ = np.moveaxis(frames.astype(int), 3, 0)
+    return (red - green > 120).mean(axis=(1, 2)) > 0.002
+
+
+def shard_sample(out):
+    (shard,) = out.glob("shards/default/*.tar")
+    with tarfile.open(shard) as tar:
+        files = {member.name.rpartition(".")[2]: tar.extractfile(member).read() for member in tar}
+    with av.open(io.BytesIO(files["mp4"])) as video:
+        frames = np.stack([frame.to_ndarray(format="rgb24") for frame in video.decode(video=0)])
+    return frames, json.loads(files["json"])
+
+
+def test_the_shards_hold_the_frames_after_the_title_and_say_which_they_are(curated):
+    (clip,) = kept(curated)
+    frames, about = shard_sample(curated)
+    start = clip.clean_start_frame
+    assert TITLE_FRAMES <= start <= TITLE_FRAMES + FPS // 2
+    assert len(frames) == about["frames"] == len(clip.frames()) == FRAMES - start
+    assert not shows_title(frames).any()
+    assert (about["start_frame"], about["start_s"], about["width"]) == (start, pytest.approx(start / FPS), 512)
+    assert about["duration_s"] == pytest.approx((FRAMES - start) / FPS)
+    assert read_decision(kept(curated).dataset, "default")["repaired"]["trimmed"] == 1
+    assert "trimmed to" in (curated / "report.html").read_text()
+
+
+def test_the_stored_clip_stays_whole_and_says_where_the_title_is(curated):
+    (clip,) = clipmill.open(curated)
+    assert shows_title(clip.frames()).sum() == TITLE_FRAMES
+    box = max(clip.overlay_boxes, key=lambda each: each["probability"])
+    assert box["left"] < 0.17 < 0.8 < box["right"]
+    assert (box["start_s"], box["end_s"]) == (0, clip.clean_start_s)
+
+
+def test_scores_and_rules_see_the_trimmed_clip(curated):
+    table = pq.read_table(curated / "clips")
+    assert not stale_scores(table, ["motion_coarse"], 0.4)["motion_coarse"].any()
+    assert stale_scores(table, ["motion_coarse"], None)["motion_coarse"].all()
+    clips = clipmill.open(curated)
+    assert len(clips.filter({"duration_s": {"min": 4.5}})) == 1
+    assert not clips.filter({"crop": "auto", "duration_s": {"min": 4.5}})
+    assert not clips.filter({"trim_loss": {"max": 0.1}})
+
+
+def test_an_export_quotes_only_the_words_that_it_holds(out):
+    (path,) = out.glob("clips/*.parquet")
+    table = pq.read_table(path)
+    words = [{"word": word, "start_s": at, "end_s": at + 0.4} for word, at in (("gone", 0.2), ("stays", 3.0))]
+    rows = [row | {"transcript": "gone stays", "transcript_words": words} for row in table.to_pylist()]
+    pq.write_table(pa.Table.from_pylist(rows, table.schema), path)
+    kept(out).write_shards()
+    (clip,), (_, about) = kept(out), shard_sample(out)
+    assert clip.transcript == about["transcript"] == "stays"
+    assert about["transcript_words"][0]["start_s"] == pytest.approx(3.0 - clip.clean_start_s)
+
+
+def test_a_manual_trim_narrows_the_automatic_one_or_replaces_it(out):
+    clips = kept(out)
+    (clip,) = clips
+    assert len(clips.trim_clip(clip.clip_id, end=4).frames()) == 4 * FPS - clip.clean_start_frame
+    assert shows_title(clips.trim_clip(clip.clip_id, 0, 5).frames()).sum() == TITLE_FRAMES
+    assert len(clips.crop_clip(clip.clip_id, "auto").frames()) == FRAMES - clip.clean_start_frame
+
+
+def test_a_manual_crop_does_not_bring_the_title_back(out):
+    (clip,) = kept(out)
+    clipmill.open(out).crop_clip(clip.clip_id, (0, 0, 0.75, 1))
+    assert kept(out)[0].frames().shape == (FRAMES - clip.clean_start_frame, 288, 384, 3)
+    clipmill.open(out).undo_edit()
+    assert kept(out)[0].delivery == clip.delivery
+
+
+@pytest.mark.parametrize(("at_s", "parts"), [(3.0, 2), (1.0, 1)])
+def test_no_part_of_a_split_clip_is_delivered_with_the_title(out, at_s, parts):
+    (clip,) = kept(out)
+    clipmill.open(out).split_clip(clip.clip_id, at_s)
+    delivered = [each.frames() for each in kept(out)]
+    assert len(delivered) == parts
+    assert sum(map(len, delivered)) == FRAMES - clip.clean_start_frame
+    assert not shows_title(np.concatenate(delivered)).any()
