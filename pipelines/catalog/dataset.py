@@ -11,7 +11,9 @@ While a job runs, `sources/` grows by small files (`part-live-*.parquet`), `clip
 
 import json
 import re
+import tempfile
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -104,6 +106,16 @@ class Dataset:
         `schema`: by default `schema.CLIPS` and the file's own extra columns.
         """
         return self._read(f"clips/{name}", schema, columns)
+
+    @contextmanager
+    def local_clip_file(self, name: str) -> Iterator[str]:
+        """The path of a file of `clips/`, or on an object store that of a copy."""
+        if self.storage.is_local:
+            yield self.storage.path(f"clips/{name}")
+            return
+        with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
+            self.storage.download(f"clips/{name}", f"{folder}/{name}")
+            yield f"{folder}/{name}"
 
     def clip_bytes(self, row: dict[str, Any]) -> bytes:
         """The mp4 of a clip, given its row."""

@@ -4,7 +4,6 @@ An answer about a clip is the field `concept:NAME` of the journal, so it follows
 An image is stored as `concepts/NAME/yes-HASH.png` or `no-HASH.png`.
 """
 
-import hashlib
 import io
 import re
 from collections.abc import Mapping
@@ -15,6 +14,7 @@ from PIL import Image
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.edits import Change, Edits
 from pipelines.catalog.find import read_picture
+from pipelines.catalog.towers import digest_of
 
 CONCEPT = "concept:"
 _WORDS = {True: "yes", False: "no", None: None}
@@ -46,8 +46,8 @@ def read_image(dataset: Dataset, path: str) -> np.ndarray:
 
 
 def set_image_answer(dataset: Dataset, concept: str, frame: np.ndarray, answer: bool | None) -> None:
-    """Store an RGB frame as an example. None deletes it."""
-    digest, encoded = hashlib.sha256(frame.tobytes()).hexdigest()[:16], io.BytesIO()
+    """Store an RGB frame as an example. None deletes it, with its embeddings."""
+    digest, encoded = digest_of(frame.tobytes()), io.BytesIO()
     Image.fromarray(frame).save(encoded, "PNG")
     for each in (True, False):
         path = f"concepts/{concept}/{_WORDS[each]}-{digest}.png"
@@ -55,11 +55,25 @@ def set_image_answer(dataset: Dataset, concept: str, frame: np.ndarray, answer: 
             dataset.storage.write(path, encoded.getvalue())
         else:
             dataset.storage.remove(path)
+    if answer is None:
+        for path in _vectors(dataset, concept, digest):
+            dataset.storage.remove(path)
 
 
-def copy_images(part: Dataset, merged: Dataset, concept: str) -> None:
-    """Give a merged dataset a part's images, except those that it has an answer of its own about."""
+def copy_files(part: Dataset, merged: Dataset, concept: str) -> None:
+    """Give a merged dataset a part's images, except those that it has an answer of its own about.
+
+    It also gets the embeddings of the part's words and images, and so needs no model for them.
+    """
     known = {path.rpartition("-")[2] for path in image_answers(merged, concept)}
     for path in image_answers(part, concept):
         if path.rpartition("-")[2] not in known:
             merged.storage.write(path, part.storage.read(path))
+    for path in _vectors(part, concept) - _vectors(merged, concept):
+        merged.storage.write(path, part.storage.read(path))
+
+
+def _vectors(dataset: Dataset, concept: str, digest: str = "") -> set[str]:
+    """Return the paths of what `Towers` has stored, by default of all words and images."""
+    names = dataset.storage.list(f"concepts/{concept}")
+    return {f"concepts/{concept}/{name}" for name in names if name.startswith(digest) and name.endswith(".npy")}

@@ -7,7 +7,6 @@ Pictures are asked through the clips' embeddings, with both towers of the model 
 that model is not here, words are looked for in the captions, and `Found.notes` says so.
 """
 
-import hashlib
 import operator
 import os
 import re
@@ -17,6 +16,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import dataclass, field, replace
+from functools import partial
 from threading import Lock
 from typing import Any, BinaryIO
 
@@ -28,7 +28,7 @@ from curation.decisions.score_table import text
 from curation.errors import CannotScore
 from curation.moved import former
 from curation.scorers.captions.merge import content_words
-from curation.scorers.concepts.calibration import Phrases, unit
+from curation.scorers.concepts.calibration import unit
 from curation.scorers.concepts.classifier import LIKELY, WITHOUT, Classifier, Description, fit
 from curation.scorers.duplicates.groups import clip_vectors
 from curation.weights.implementations import SEARCH_MODEL
@@ -37,7 +37,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Edits
 from pipelines.catalog.snapshot import Snapshot
-from pipelines.catalog.towers import load_towers
+from pipelines.catalog.towers import Towers
 from pipelines.catalog.vectors import Clips, Nearest, model_of, nearest
 
 __getattr__ = former(__name__, "pipelines._released.opening")
@@ -60,6 +60,7 @@ class Question:
         answers: by clip id, whether the clip shows it. Clips that are not there are ignored.
         unlike_pictures: RGB frames that do not show it.
         by_cosine: rank by the plain cosine, and not by the probability that a concept would give.
+        concept: the concept whose words and images these are. Their embeddings are stored with it.
     """
 
     words: str = ""
@@ -70,6 +71,7 @@ class Question:
     answers: Mapping[str, bool] = field(default_factory=dict)
     unlike_pictures: Sequence[np.ndarray] = ()
     by_cosine: bool = False
+    concept: str = ""
 
 
 @dataclass(frozen=True)
@@ -100,10 +102,8 @@ class Finder:
         self._dataset, self._scores, self._say = dataset, scores, say
         self._model, self._edits = model_of(scores), Edits(dataset)
         self._nearest: Nearest | None = None
-        self._towers: Any = None
-        self._phrases = Phrases(str(self._model), lambda texts: self._towers.embed_texts(texts))
-        self._embedded: dict[bytes, np.ndarray] = {}  # by hash: a concept is asked with its images after every answer
-        self._opening, self._loading = Lock(), Lock()
+        self._towers = Towers(dataset, str(self._model))
+        self._opening = Lock()
 
     def prepare(self, question: Question | None = None) -> None:
         """Open the clips' vectors now, and the model that such a question needs, so that it need not wait for them.
@@ -129,23 +129,25 @@ class Finder:
         if self._model is None:
             command = f"clipmill score {shlex.quote(str(self._dataset))} --set models.roles.similarity={SEARCH_MODEL}"
             return f"no clip has an embedding; `{command}` makes them"
-        has_images = bool(question.pictures or question.unlike_pictures)
-        if question.words.strip() or question.without or has_images:
+        if question.words.strip() or question.without or question.pictures or question.unlike_pictures:
             try:
-                self._open_towers(images=has_images)
+                with ThreadPoolExecutor(1) as pool:
+                    pool.submit(copy_context().run, self._vectors)  # meanwhile, and with the caller's cluster
+                    self._open_towers(question)
             except (WeightsUnavailable, ValueError, OSError) as error:
                 return f"{self._model} is not here ({error})"
         return None
 
-    def _open_towers(self, *, images: bool) -> None:
-        """Load the model of the embeddings, as the dataset's job names it; what embeds texts alone is there sooner. The
-        vectors are opened meanwhile. Raises WeightsUnavailable or ValueError."""
-        with self._loading:
-            if self._towers is not None and (hasattr(self._towers, "embed_images") or not images):
-                return
-            with ThreadPoolExecutor(1) as pool:
-                pool.submit(copy_context().run, self._vectors)  # with the caller's cluster
-                self._towers = load_towers(self._dataset, str(self._model), images=images)
+    def _open_towers(self, question: Question) -> None:
+        """Load the model, unless a concept has stored all that it would give. Raises what `Towers` does."""
+        pictures = [*question.pictures, *question.unlike_pictures]
+        if not question.concept:
+            self._towers.open(images=bool(pictures))
+            return
+        for picture in pictures:
+            self._picture(picture, question.concept)
+        if words := question.words.strip():
+            self._towers.direction(words, question.concept)
 
     def _vectors(self) -> Nearest:
         with self._opening:
@@ -164,7 +166,7 @@ class Finder:
                 raise DatasetError(f"{self._dataset}: clip {clip_id} {what}")
         yes, no = (
             [each for clip_id, each in frames.items() if each is not None and answers[clip_id] is answer]
-            + [self._picture(picture)[None] for picture in pictures]
+            + [self._picture(picture, question.concept)[None] for picture in pictures]
             for answer, pictures in ((True, question.pictures), (False, question.unlike_pictures))
         )
         wanted = Description(question.words.strip(), question.without, yes, no)
@@ -173,7 +175,8 @@ class Finder:
         if question.by_cosine:
             return self._by_cosine(wanted, most)
         answered = {place: answers[clip_id] for clip_id, place in places.items()}
-        return self._by_probability(fit(str(self._model), self._phrases, wanted), answered, most)
+        direction_of = partial(self._towers.direction, concept=question.concept)
+        return self._by_probability(fit(str(self._model), direction_of, wanted), answered, most)
 
     def _by_probability(self, classifier: Classifier, answered: Mapping[int, bool], most: int) -> Found:
         """What a person has answered about a clip, by its place, stands."""
@@ -193,14 +196,11 @@ class Finder:
         places, cosines = self._vectors().search(unit(vector).astype(np.float32), most)
         return Found(places.tolist(), cosines.astype(float).round(4).tolist())
 
-    def _picture(self, picture: str | np.ndarray) -> np.ndarray:
+    def _picture(self, picture: str | np.ndarray, concept: str) -> np.ndarray:
         """The vector of a picture."""
         frame = read_picture(picture, picture) if isinstance(picture, str) else picture
-        key = hashlib.sha256(frame.tobytes()).digest()
         try:
-            if key not in self._embedded:
-                self._embedded[key] = np.asarray(self._towers.embed_images([frame])[0])
-            return self._embedded[key]
+            return self._towers.image(frame, concept)
         except CannotScore as error:
             raise DatasetError(f"{picture if isinstance(picture, str) else 'the image'}: {error}") from None
 

@@ -1,19 +1,85 @@
-"""The model that made a dataset's embeddings, for embedding the words and images that they are compared with."""
+"""The model that made a dataset's embeddings, for embedding the words and images that they are compared with.
 
+Those of a concept are stored beside its examples, as `concepts/NAME/INPUT-MODEL.npy` with hashes for both, so only new
+words and images load the model.
+"""
+
+import hashlib
+import io
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from threading import Lock
 from typing import Any
 
+import numpy as np
+
 from curation.data_files import read_yaml
+from curation.scorers.concepts.calibration import Phrases
+from curation.scorers.concepts.classifier import VERSION
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, formerly, load, load_texts, name_of
 from pipelines.catalog.dataset import Dataset
 
 
-def load_towers(dataset: Dataset, model: str, *, images: bool) -> Any:
-    """Load the model as the dataset's job names it. Without `images`, it may only have `embed_texts`, and loads sooner.
+def digest_of(data: bytes) -> str:
+    """Return what names an image or a phrase in a concept's folder."""
+    return hashlib.sha256(data).hexdigest()[:16]
 
-    Raises:
-        WeightsUnavailable, ValueError: its weights are missing, or the job names another model.
+
+class Towers:
+    """Loads the model when it is first needed, and embeds each phrase and image once.
+
+    Every method raises WeightsUnavailable or ValueError if its weights are missing, or the job names another model.
     """
+
+    def __init__(self, dataset: Dataset, model: str) -> None:
+        self._dataset, self._model = dataset, model
+        self._loaded: Any = None
+        self._loading = Lock()
+        self._phrases = Phrases(model, self.embed_texts)
+        self._images: dict[str, np.ndarray] = {}
+
+    def open(self, *, images: bool) -> Any:
+        """Return the model. Without `images`, it may only have `embed_texts`, and loads sooner."""
+        with self._loading:
+            if self._loaded is None or (images and not hasattr(self._loaded, "embed_images")):
+                self._loaded = _load(self._dataset, self._model, images=images)
+            return self._loaded
+
+    def embed_texts(self, texts: Sequence[str]) -> np.ndarray:
+        """Return the plain embeddings."""
+        return np.asarray(self.open(images=False).embed_texts(texts))
+
+    def direction(self, phrase: str, concept: str = "") -> np.ndarray:
+        """As `Phrases.direction`. With a `concept`, it is stored."""
+        return self._stored(concept, digest_of(phrase.encode()), lambda: self._phrases.direction(phrase))
+
+    def image(self, frame: np.ndarray, concept: str = "") -> np.ndarray:
+        """The same for the embedding of an RGB frame. Also raises CannotScore."""
+        digest = digest_of(frame.tobytes())
+
+        def embed() -> np.ndarray:
+            if digest not in self._images:
+                self._images[digest] = np.asarray(self.open(images=True).embed_images([frame])[0])
+            return self._images[digest]
+
+        return self._stored(concept, digest, embed)
+
+    def _stored(self, concept: str, digest: str, embed: Callable[[], np.ndarray]) -> np.ndarray:
+        if not concept:
+            return embed()
+        name = f"concepts/{concept}/{digest}-{digest_of(f'{self._model} {VERSION}'.encode())}.npy"
+        with suppress(OSError, ValueError, EOFError):  # it is missing or damaged
+            return np.asarray(np.load(io.BytesIO(self._dataset.storage.read(name))))
+        vector, encoded = embed(), io.BytesIO()
+        np.save(encoded, vector)
+        with suppress(OSError):  # Browse also ranks a dataset that it cannot write to
+            self._dataset.storage.write(name, encoded.getvalue())
+        return vector
+
+
+def _load(dataset: Dataset, model: str, *, images: bool) -> Any:
+    """Load the model as the dataset's job names it."""
     models = (read_yaml(dataset.storage.read("job.yaml")) or {}).get("models", {})
     role = models.get("roles", {}).get("similarity", {})
     given = {key: value for key, value in role.items() if value is not None}

@@ -20,11 +20,14 @@ from typing import NamedTuple, Protocol
 
 import duckdb
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.decisions.score_table import ScoreTable, connect, view_clips
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.duplicates.groups import clip_vectors
+from curation.scorers.embedding.scorer import FRAMES
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.snapshot import ClipTable
@@ -37,7 +40,6 @@ _HELD = 64  # files of vectors that stay mapped
 _PROGRESS_S = 10.0
 _DECIDE_VECTORS = ("clip_id", "correction", "embedding", "embedding_model", "embedding_scored_on")
 _HASHED = 1 << 16  # bytes of a chunk of embeddings; the other columns say what they were computed from
-_FRAMES = 3
 _FORMAT = "frames"  # in the names of the files: earlier releases kept one vector a clip
 _Score = Callable[[np.ndarray], np.ndarray]
 
@@ -86,7 +88,7 @@ def _frames_of(scores: Clips, model: str) -> Iterator[tuple[np.ndarray, np.ndarr
         for batch in con.sql(sql, params=[model]).to_arrow_reader(_READ):
             if batch.num_rows:
                 numbers = batch["embedding"].flatten().to_numpy(zero_copy_only=False)
-                yield batch["place"].to_numpy(), numbers.reshape(batch.num_rows, _FRAMES, -1)
+                yield batch["place"].to_numpy(), numbers.reshape(batch.num_rows, FRAMES, -1)
 
 
 _THERE = "FROM clips WHERE embedding_model = ? AND embedding IS NOT NULL"
@@ -112,20 +114,68 @@ def nearest(scores: Clips, model: str, name: str, say: Callable[[str], None]) ->
     """
     if not scores.files:  # its rows are in memory, and may be others in a minute
         return _Compared([_Part(0, rows) for rows in _rows(scores, model)])
-    prefix = _digest(_place(name))
-    cached = [_cache() / f"{prefix}-{Path(path).stem}-{_key(path, model)}.npy" for path in scores.files]
+    return _Compared(_cached_parts(scores.files, scores.starts, model, name, say))
+
+
+def keep_vectors(files: Sequence[str], model: str, name: str) -> None:
+    """Put the vectors of all local files of a dataset's `clips/` into the cache, as its first search would."""
+    starts = np.cumsum([0, *(pq.read_metadata(path).num_rows for path in files)])
+    _cached_parts(files, starts, model, name, lambda line: None)
+
+
+class Rounded(NamedTuple):
+    """Some clips' embeddings as a search compares them, so that a concept has the values that Browse shows."""
+
+    rows: np.ndarray
+
+    @classmethod
+    def of_file(cls, path: str, model: str, name: str) -> Rounded:
+        """Those of a local file of the dataset `name`: from the cache if it has them."""
+        try:
+            return cls(np.asarray(np.load(_cache_file(path, model, name), mmap_mode="r")))
+        except (OSError, ValueError):
+            return cls(_rows_of_file(path, model))
+
+    @classmethod
+    def of_table(cls, clips: pa.Table, model: str) -> Rounded:
+        """Those of the columns `embedding` and `embedding_model`."""
+        is_embedded = pc.and_(pc.equal(clips["embedding_model"], model), clips["embedding"].is_valid()).fill_null(False)
+        places = np.flatnonzero(np.asarray(is_embedded))
+        if not len(places):
+            return cls(np.empty(0, _row_type(1)))
+        numbers = pc.list_flatten(clips["embedding"].take(places)).to_numpy().astype(np.float32)
+        return cls(_rounded(places, numbers.reshape(len(places), FRAMES, -1)))
+
+    @property
+    def places(self) -> np.ndarray:
+        """The rows of the clips that have an embedding of the model."""
+        return np.asarray(self.rows["place"])
+
+    def frames(self, place: int) -> np.ndarray | None:
+        """As `Nearest.frames`."""
+        return _Compared([_Part(0, self.rows)]).frames(place)
+
+    def probabilities(self, classifier: Classifier) -> np.ndarray:
+        """One for each of `places`."""
+        return probability(classifier.logits(_products(self.rows, classifier.weights)))
+
+
+def _cached_parts(
+    files: Sequence[str], starts: np.ndarray, model: str, name: str, say: Callable[[str], None]
+) -> list[_Part]:
+    cached = [_cache_file(path, model, name) for path in files]
     missing = [number for number, path in enumerate(cached) if not path.exists()]
-    clips = int(np.diff(scores.starts)[missing].sum())
+    clips = int(np.diff(starts)[missing].sum())
     if clips > _TAKES_LONG:
         say(f"reading the embeddings of {clips} clips, once until they change")
     # Copies, such as the files of corrected clips, are on this machine only.
-    shared = [number for number in missing if Path(scores.files[number]).parent.name == "clips"]
+    shared = [number for number in missing if Path(files[number]).parent.name == "clips"]
     own = sorted(set(missing).difference(shared))
     made = chain(
-        each(_rows_of_file, ((scores.files[number], model) for number in shared)),
-        (_rows_of_file(scores.files[number], model) for number in own),
+        each(_rows_of_file, ((files[number], model) for number in shared)),
+        (_rows_of_file(files[number], model) for number in own),
     )
-    parts = [_Part(int(start), path) for start, path in zip(scores.starts, cached, strict=False)]
+    parts = [_Part(int(start), path) for start, path in zip(starts, cached, strict=False)]
     failure, said_at = None, time.monotonic()
     for done, (number, rows) in enumerate(zip([*shared, *own], made, strict=True), 1):
         try:
@@ -138,8 +188,8 @@ def nearest(scores: Clips, model: str, name: str, say: Callable[[str], None]) ->
     if failure:
         say(f"they are read for each search, as they cannot be kept: {failure}")
     elif missing:
-        _delete_outdated(prefix, cached)
-    return _Compared(parts)
+        _delete_outdated(_digest(_place(name)), cached)
+    return parts
 
 
 class _Part(NamedTuple):
@@ -197,8 +247,8 @@ class _Compared:
 
 def _products(rows: np.ndarray, vector: np.ndarray) -> np.ndarray:
     """(clips, frames): the product of each frame's embedding with a vector."""
-    numbers = np.empty((_COMPARED, _FRAMES, len(vector)), np.float32)
-    products = np.empty((len(rows), _FRAMES), np.float32)
+    numbers = np.empty((_COMPARED, FRAMES, len(vector)), np.float32)
+    products = np.empty((len(rows), FRAMES), np.float32)
     for at in range(0, len(rows), _COMPARED):
         codes = rows["codes"][at : at + _COMPARED]
         numbers[: len(codes)] = codes
@@ -222,19 +272,22 @@ def _best(found: Sequence[tuple[np.ndarray, np.ndarray]], most: int) -> tuple[np
 
 
 def _rows(scores: Clips, model: str) -> Iterator[np.ndarray]:
-    """`_frames_of` as rows. `codes` times `scales` are the frames; their sum times `mean_scale` is a unit vector."""
-    for places, frames in _frames_of(scores, model):
-        rows = np.empty(len(places), _row_type(frames.shape[2]))
-        scales = np.maximum(np.abs(frames).max(axis=2, keepdims=True), 1e-12) / 127
-        codes = np.rint(frames / scales)
-        rows["place"], rows["codes"], rows["scales"] = places, codes, scales[..., 0]
-        rows["mean_scale"] = 1 / np.maximum(np.linalg.norm((codes * scales).sum(axis=1), axis=1), 1e-12)
-        yield rows
+    return (_rounded(places, frames) for places, frames in _frames_of(scores, model))
+
+
+def _rounded(places: np.ndarray, frames: np.ndarray) -> np.ndarray:
+    """A row for each clip. `codes` times `scales` are the frames; their sum times `mean_scale` is a unit vector."""
+    rows = np.empty(len(places), _row_type(frames.shape[2]))
+    scales = np.maximum(np.abs(frames).max(axis=2, keepdims=True), 1e-12) / 127
+    codes = np.rint(frames / scales)
+    rows["place"], rows["codes"], rows["scales"] = places, codes, scales[..., 0]
+    rows["mean_scale"] = 1 / np.maximum(np.linalg.norm((codes * scales).sum(axis=1), axis=1), 1e-12)
+    return rows
 
 
 def _row_type(numbers: int) -> np.dtype:
-    scales = [("scales", "<f4", (_FRAMES,)), ("mean_scale", "<f4")]
-    return np.dtype([("place", "<u4"), *scales, ("codes", "i1", (_FRAMES, numbers))])
+    scales = [("scales", "<f4", (FRAMES,)), ("mean_scale", "<f4")]
+    return np.dtype([("place", "<u4"), *scales, ("codes", "i1", (FRAMES, numbers))])
 
 
 def _rows_of_file(path: str, model: str) -> np.ndarray:
@@ -271,6 +324,10 @@ def _delete_outdated(prefix: str, current: Sequence[Path]) -> None:
 def _cache() -> Path:
     root = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
     return Path(root) / "clipmill" / "search"
+
+
+def _cache_file(path: str, model: str, name: str) -> Path:
+    return _cache() / f"{_digest(_place(name))}-{Path(path).stem}-{_key(path, model)}.npy"
 
 
 def _key(path: str, model: str) -> str:

@@ -49,7 +49,8 @@ def question_of(data: OpenDataset, name: str) -> Question:
     yes, no = (
         [examples.read_image(data.dataset, path) for path in images if images[path] is each] for each in (True, False)
     )
-    return Question(text, pictures=yes, answers=examples.answers(data.snapshot.edits, name), unlike_pictures=no)
+    answers = examples.answers(data.snapshot.edits, name)
+    return Question(text, pictures=yes, answers=answers, unlike_pictures=no, concept=name)
 
 
 def create(data: OpenDataset, name: str, search: Question | None) -> None:

@@ -5,7 +5,7 @@ Expensive scores can wait for the rules on the cheap ones. A gate cannot do that
 transcripts are matched to the language of their video.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 import pyarrow as pa
@@ -24,7 +24,6 @@ from pipelines.job._preset_rules import find_gaps, without_gaps
 from pipelines.job._saved_rules import SavedChanges
 from pipelines.job._stored_clips import mismatched_transcripts, unscored_clips
 from pipelines.job.spec import Spec
-from pipelines.job.store.concepts import update_concepts
 from pipelines.job.store.unscored import Unscored
 
 
@@ -36,15 +35,20 @@ def deferred(spec: Spec) -> set[str]:
     return {name for name, concept in spec.concepts.items() if concept.only_kept}
 
 
-def second_pass(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unscored]:
-    """The clips to score. Each set is looked for when the one before it has been scored."""
+def second_pass(
+    spec: Spec, dataset: Dataset, score_concepts: Callable[[], None], *, resumed: bool
+) -> Iterator[Unscored]:
+    """The clips to score. Each set is looked for when the one before it has been scored.
+
+    `score_concepts` is called once: when no more clips will be embedded, and before any rule is applied.
+    """
     tasks, later = spec.scoring_tasks(), deferred(spec)
     custom = columns_of([*spec.imported_scorers.values(), *spec.question_scorers()]).keys() - later
     if resumed and custom:
         gated = custom.intersection(spec.gates)  # a clip that passes its gate now lacks the later scores
         yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)
+    score_concepts()
     if later:
-        update_concepts(spec, dataset)  # the rules may use them
         scores = open_clips(dataset).catalog.now().scores
         gaps = find_gaps(spec, scores)
         fitted = without_gaps(spec, gaps)

@@ -18,6 +18,7 @@ from curation.decisions.rules import RulesError
 from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.parts import showing
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
 from pipelines.job._replaced_clips import hold_for_new_sources
@@ -142,7 +143,8 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
             discard_steps(dataset.storage)
             _compact(spec, dataset, progress, show)
             progress.warn(follow_footage(dataset))
-            for unscored in second_pass(spec, dataset, resumed=earlier > 0):
+            concepts = partial(score_concepts, spec, dataset, progress, show)
+            for unscored in second_pass(spec, dataset, concepts, resumed=earlier > 0):
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)
             finish(spec, dataset, progress, show)
@@ -206,6 +208,17 @@ def _compact(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> No
     compact(dataset, complete)
 
 
+def score_concepts(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> None:
+    """Give the clips the concepts of words and examples, once they have their embeddings. Raises Refused."""
+
+    def tell(step: str, done: int, parts: int) -> None:
+        progress.stage = f"{step} ({done}/{parts})"
+        show(progress)
+
+    with showing(tell):
+        update_concepts(spec, dataset)
+
+
 def finish(
     spec: Spec,
     dataset: Dataset,
@@ -223,7 +236,6 @@ def finish(
     from pipelines.catalog.decide import locked as decisions_locked
     from pipelines.catalog.decide import write_decision
     from pipelines.catalog.parted_scores import whole_scores
-    from pipelines.catalog.parts import showing
     from pipelines.export.shards.write import export
     from pipelines.report.page import write_report
 
@@ -234,8 +246,6 @@ def finish(
     name = spec.decision.name
     progress.stage = "deciding"
     show(progress)
-    with showing(partial(tell, "deciding")):
-        update_concepts(spec, dataset)
     catalog = open_catalog(dataset)  # while it is open, shards and report use the scores that it has read
     with catalog.lock, showing(partial(tell, "deciding")):
         scores = whole_scores(catalog, every_score=True)

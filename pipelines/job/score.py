@@ -19,7 +19,7 @@ from pipelines.catalog.decide import DatasetError, decision_parts, read_decision
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._saved_rules import saved_rules
 from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_clips, unscored_or_stale
-from pipelines.job.curate import Show, _compact, finish, written
+from pipelines.job.curate import Show, _compact, finish, score_concepts, written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.preflight import Refused, check_weights, locked
@@ -94,6 +94,7 @@ def score(
                     update_decisions(catalog)
                 dataset.storage.write("job.yaml", asked.as_yaml().encode())
                 _compact(spec, dataset, progress, show)
+                score_concepts(spec, dataset, progress, show)
                 finish(spec, dataset, progress, show, rules=saved_rules(dataset, spec.decision.name))
     return dataset
 

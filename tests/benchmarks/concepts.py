@@ -77,7 +77,8 @@ class Trial:
     def _probabilities(self, answered: Sequence[int]) -> np.ndarray:
         yes, no = ([self.frames[k] for k in answered if self.is_yes[k] == answer] for answer in (True, False))
         phrases = Phrases(self.model.name, self.model.embed_texts)
-        return fit(self.model.name, phrases, Description(self.text, yes=yes, no=no)).probabilities(self.frames)
+        classifier = fit(self.model.name, phrases.direction, Description(self.text, yes=yes, no=no))
+        return classifier.probabilities(self.frames)
 
 
 def f1(said: np.ndarray, true: np.ndarray) -> float:

@@ -3,6 +3,9 @@
 A plain cosine says as much about the phrase as about the frame: "a person" is far from every frame, and "a video game"
 close to most. So a phrase is compared as its difference from the background, the mean embedding of everyday phrases.
 
+A general phrase, such as "a person" or "outdoors", lies close to the background, and between the many different things
+that it covers. Each of those has a lower cosine with it than with a phrase of its own, so its direction is lengthened.
+
     python -m curation.scorers.concepts.calibration    # writes backgrounds.npz again, with the models of `_MEASURED`
 """
 
@@ -52,6 +55,17 @@ _MEASURED = {
     "conse": Calibration(text=Scale(13.5, 0.22), examples=Scale(40, 0.94)),
 }
 
+# From the same part. A phrase is general if it is closer to the background than this quantile of the everyday ones.
+_GENERAL_QUANTILE = 0.15
+_LONGEST_DIRECTION = 1.2
+
+
+class _Background(NamedTuple):
+    """The mean of the everyday phrases, and the distance from it below which a phrase is general."""
+
+    mean: np.ndarray
+    general: float
+
 
 def is_calibrated(model: str) -> bool:
     """Whether this model, by its name in a dataset, has a calibration of its own."""
@@ -72,17 +86,19 @@ class Phrases:
         self._directions: dict[str, np.ndarray] = {}
 
     def direction(self, phrase: str) -> np.ndarray:
-        """Return the unit vector from the background to the phrase."""
+        """Return the direction from the background to the phrase. Its length is 1, or more for a general phrase."""
         if phrase not in self._directions:
-            self._directions[phrase] = unit(self._embed_texts([_prompt(phrase)])[0] - self._background)
+            difference = self._embed_texts([_prompt(phrase)])[0] - self._background.mean
+            generality = self._background.general**2 / max(float(difference @ difference), 1e-12)
+            self._directions[phrase] = unit(difference) * min(max(generality, 1), _LONGEST_DIRECTION)
         return self._directions[phrase]
 
     @cached_property
-    def _background(self) -> np.ndarray:
+    def _background(self) -> _Background:
         """It is shipped for the published weights of the measured models: to compute it takes up to a minute."""
         with np.load(_BACKGROUNDS) as shipped:
             if self._model in shipped:
-                return np.asarray(shipped[self._model], np.float32)
+                return _Background(shipped[self._model].astype(np.float32), float(shipped[f"{self._model} general"]))
         return _background(self._embed_texts)
 
 
@@ -98,16 +114,21 @@ def _prompt(phrase: str) -> str:
     return f"a photo of {_MEDIUM.sub('', phrase.strip())}"
 
 
-def _background(embed_texts: Callable[[Sequence[str]], np.ndarray]) -> np.ndarray:
-    return np.asarray(embed_texts([_prompt(phrase) for phrase in _EVERYDAY.split(",")]).mean(axis=0))
+def _background(embed_texts: Callable[[Sequence[str]], np.ndarray]) -> _Background:
+    everyday = embed_texts([_prompt(phrase) for phrase in _EVERYDAY.split(",")])
+    mean = everyday.mean(axis=0)
+    return _Background(mean, float(np.quantile(np.linalg.norm(everyday - mean, axis=1), _GENERAL_QUANTILE)))
 
 
 def _write_backgrounds() -> None:
     from curation.weights.registry import choose, load
 
-    models = (load(choose("off", {"similarity": {"implementation": name}})["similarity"]) for name in _MEASURED)
-    backgrounds = {model.name: _background(model.embed_texts).astype(np.float16) for model in models}
-    np.savez_compressed(_BACKGROUNDS, allow_pickle=False, **backgrounds)
+    arrays = {}
+    for name in _MEASURED:
+        model = load(choose("off", {"similarity": {"implementation": name}})["similarity"])
+        mean, general = _background(model.embed_texts)
+        arrays |= {model.name: mean.astype(np.float16), f"{model.name} general": np.array(general, np.float16)}
+    np.savez_compressed(_BACKGROUNDS, allow_pickle=False, **arrays)
 
 
 if __name__ == "__main__":

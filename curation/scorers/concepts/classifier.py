@@ -4,15 +4,15 @@ The words, or else the mean of the examples, give a first linear classifier of f
 examples then corrects it. A clip has the probability of its most likely frame.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 import numpy as np
 
-from curation.scorers.concepts.calibration import Phrases, calibration_of, unit
+from curation.scorers.concepts.calibration import calibration_of, unit
 
-VERSION = 2
+VERSION = 3
 """Raise it when the same definition gives other values, so that stored columns are written again."""
 LIKELY = 0.5
 WITHOUT = 0.5
@@ -57,17 +57,22 @@ def least_sure(probabilities: np.ndarray) -> np.ndarray:
     return np.argsort(np.abs(probabilities - LIKELY), kind="stable")
 
 
-def fit(model: str, phrases: Phrases, wanted: Description) -> Classifier:
-    """Return the classifier of this model's embeddings. `wanted` has a text or an example in `yes`."""
+def fit(model: str, direction_of: Callable[[str], np.ndarray], wanted: Description) -> Classifier:
+    """Return the classifier of this model's embeddings.
+
+    Args:
+        direction_of: as `Phrases.direction`.
+        wanted: has a text, or an example in `yes`.
+    """
     calibration = calibration_of(model)
     examples = np.array([frames.mean(axis=0) for frames in (*wanted.yes, *wanted.no)], np.float64)
     if wanted.text:
-        scale, direction = calibration.text, phrases.direction(wanted.text)
+        scale, direction = calibration.text, direction_of(wanted.text)
     else:
         scale, direction = calibration.examples, unit(examples[: len(wanted.yes)].mean(axis=0))
     weights = scale.slope * direction
     if wanted.without:
-        unwanted = np.mean([phrases.direction(phrase) for phrase in wanted.without], axis=0)
+        unwanted = np.mean([direction_of(phrase) for phrase in wanted.without], axis=0)
         weights = weights - WITHOUT * calibration.text.slope * unwanted
     first = Classifier(weights.astype(np.float32), -scale.slope * scale.middle)
     return _corrected(first, examples, np.arange(len(examples)) < len(wanted.yes)) if len(examples) else first

@@ -10,6 +10,9 @@ from curation.scorers.base import FrameModel, in_one_call
 from curation.scoring.column import Column
 from curation.scoring.scorer import ClipInput
 
+FRAMES = 3
+"""The embeddings that a clip has: of its first, middle and last frame."""
+
 
 class Embedding(FrameModel):
     gpu_memory_gb = 1.0
@@ -31,4 +34,4 @@ def embeddings(clip: ClipInput) -> np.ndarray | CannotScore:
     """(3, d): the stored embeddings of a clip."""
     if clip.row.get("embedding") is None:
         return CannotScore("no_embedding", "the clip has no embedding")
-    return np.asarray(clip.row["embedding"], np.float32).reshape(3, -1)
+    return np.asarray(clip.row["embedding"], np.float32).reshape(FRAMES, -1)

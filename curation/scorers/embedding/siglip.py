@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from curation.scorers.embedding.frame_size import check_size
+from curation.scorers.embedding.siglip_texts import SiglipTexts, padding_tokenizer
 from curation.scoring.batching import Batches
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
@@ -21,7 +22,7 @@ _CPU_BATCH = 2  # so that activations stay in the CPU's cache
 
 
 class Siglip:
-    """The image and the text tower. Each is prepared on first use, so a search by words never reads the other one.
+    """The image and the text tower. Each is prepared on first use.
 
     Args:
         weights: one folder in the layout of the hub.
@@ -49,6 +50,14 @@ class Siglip:
         self.dimension = int(self._config.vision_config.hidden_size)
         self.frame_short_side_px = int(self._config.vision_config.image_size)
         self._batches = Batches(_CPU_BATCH if device == "cpu" else batch, name)
+
+    @staticmethod
+    def text_tower(weights: Sequence[Path]) -> SiglipTexts | None:
+        """What embeds a few texts as this does, without loading the rest; None where only the whole can be loaded."""
+        try:
+            return SiglipTexts(weights[0])
+        except WeightsUnavailable:
+            return None
 
     def embed_images(self, frames: Sequence[NDArray[np.uint8]]) -> NDArray[np.float32]:
         """(N, dimension) unit vectors of N RGB frames of any sizes. Raises CannotScore: `too_small`."""
@@ -107,14 +116,7 @@ class Siglip:
 
     @cached_property
     def _tokenizer(self) -> Any:
-        """The model was trained on lower-case text that is padded to its full context."""
-        from tokenizers import Tokenizer
-
-        tokenizer = Tokenizer.from_file(str(self._folder / "tokenizer.json"))
-        length = self._config.text_config.max_position_embeddings
-        tokenizer.enable_truncation(length)
-        tokenizer.enable_padding(length=length, pad_id=tokenizer.token_to_id("<pad>"))
-        return tokenizer
+        return padding_tokenizer(self._folder, self._config.text_config.max_position_embeddings)
 
     def _loaded(self, kind: Any, **options: Any) -> Any:
         from safetensors import SafetensorError

@@ -23,11 +23,11 @@ from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.examples import copy_images
+from pipelines.catalog.examples import copy_files
 from pipelines.catalog.formatting import some_of
 from pipelines.catalog.snapshot import table_files
 from pipelines.job._second_pass import deferred
-from pipelines.job.curate import Show, finish, written
+from pipelines.job.curate import Show, finish, score_concepts, written
 from pipelines.job.errors import Refused
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.merging import _additions
@@ -145,9 +145,11 @@ def _merge(run: _Run, spec: Spec) -> Merged:
         _compact(run, spec, parts.copied)
         progress.warnings += register(dataset)
         for member, name in product(run.members, spec.concepts):
-            copy_images(member.dataset, dataset, name)
+            copy_files(member.dataset, dataset, name)
         run.step("carrying over edits and decisions")
-        finish(spec, dataset, progress, run.show, rules.carry_over(spec, choices.follow()), on_decided=decided)
+        carried = rules.carry_over(spec, choices.follow())
+        score_concepts(spec, dataset, progress, run.show)
+        finish(spec, dataset, progress, run.show, carried, on_decided=decided)
     return Merged(dataset, spec, parts, progress.sources, copies, progress.warnings)
 
 

@@ -59,7 +59,7 @@ def root(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def finder(root: Path, monkeypatch: pytest.MonkeyPatch) -> Finder:
-    monkeypatch.setattr(Finder, "_open_towers", lambda self, images: setattr(self, "_towers", Towers()))
+    monkeypatch.setattr("pipelines.catalog.towers._load", lambda dataset, model, images: Towers())
     monkeypatch.setenv("XDG_CACHE_HOME", str(root / "cache"))
     return Finder(Dataset(root), open_scores(Dataset(root), only=()))
 

@@ -9,7 +9,9 @@ from click.testing import CliRunner
 from PIL import Image
 
 import clipmill
+from pipelines.catalog import towers, vectors
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.find import Finder, Question
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
 from pipelines.job import concept
@@ -31,9 +33,10 @@ SHOTS = {"first/rabbit": ("bunny", 60), "first/taxi": ("bikes.1", 30), "later/ta
 
 
 @pytest.fixture(scope="module", autouse=True)
-def here():
+def here(tmp_path_factory):
     with in_process() as executor, pytest.MonkeyPatch.context() as changed:
         changed.setattr(concept, "SEARCH_MODEL", "clip_vit_b32_openai")  # a fifth of the work
+        changed.setenv("XDG_CACHE_HOME", str(tmp_path_factory.mktemp("cache")))
         yield executor
 
 
@@ -131,6 +134,21 @@ def test_added_videos_get_the_concept_and_a_job_without_changes_rewrites_nothing
     assert likely(out, "cab") == {"taxi", "taxi2"}
     monkeypatch.setattr(store, "_write_file", None)
     run(out, "cab")
+
+
+def test_words_and_images_are_embedded_once_and_the_column_is_what_a_search_finds(out, videos, tmp_path, monkeypatch):
+    Image.fromarray(film_frames("bigbuckbunny.mp4", 1)[0]).save(image := tmp_path / "no.png")
+    clips = clipmill.open(out).concept("plain", "a car", progress=False).concept("cab", "a car", no=image)
+    found = Finder(Dataset(out), clips.catalog.now().table).find(Question("a car"), 2).likeness
+    assert sorted(by_video(out, "plain").values(), reverse=True) == pytest.approx(found, abs=1e-4)
+
+    monkeypatch.setattr(towers, "_load", None)
+    with patch.object(vectors, "_rows_of_file", None):  # nor are the embeddings read again
+        run(out, "cab", "--yes", by_video(out, "clip_id")["taxi"])
+    curate(job(videos / "later", out, **SETTINGS), add=True)
+    assert likely(out, "cab") == {"taxi", "taxi2"}
+    run(out, "cab", "--reset", image)
+    assert len(list(out.glob("concepts/cab/*"))) == 1  # of the words
 
 
 def test_a_spec_defines_it_and_a_merge_scores_all_parts_with_all_examples(out, videos, tmp_path):
