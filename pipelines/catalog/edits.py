@@ -30,6 +30,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.formatting import count, some_of
 
 CAPTION, TRANSCRIPT, TAG = "caption", "transcript", "tag:"
+CONCEPT, YES = "concept:", "yes"
 FOOTAGE, CROP = "footage", "crop"
 FOLLOWED = "follow the footage"  # the action of a change that a job has made, and that cannot be undone
 TAGS = "manual_tags"  # in a clip's row; `tags` is a common column of the lists that videos come with
@@ -65,7 +66,9 @@ class Change:
 
 def conflict_warnings(conflicts: Sequence[object]) -> list[str]:
     """Return a line that names the choices which have met in one clip, or none if there are none."""
-    said = f"different choices met in one clip, where a drop wins and else the earlier one: {some_of(conflicts)}"
+    said = (
+        f"different choices met in one clip, where a drop or a yes wins and else the earlier one: {some_of(conflicts)}"
+    )
     return [said] if conflicts else []
 
 

@@ -12,19 +12,18 @@ import numpy as np
 from PIL import Image
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.edits import Change, Edits
+from pipelines.catalog.edits import CONCEPT, YES, Change, Edits
 from pipelines.catalog.find import read_picture
 from pipelines.catalog.towers import digest_of
 
-CONCEPT = "concept:"
-_WORDS = {True: "yes", False: "no", None: None}
+_WORDS = {True: YES, False: "no", None: None}
 _IMAGE = re.compile(r"(yes|no)-[0-9a-f]{16}\.png")
 
 
 def answers(edits: Edits, concept: str) -> dict[str, bool]:
     """Return by clip id whether the clip shows the concept."""
     (values,) = edits.refresh().values(CONCEPT + concept)
-    return {clip_id: values[clip_id] == "yes" for clip_id in sorted(values)}
+    return {clip_id: values[clip_id] == YES for clip_id in sorted(values)}
 
 
 def set_answers(edits: Edits, concept: str, given: Mapping[str, bool | None]) -> Change | None:
@@ -45,18 +44,22 @@ def read_image(dataset: Dataset, path: str) -> np.ndarray:
     return read_picture(io.BytesIO(dataset.storage.read(path)), dataset.storage.url(path))
 
 
+def image_path(concept: str, frame: np.ndarray, answer: bool) -> str:
+    """Return where an RGB frame with this answer is stored."""
+    return f"concepts/{concept}/{_WORDS[answer]}-{digest_of(frame.tobytes())}.png"
+
+
 def set_image_answer(dataset: Dataset, concept: str, frame: np.ndarray, answer: bool | None) -> None:
     """Store an RGB frame as an example. None deletes it, with its embeddings."""
-    digest, encoded = digest_of(frame.tobytes()), io.BytesIO()
+    encoded = io.BytesIO()
     Image.fromarray(frame).save(encoded, "PNG")
     for each in (True, False):
-        path = f"concepts/{concept}/{_WORDS[each]}-{digest}.png"
         if each is answer:
-            dataset.storage.write(path, encoded.getvalue())
+            dataset.storage.write(image_path(concept, frame, each), encoded.getvalue())
         else:
-            dataset.storage.remove(path)
+            dataset.storage.remove(image_path(concept, frame, each))
     if answer is None:
-        for path in _vectors(dataset, concept, digest):
+        for path in _vectors(dataset, concept, digest_of(frame.tobytes())):
             dataset.storage.remove(path)
 
 

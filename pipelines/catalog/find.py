@@ -31,6 +31,7 @@ from curation.scorers.captions.merge import content_words
 from curation.scorers.concepts.calibration import unit
 from curation.scorers.concepts.classifier import LIKELY, WITHOUT, Classifier, Description, fit
 from curation.scorers.duplicates.groups import clip_vectors
+from curation.scorers.embedding.scorer import FRAMES
 from curation.weights.implementations import SEARCH_MODEL
 from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset
@@ -86,12 +87,14 @@ class Found:
     notes: list[str] = field(default_factory=list)
     cutoff: float = -1.0
     """The likeness from which a clip counts as a match."""
+    telling_frame: Callable[[int], int] | None = field(default=None, compare=False)
+    """By a clip's place, the number of the embedded frame that explains its probability."""
 
     def matching(self, least: float | None = None) -> "Found":
         """Those at or above the cut-off, or `least` in its place."""
         least = self.cutoff if least is None else least
         count = bisect_right(self.likeness, -least, key=operator.neg)
-        return Found(self.places[:count], self.likeness[:count], self.notes, least)
+        return replace(self, places=self.places[:count], likeness=self.likeness[:count], cutoff=least)
 
 
 class Finder:
@@ -184,7 +187,12 @@ class Finder:
         others = ~np.isin(places, list(answered))
         yes, no = ([place for place in sorted(answered) if answered[place] is each] for each in (True, False))
         likeness = [*[1.0] * len(yes), *probabilities[others].astype(float).round(4).tolist(), *[0.0] * len(no)]
-        return Found([*yes, *places[others].tolist(), *no][:most], likeness[:most], cutoff=LIKELY)
+        ranked = [*yes, *places[others].tolist(), *no][:most]
+        return Found(ranked, likeness[:most], cutoff=LIKELY, telling_frame=partial(self._telling_frame, classifier))
+
+    def _telling_frame(self, classifier: Classifier, place: int) -> int:
+        frames = self._vectors().frames(place)
+        return FRAMES // 2 if frames is None else classifier.telling_frame(frames)
 
     def _by_cosine(self, wanted: Description, most: int) -> Found:
         vectors = [clip_vectors(frames[None])[0] for frames in wanted.yes]

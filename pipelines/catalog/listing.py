@@ -61,6 +61,7 @@ class Listing:
     notes: list[str] = field(default_factory=list)
     cutoff: float | None = None
     crop: bool = False  # whether values were those after `crop: auto`
+    telling_frame: Callable[[int], int] | None = None  # as in `Found`
 
 
 def listed(
@@ -93,7 +94,7 @@ def listed(
         places = np.asarray(matches.places, np.int64)
         similarity = np.full(scores.clips, np.nan, np.float32)
         similarity[places] = matches.likeness
-        result = Listing(places[wanted[places]], similarity, matches.notes, matches.cutoff, crop)
+        result = Listing(places[wanted[places]], similarity, matches.notes, matches.cutoff, crop, matches.telling_frame)
     if query.sort:
         result.places = ordered(scores, edits, result.places, query.sort, crop)
     return result

@@ -3,7 +3,7 @@
 import tarfile
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, Literal
 
 from curation.clips.clip import Stretch
 from curation.clips.correction import correction_of
@@ -15,6 +15,8 @@ from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
 
 BLOCK = tarfile.BLOCKSIZE
+KeyFrame = Literal["first", "middle", "last"]
+"""The frames of a clip that models see."""
 
 
 class MediaChanged(Exception):
@@ -46,10 +48,11 @@ def frame_times(dataset: Dataset, *rows: Mapping[str, Any]) -> list[float]:
     return frame_edges([data for row in rows for data in stored_media(dataset, row)])
 
 
-def clip_thumbnail(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
-    """A JPEG of the whole middle frame of a clip as it is corrected; empty if it has none. Raises CannotDecode."""
+def clip_thumbnail(dataset: Dataset, row: Mapping[str, Any], which: KeyFrame = "middle") -> bytes:
+    """A JPEG of a whole frame of a clip as it is corrected; empty if it has none. Raises CannotDecode."""
     correction = correction_of(row)
-    if correction is None or correction.footage is None:
+    footage = correction.footage if correction else None
+    if footage is None and (which == "middle" or row["media_file"] == PRUNED):
         name, offset, size = row["media_file"], row["thumbnail_offset"], row["thumbnail_size"]
         try:
             return dataset.media.read(name, offset, size) if size else b""
@@ -59,9 +62,11 @@ def clip_thumbnail(dataset: Dataset, row: Mapping[str, Any]) -> bytes:
     from curation.source import THUMBNAIL_SHORT_SIDE_PX
     from curation.video.frames import jpeg
 
-    footage = correction.footage
-    stored_id, frame, _ = next(footage._replace(start=footage.start + footage.frames // 2).ranges())
-    part = next(each for each in correction.parts if each["clip_id"] == stored_id)
+    frames = footage.frames if footage else row["frames"]
+    stored_id, frame = row["clip_id"], {"first": 0, "middle": frames // 2, "last": frames - 1}[which]
+    if footage:
+        stored_id, frame, _ = next(footage._replace(start=footage.start + frame).ranges())
+    part = next(each for each in stored_parts(row) if each["clip_id"] == stored_id)
     whole = plan_delivery({name: row[name] for name in ("width", "height", "frames")}, None)
     data, delivery = _stored_media(dataset, part), replace(whole, span=Stretch(frame, 1))
     return jpeg(render_frames(data, delivery, short_side_px=THUMBNAIL_SHORT_SIDE_PX)[0])

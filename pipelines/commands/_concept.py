@@ -80,10 +80,13 @@ def _score(dataset: Dataset, name: str, given: concept.Definition, address: str 
             concept.run_models(dataset, name, given.decision, address, show)
     with in_parts(address):
         decisions = concept.apply(dataset, name)
-        click.echo(_counted(dataset, name))
+        likely, scored = _counted(dataset, name)
     if failed := failed_scores(dataset).get(name):
         for reason, clips in failed.reasons.most_common():
             click.echo(f"not scored ({count(clips)}): {reason}", err=True)
+    if not scored:
+        raise DatasetError(f"{name} is defined, but no clip got a value")
+    click.echo(f"{name}: {count(likely)} of {count(scored)} scored clips have 0.5 or more")
     if advice := concept.advice(dataset, name):
         click.echo(advice, err=True)
     for decision in decisions:
@@ -104,11 +107,12 @@ def _list(dataset: Dataset) -> None:
         raise DatasetError(f"{dataset} has no concept yet; see `clipmill concept --help`")
 
 
-def _counted(dataset: Dataset, name: str) -> str:
+def _counted(dataset: Dataset, name: str) -> tuple[int, int]:
+    """Return how many clips are likely to show the concept, and how many have a value."""
     parts = clip_parts(dataset) if name in dataset.clip_schema().names else []
     counts = list(over_parts(_count, parts, name, step="counting"))
     likely, scored = (sum(each[k] for each in counts) for k in (0, 1))
-    return f"{name}: {count(likely)} of {count(scored)} scored clips have 0.5 or more"
+    return likely, scored
 
 
 def _count(part: ClipPart, name: str) -> Sequence[int]:

@@ -19,6 +19,7 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.edits import Change
 from pipelines.catalog.find import Found, Question, read_picture
 from pipelines.catalog.parted_scores import whole_scores
+from pipelines.catalog.parts import showing
 from pipelines.dashboard import _concepts, _scoring, _sources
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard._corrections import CORRECTIONS, correct, footage_of
@@ -87,6 +88,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     router = APIRouter(prefix="/d/{name}", include_in_schema=False)
     images: dict[str, np.ndarray] = {}
     runs: dict[str, _scoring.ScoringRun] = {}  # the last one of each dataset
+    concept_steps: dict[str, str] = {}  # by dataset, what "Use as a filter" is doing
 
     @contextmanager
     def opened(name: str, latest: bool = False) -> Iterator[OpenDataset]:
@@ -215,10 +217,18 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 raise HTTPException(409, lost)
             return _save(Browser(data, read_view(data, request.query_params)), asked)
 
+    @router.get("/browse/concept")
+    def concept_step(name: str) -> dict[str, str]:
+        """It takes no lock, which the scoring holds."""
+        return {"step": concept_steps.get(name, "")}
+
     @router.post("/browse/concept")
     def change_concept(request: Request, name: str, asked: _Concept) -> dict[str, str]:
+        def show(step: str, done: int, parts: int) -> None:
+            concept_steps[name] = f"{step} ({done}/{parts})" if done < parts else ""
+
         _check_may_change(request)
-        with opened(name) as data, data.lock:
+        with opened(name) as data, data.lock, showing(show):
             if asked.action == "filter":
                 return _concepts.use_as_filter(Browser(data, read_view(data, request.query_params)), asked.name)
             _concepts.create(data, asked.name, _question(request.query_params, images))

@@ -8,7 +8,7 @@ import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, replace
-from typing import Any
+from typing import Any, get_args
 
 import numpy as np
 import pyarrow as pa
@@ -26,6 +26,7 @@ from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.editing import original
 from pipelines.catalog.edits import TAGS
 from pipelines.catalog.find import read_columns
+from pipelines.catalog.media import KeyFrame
 from pipelines.catalog.reason_words import drops, filter_words, reason_words, reasons_words, videos_without_clips
 from pipelines.catalog.timeline import short_shots, timeline
 from pipelines.dashboard import _sources
@@ -103,7 +104,8 @@ class Browser:
         if result.similarity is not None:
             similarity = np.full(scores.clips, np.nan, np.float32)
             similarity[moved[moved >= 0]] = result.similarity[moved >= 0]
-        scores.once("listings", dict)[key] = replace(result, places=places.astype(np.uint32), similarity=similarity)
+        carried = replace(result, places=places.astype(np.uint32), similarity=similarity, telling_frame=None)
+        scores.once("listings", dict)[key] = carried
 
     def places(self, clip_ids: Sequence[str]) -> np.ndarray:
         tiles = self.data.tiles
@@ -138,6 +140,8 @@ class Browser:
             tile |= {"source": row["source_id"], "uri": row["source_uri"], "image": display.has_thumbnail(row)}
             tile |= {"tags": row[TAGS], "badge": _shown(value) if text or numbers is not None else ""}
             tile |= {"details": self._details(row, limit)} if details else {}
+            if result.telling_frame:
+                tile |= {"frame": get_args(KeyFrame)[result.telling_frame(row["place"])]}
             if planned:
                 shown = display.shown_as_delivered(row, limit)
                 tile |= {"media": shown["_media"], "repair": shown["_repair"]}

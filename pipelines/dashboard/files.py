@@ -28,7 +28,7 @@ from curation.decisions.score_table import SchemaError, ScoreTable
 from curation.errors import CannotDecode
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.display import Part, delivered_thumbnail, part_of
-from pipelines.catalog.media import clip_thumbnail
+from pipelines.catalog.media import KeyFrame, clip_thumbnail
 from pipelines.catalog.spreadsheet import cells
 from pipelines.dashboard._delivered_media import DeliveredVideos
 from pipelines.dashboard.datasets import OpenDataset, Registry
@@ -124,12 +124,13 @@ def routes(registry: Registry) -> APIRouter:
         delivery: str = "",
         crop_limit: float | None = None,
         part: Part = "delivered",
+        frame: KeyFrame = "middle",
     ) -> Response:
-        if not delivery and not is_recut(name, clip_id, place):
+        if frame == "middle" and not delivery and not is_recut(name, clip_id, place):
             return piece(request, name, clip_id, place, "thumbnail", "image/jpeg")
         where, found, plan = planned(name, clip_id, place, crop_limit, part if delivery else "stored")
         try:
-            stored = clip_thumbnail(where.dataset, found)
+            stored = clip_thumbnail(where.dataset, found, frame)
         except CannotDecode as error:
             raise HTTPException(404, str(error)) from None
         if not stored:

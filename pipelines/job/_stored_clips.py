@@ -80,6 +80,8 @@ def score_clips(
     for part in unscored.parts:
         work = on_clips(spec, only(spec.scoring_tasks(), part.columns), dataset.storage.uri, unscored.crop_limit)
         place.check(work.tasks)
+        if "embedding" in part.columns and len(unscored.parts) == len(part.columns) == 1:  # as for a first concept
+            progress.stage = f"embedding with {spec.choices()['similarity'].implementation.name}"
         show(progress)
         is_expensive = expensive_columns(spec.scoring_tasks()).issuperset(part.columns)
         waiting: Iterable[StoredSegment] = unscored.segments(part, across_sources=is_expensive)

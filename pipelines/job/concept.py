@@ -26,7 +26,7 @@ from pipelines.catalog import examples
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, locked, names, read_decision, write_decision
-from pipelines.catalog.edits import Edits
+from pipelines.catalog.edits import CONCEPT, Edits
 from pipelines.catalog.find import is_clip_id, read_picture
 from pipelines.catalog.footage.follow import settle
 from pipelines.catalog.footage.record import discard
@@ -102,8 +102,11 @@ def define(dataset: Dataset, name: str, given: Definition) -> None:
             read_decision(dataset, given.decision)
         if concept.ask and (given.clips or given.images):
             raise DatasetError(f"{name} is a question, which takes no examples; those are for a concept with a text")
-        if not (earlier or concept.text or concept.ask or _has_yes(given)):
-            raise DatasetError(f"{dataset} has no concept {name}; give it a text, a question or an example of it")
+        if not (concept.text or concept.ask or _has_yes(dataset, name, given)):
+            if not earlier:
+                raise DatasetError(f"{dataset} has no concept {name}; give it a text, a question or an example of it")
+            way_out = "give it a text or another example, or delete it with `clipmill concept --delete`"
+            raise DatasetError(f"{name} would have neither words nor an example of it; {way_out}")
         _check_examples(dataset, given)
         if concept.ask or spec.models != before.models:
             check_weights(with_former_models(spec), fetch=True)
@@ -174,7 +177,7 @@ def delete(dataset: Dataset, name: str) -> None:
         spec, edits = parse_spec(data, "job.yaml"), Edits(dataset)
         drop_concept(dataset, name)
         examples.set_answers(edits, name, dict.fromkeys(examples.answers(edits, name)))
-        discard(dataset, examples.CONCEPT + name)
+        discard(dataset, CONCEPT + name)
         dataset.storage.remove_tree(f"concepts/{name}")
         dataset.storage.write("job.yaml", spec.as_yaml().encode())
 
@@ -219,8 +222,13 @@ def _embedding_model(dataset: Dataset) -> str:
     return SEARCH_MODEL
 
 
-def _has_yes(given: Definition) -> bool:
-    return any(given.clips.values()) or any(answer for _, answer in given.images)
+def _has_yes(dataset: Dataset, name: str, given: Definition) -> bool:
+    """Whether the concept has an example of itself once these answers are stored."""
+    clips = examples.answers(Edits(dataset), name) | dict(given.clips)
+    images: dict[str, bool | None] = dict(examples.image_answers(dataset, name))
+    for frame, answer in given.images:
+        images[examples.image_path(name, frame, True)] = answer
+    return any(clips.values()) or any(images.values())
 
 
 def _check_examples(dataset: Dataset, given: Definition) -> None:

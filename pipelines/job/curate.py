@@ -212,11 +212,11 @@ def score_concepts(spec: Spec, dataset: Dataset, progress: Progress, show: Show)
     """Give the clips the concepts of words and examples, once they have their embeddings. Raises Refused."""
 
     def tell(step: str, done: int, parts: int) -> None:
-        progress.stage = f"{step} ({done}/{parts})"
+        progress.stage = f"concepts: {step} ({done}/{parts})"
         show(progress)
 
     with showing(tell):
-        update_concepts(spec, dataset)
+        progress.warn(update_concepts(spec, dataset))
 
 
 def finish(

@@ -21,6 +21,7 @@ WITHOUT = 0.5
 # Standard deviations of the correction's prior, from the part `tuning` of tests/benchmarks/concepts.py.
 _WEIGHT_SPREAD = 16.0
 _BIAS_SPREAD = 3.0
+_FAR_OFF = 0.2  # in probability; another frame than the thumbnail's has to be decoded
 
 
 class Description(NamedTuple):
@@ -46,6 +47,14 @@ class Classifier:
     def probabilities(self, frames: np.ndarray) -> np.ndarray:
         """Return the clips' probabilities from their embeddings (clips, frames, dimension)."""
         return probability(self.logits(np.vecdot(frames, self.weights)))
+
+    def telling_frame(self, frames: np.ndarray) -> int:
+        """Return the frame that explains a clip's value: the middle one, unless it is far off.
+
+        `frames`: the clip's embeddings (frames, dimension).
+        """
+        each, middle = self.probabilities(frames[:, None]), len(frames) // 2
+        return int(each.argmax()) if each.max() - each[middle] > _FAR_OFF else middle
 
 
 def probability(logits: np.ndarray) -> np.ndarray:

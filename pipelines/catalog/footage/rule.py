@@ -2,7 +2,7 @@
 
 1. A choice is made on a clip's frames, and replaces earlier choices of the same field on these frames.
 2. It holds for any clip that shares at least half of the shorter of the two. A drop holds for any that shares a frame.
-3. Where several hold, a drop wins, and else the earliest in the video.
+3. Where several hold, a drop wins, as does a yes for a concept, and else the earliest in the video.
 4. A merged dataset has the choices of its parts, on the frames where it has made none of its own.
 
 Time spans of a list can overlap. So that their clips can differ, a choice on exactly a clip's frames hides the others.
@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from curation.scorers.transcript.words import EDITED, words_between
-from pipelines.catalog.edits import TRANSCRIPT
+from pipelines.catalog.edits import CONCEPT, TRANSCRIPT, YES
 from pipelines.catalog.footage.spans import Span, united, without
 
 DECISION, SET, COLUMN = "decision:", "set:", "column:"
@@ -95,6 +95,8 @@ class VideoChoices:
         values = self.candidates(name, clip)
         if name.startswith(DECISION) and DROP in values:
             return DROP
+        if name.startswith(CONCEPT) and YES in values:  # a clip shows what a part of it shows
+            return YES
         return values[0] if values else None
 
     def candidates(self, name: str, clip: Clip) -> list[str]:

@@ -138,7 +138,7 @@ class _Conflicts(NamedTuple):
 
     def warnings(self, merged: Dataset, in_new_clips: Sequence[Conflict]) -> Iterator[str]:
         said = (
-            "the parts differ; a drop wins, and else the first one counts, in",
+            "the parts differ; a drop or a yes wins, and else the first one counts, in",
             f"changed in a part and in {merged}, which keeps its own:",
             f"dropped in a part, which wins over what {merged} had:",
         )

@@ -73,7 +73,7 @@ def read_yaml_text(text: bytes, where: str) -> Any:
 
 def _fault(error: Any) -> tuple[str, str]:
     """The path of the key that is wrong, and what is wrong with it."""
-    path = ".".join(str(part) for part in error["loc"])
+    path = ".".join(str(part) for part in error["loc"] if part != "[key]")  # pydantic's mark of a bad name
     text = fault(error)
     if error["type"] == "extra_forbidden":
         text += f"; known here: {', '.join(_known_keys(error['loc']))}"

@@ -86,7 +86,7 @@ class Progress:
 class LiveJob:
     """A running job as it last described itself. Counts include what earlier runs of the job have done."""
 
-    stage: str  # starting, curating or scoring, compacting, deciding, writing shards, reporting
+    stage: str  # starting, curating, scoring or embedding, compacting, concepts, deciding, writing shards, reporting
     sources: int
     sources_done: int
     failed: int

@@ -44,7 +44,7 @@ def line(progress: Progress) -> str:
     if progress.failed:
         parts.append(f"{progress.failed} failed")
     parts.append(f"{duration(progress.elapsed_s)} so far")
-    if progress.left_s is not None and progress.stage in ("curating", "scoring"):
+    if progress.left_s is not None and progress.stage.startswith(("curating", "scoring", "embedding")):
         parts.append(f"about {duration(progress.left_s)} left")
     return ", ".join(parts)
 

@@ -7,6 +7,7 @@ The caller holds the job's lock.
 
 import hashlib
 import json
+import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -127,20 +128,20 @@ class _Concept:
         return classifier.fit(self.model, direction_of, Description(self.text or "", yes=yes, no=no))
 
 
-def update_concepts(spec: Spec, dataset: Dataset, *, cache: bool = False) -> None:
-    """Bring the columns up to date with the spec, the examples and the embeddings. Raises Refused.
+def update_concepts(spec: Spec, dataset: Dataset, *, cache: bool = False) -> list[str]:
+    """Bring the columns up to date with the spec, the examples and the embeddings. Returns warnings. Raises Refused.
 
     `cache`: more changes are likely, so a small local dataset's embeddings go into the search cache.
     """
     texts = {name: concept.text for name, concept in spec.embedded_concepts().items()}
     if not texts:
-        return
+        return []
     stored, edits = dataset.clip_schema(), Edits(dataset)
     check_names(list(texts), stored)
     schema = merged_schema([stored, *(pa.schema(concept_column(*item).fields()) for item in texts.items())])
     parts = [replace(part, schema=schema) for part in clip_parts(dataset, edits)]
     if not parts:
-        return
+        return []
     answers = {name: examples.answers(edits, name) for name in texts}
     answered = pa.array(set[str]().union(*answers.values()), pa.string())
     surveys = list(over_parts(_survey, parts, list(texts), answered, step="looking for outdated concepts"))
@@ -162,6 +163,7 @@ def update_concepts(spec: Spec, dataset: Dataset, *, cache: bool = False) -> Non
             scorers.append(concept.scorer(towers))
     _score_corrected(dataset, corrected, model, scorers)
     _rewrite(dataset, sorted(outdated), schema, model, scorers)
+    return _warnings(dataset, corrected, scorers) if model else []
 
 
 def check_names(concepts: Sequence[str], stored: pa.Schema) -> None:
@@ -178,6 +180,19 @@ def drop_concept(dataset: Dataset, name: str) -> None:
     if name in schema.names:
         rest = pa.schema([field for field in schema if field.name not in columns], schema.metadata)
         _rewrite(dataset, dataset.part_files("clips"), rest)
+
+
+def _warnings(dataset: Dataset, corrected: pa.Table, scorers: Sequence[_Scorer]) -> list[str]:
+    lines = [
+        f"concepts.{scorer.name}: it has neither words nor an embedded example of it, so it scores no clip"
+        for scorer in scorers
+        if scorer.classifier is None
+    ]
+    corrections = map(correction_of, corrected.select([CORRECTION]).to_pylist())
+    if stale := sum("embedding" in each.stale for each in corrections if each):
+        command = shlex.join(["clipmill", "score", str(dataset), "--only", "corrected"])
+        lines.append(f"concepts: corrected clips ({stale}) have the values of their earlier frames; run `{command}`")
+    return lines
 
 
 def _survey(part: ClipPart, concepts: Sequence[str], answered: pa.Array) -> _Survey:

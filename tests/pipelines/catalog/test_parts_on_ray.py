@@ -7,10 +7,15 @@ from unittest.mock import patch
 import pytest
 
 from pipelines.catalog.clips import open_clips
+from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.parts import ClipPart
+from pipelines.job import concept
+from pipelines.job.store import concepts
 from pipelines.report.page import write_report
 from tests.pipelines.catalog.awkward import RULES, awkward_dataset
 from tests.pipelines.catalog.test_parted_scores import in_parts, saved
+from tests.pipelines.catalog.topics import topic_job
+from tests.pipelines.many_files import in_files
 from workers.tasks import using
 
 pytestmark = [pytest.mark.xdist_group("ray"), pytest.mark.usefixtures("ray_cluster")]
@@ -28,3 +33,13 @@ def test_ray_tasks_give_what_one_piece_gives_and_the_driver_reads_no_score(tmp_p
         assert not any("motion_coarse" in call.args[1] for call in read.call_args_list)
         assert saved(parted) == expected
         assert "data:image/jpeg" in Path(write_report(str(parted), "default")).read_text()
+
+
+def test_ray_tasks_score_a_concept(tmp_path: Path) -> None:
+    root = in_files(topic_job(tmp_path / "topics"), 30)
+    clips, dataset = open_clips(root), Dataset(root)
+    cars = {clip.clip_id for clip in clips.where("caption~cars")}
+    concept.define(dataset, "car", concept.Definition(clips={min(cars): True}))
+    with using(lambda: 2), patch.object(concepts, "write_with_columns", None):  # in this process alone
+        concept.apply(dataset, "car")
+    assert {clip.clip_id for clip in clips.filter({"car": {"min": 0.5}})} == cars

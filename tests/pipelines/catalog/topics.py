@@ -5,6 +5,7 @@ from typing import Any
 
 import numpy as np
 
+from tests.pipelines.job.jobs import job
 from tests.synthetic import make_dataset
 
 TOPICS = {"talk": 64, "cars": 16, "bees": 4}
@@ -21,3 +22,10 @@ def topic_dataset(root: Path) -> Path:
         row |= {"caption_short": list(TOPICS)[topics[i]], "sharpness": float(rng.uniform(2, 9))}
 
     return make_dataset(root, clips=len(topics), sources=10, change=embed)
+
+
+def topic_job(root: Path) -> Path:
+    """The same with a job that embeds, as concepts need."""
+    spec = job("/videos", topic_dataset(root), models={"roles": {"similarity": "conse"}})
+    (root / "job.yaml").write_text(spec.as_yaml())
+    return root

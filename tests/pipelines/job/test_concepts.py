@@ -2,6 +2,7 @@
 
 import math
 import shutil
+from itertools import pairwise
 from unittest.mock import patch
 
 import pytest
@@ -9,6 +10,8 @@ from click.testing import CliRunner
 from PIL import Image
 
 import clipmill
+from curation.decisions import distributions
+from pipelines.ablation.study import ablate
 from pipelines.catalog import towers, vectors
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.find import Finder, Question
@@ -21,7 +24,7 @@ from pipelines.job.spec import SpecError
 from pipelines.job.store import concepts as store
 from tests.chat_server import MODEL, ChatServer, said, serving
 from tests.media import Shot, film_frames, make_film
-from tests.pipelines.catalog.topics import topic_dataset
+from tests.pipelines.catalog.topics import topic_job
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import files, files_with
@@ -76,7 +79,9 @@ def likely(root, name, least=0.5):
 
 def test_words_give_a_column_that_rules_take_and_missing_embeddings_are_computed(videos, tmp_path):
     out = curate(job(videos / "first", tmp_path / "out", **SETTINGS)).storage.local()
-    assert "cab: 1 of 2 scored clips have 0.5 or more" in run(out, "cab", "--text", "a car")
+    said = run(out, "cab", "--text", "a car")
+    assert "embedding with clip_vit_b32_openai, 0/2 clips" in said
+    assert "cab: 1 of 2 scored clips have 0.5 or more" in said
     clips = clipmill.open(out)
     assert clips.decide({"cab": {"min": 0.5}}, "cabs")["clips"]["kept"] == 1
     assert clips.decision("cabs").to_arrow(["clip_id"])["clip_id"].to_pylist() == [by_video(out, "clip_id")["taxi"]]
@@ -94,7 +99,9 @@ def test_clips_and_images_are_examples_and_can_be_taken_back(out, here, tmp_path
     assert likely(out, "hero") == {"rabbit"}
     assert by_video(out, "hero")["taxi"] == 0
     assert "examples: 1 yes, 1 no" in run(out)
-    assert "not scored (2): no_examples" in run(out, "hero", "--reset", image, "--reset", taxi)
+    assert "hero would have neither words nor an example" in run(out, "hero", "--reset", image, exit_code=2)
+    run(out, "hero", "--reset", taxi)
+    assert "examples: 1 yes, 0 no" in run(out)
     assert len(here.stored) == decoded
 
     concept.define(
@@ -110,7 +117,7 @@ def test_clips_and_images_are_examples_and_can_be_taken_back(out, here, tmp_path
     ("arguments", "message"),
     [
         (["width", "--text", "wide"], "the name width is in use"),
-        (["My Cat", "--text", "a cat"], "lowercase letters"),
+        (["My Cat", "--text", "a cat"], "concepts.My Cat: a concept's name has lowercase letters"),
         (["cat"], "has no concept cat; give it a text"),
         (["cat", "--text", " "], "concepts.cat.text"),
         (["cat", "--text", "a cat", "--ask", "A cat?"], "either text or ask"),
@@ -167,25 +174,39 @@ def test_a_spec_defines_it_and_a_merge_scores_all_parts_with_all_examples(out, v
         job(videos, tmp_path / "plain", **SETTINGS, **defined)
 
 
+def test_partitions_give_the_values_of_one_job(out, videos, tmp_path):
+    run(out, "cab", "--text", "a car")
+    first, defined = str(videos / "first"), EMBEDDED | {"concepts": {"cab": {"text": "a car"}}}
+    parts = [str(tmp_path / f"part-{number}") for number in range(2)]
+    for number, part in enumerate(parts):
+        curate(job(first, part, input={"uris": [first], "partition": f"{number}/2"}, **defined))
+    with patch.object(towers, "_load", None):
+        whole = merge(parts, str(tmp_path / "all"), Options()).dataset.storage.local()
+    assert by_video(whole, "cab") == pytest.approx(by_video(out, "cab"), abs=1e-3)
+
+
 def test_an_example_follows_a_split_and_a_join_and_goes_with_its_video(out):
     clips, ids = clipmill.open(out), by_video(out, "clip_id")
     clips.concept("hero", yes=[ids["rabbit"]], no=[ids["taxi"]], progress=False)
     first, second = (clip.clip_id for clip in clips.split_clip(ids["rabbit"], 1.2))
     assert clips.examples("hero") == {first: True, second: True, ids["taxi"]: False}
-    clips.concept("hero", no=[second], progress=False)
-    assert [clips[each]["hero"] for each in (first, second)] == [1, 0]
-    with pytest.warns(UserWarning, match="different choices met in one clip.* concept hero"):
+    (note,) = store.update_concepts(concept.stored_spec(Dataset(out)), Dataset(out))  # as every job does
+    assert "corrected clips (2) have the values of their earlier frames" in note
+    clips.concept("hero", no=[first], progress=False)
+    assert [clips[each]["hero"] for each in (first, second)] == [0, 1]
+    assert not store.update_concepts(concept.stored_spec(Dataset(out)), Dataset(out))
+    with pytest.warns(UserWarning, match="a yes wins.* concept hero"):
         joined = clips.join_clips(first, second).clip_id
     assert clips.examples("hero") == {joined: True, ids["taxi"]: False}
 
     clipmill.remove(out, "rabbit.mp4")
     assert clipmill.open(out).examples("hero") == {ids["taxi"]: False}
     assert files_with(out, [each.encode() for each in (first, second, joined)]) == {"removed.jsonl"}
+    assert "neither words nor an example" in run(out, "hero", exit_code=2)
 
 
 def test_a_large_dataset_is_scored_file_by_file_and_other_decisions_stay(tmp_path):
-    root = in_files(topic_dataset(tmp_path / "topics"), 10)
-    Dataset(root).storage.write("job.yaml", job("/videos", root, **EMBEDDED).as_yaml().encode())
+    root = in_files(topic_job(tmp_path / "topics"), 10)
     with table_sizes(10, small_files=2):
         clips = clipmill.open(root)
         cars = {clip.clip_id for clip in clips.where("caption~cars")}
@@ -195,6 +216,17 @@ def test_a_large_dataset_is_scored_file_by_file_and_other_decisions_stay(tmp_pat
         assert {clip.clip_id for clip in clips.decision("best")} == cars
         assert {clip.clip_id for clip in clips.filter({"car": {"min": 0.5}})} == cars
         assert export(str(root), "sharp")["clips"] == kept
+
+
+def test_a_rare_concept_has_the_whole_axis_and_gives_an_ablation_its_subsets(tmp_path, monkeypatch):
+    root = in_files(topic_job(tmp_path / "topics"), 10)
+    clips = clipmill.open(root)
+    bees = {clip.clip_id for clip in clips.where("caption~bees")}
+    clips.concept("bee", yes=min(bees), progress=False)
+    monkeypatch.setattr(distributions, "TOP", 0.9)  # as if fewer than one in 200 showed it
+    assert distributions._axis(clips.catalog.now().all_scores, "bee", None).span == (0, 1)
+    subsets = [{clip.clip_id for clip in clips.decision(each["name"])} for each in ablate(Dataset(root), "bee:high")]
+    assert all(bees <= smaller < larger for larger, smaller in pairwise(subsets))
 
 
 def test_a_dataset_whose_job_was_interrupted_loses_no_clip_to_a_concept(out, videos):
@@ -246,7 +278,7 @@ def test_a_question_stores_the_probability_of_yes_and_can_be_limited_to_kept_cli
     assert set(by_video(out, "caption_short").values()) == {None}
 
     server.answer = lambda body: answered(Maybe=0.99, No=0.01)
-    assert "not scored (2): no_answer" in run(out, "outdoors", "--ask", "Is this indoors?")
+    assert "not scored (2): no_answer" in run(out, "outdoors", "--ask", "Is this indoors?", exit_code=2)
     assert "takes no examples" in run(out, "outdoors", "--yes", by_video(out, "clip_id")["taxi"], exit_code=2)
 
 
