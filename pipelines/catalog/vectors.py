@@ -117,10 +117,9 @@ def nearest(scores: Clips, model: str, name: str, say: Callable[[str], None]) ->
     return _Compared(_cached_parts(scores.files, scores.starts, model, name, say))
 
 
-def keep_vectors(files: Sequence[str], model: str, name: str) -> None:
-    """Put the vectors of all local files of a dataset's `clips/` into the cache, as its first search would."""
-    starts = np.cumsum([0, *(pq.read_metadata(path).num_rows for path in files)])
-    _cached_parts(files, starts, model, name, lambda line: None)
+def keep_vectors(path: str, model: str, name: str) -> None:
+    """Put the vectors of a local, compacted file of `clips/` into the cache, as the first search would."""
+    _cached_parts([path], np.array([0, pq.read_metadata(path).num_rows]), model, name, lambda line: None)
 
 
 class Rounded(NamedTuple):

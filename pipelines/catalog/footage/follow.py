@@ -16,7 +16,7 @@ from curation.dataset.video_identity import video_id
 from pipelines.catalog.cache import Catalog, open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, locked
-from pipelines.catalog.edits import FOLLOWED, FOOTAGE, TRANSCRIPT, Change, Values
+from pipelines.catalog.edits import CONCEPT, FOLLOWED, FOOTAGE, TRANSCRIPT, Change, Values
 from pipelines.catalog.footage.cuts import Layout
 from pipelines.catalog.footage.following import Fixed, Following
 from pipelines.catalog.footage.layouts import videos_of
@@ -116,8 +116,8 @@ def _retained(following: Following, video: str, after: Layout, parents: Mapping[
         if parents.get(clip.clip_id) in before:
             fixed |= {(name, clip.clip_id): before[parents[clip.clip_id]].get(name) for name in fields}
         elif (was := record.clips.get(clip.clip_id)) and clip.span.length > was.length:  # it takes in another clip
-            own = fields.intersection(before[clip.clip_id])
-            fixed |= {(name, clip.clip_id): before[clip.clip_id][name] for name in own if not name.startswith(DECISION)}
+            own = [name for name in before[clip.clip_id] if name in fields and not name.startswith((DECISION, CONCEPT))]
+            fixed |= {(name, clip.clip_id): before[clip.clip_id][name] for name in own}
     return fixed
 
 

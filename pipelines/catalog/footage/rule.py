@@ -1,7 +1,8 @@
 """The one rule that says what a clip gets of the choices that were made about its video.
 
 1. A choice is made on a clip's frames, and replaces earlier choices of the same field on these frames.
-2. It holds for any clip that shares at least half of the shorter of the two. A drop holds for any that shares a frame.
+2. It holds for any clip that shares at least half of the shorter of the two. A drop holds for any that shares a frame,
+   and a yes for a concept for any that has all of its remaining frames.
 3. Where several hold, a drop wins, as does a yes for a concept, and else the earliest in the video.
 4. A merged dataset has the choices of its parts, on the frames where it has made none of its own.
 
@@ -169,7 +170,10 @@ def _start(choice: Choice) -> int:
 def _holds(name: str, choice: Choice, clip: Clip) -> bool:
     if name.startswith(DECISION) and choice.value == DROP:
         return True
-    return 2 * choice.span.common(clip.span).length >= min(choice.made_on.length, clip.span.length)
+    shared = choice.span.common(clip.span).length
+    if name.startswith(CONCEPT) and choice.value == YES and shared == choice.span.length:
+        return True
+    return 2 * shared >= min(choice.made_on.length, clip.span.length)
 
 
 def _choice(name: str, clip: Clip, value: str | None) -> Choice:

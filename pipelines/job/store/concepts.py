@@ -111,18 +111,18 @@ class _Concept:
 
     def scorer(self, towers: Towers) -> _Scorer:
         """Raises Refused if new words or images need a model that is not here."""
+        images = [(examples.read_image(self.dataset, path), answer) for path, answer in self.images.items()]
         try:
-            return _Scorer(self.name, self.version, self._classifier(towers), self.answers)
+            return _Scorer(self.name, self.version, self._classifier(towers, images), self.answers)
         except (WeightsUnavailable, ValueError) as error:
             way_out = "`clipmill score` downloads the job's model, and embeds the clips with it"
             raise Refused(f"concepts.{self.name}: {self.model} is not here ({error}); {way_out}") from None
 
-    def _classifier(self, towers: Towers) -> Classifier | None:
+    def _classifier(self, towers: Towers, images: Sequence[tuple[np.ndarray, bool]]) -> Classifier | None:
         shown = [(frames, self.answers[clip_id]) for clip_id, frames in self.frames.items()]
         if not self.model or not (self.text or any(self.images.values()) or any(yes for _, yes in shown)):
             return None
-        for path, answer in self.images.items():
-            shown.append((towers.image(examples.read_image(self.dataset, path), self.name)[None], answer))
+        shown += [(towers.image(frame, self.name)[None], answer) for frame, answer in images]
         yes, no = ([frames for frames, answer in shown if answer is wanted] for wanted in (True, False))
         direction_of = partial(towers.direction, concept=self.name)
         return classifier.fit(self.model, direction_of, Description(self.text or "", yes=yes, no=no))
@@ -149,7 +149,9 @@ def update_concepts(spec: Spec, dataset: Dataset, *, cache: bool = False) -> lis
     model = min(models, key=lambda name: (-models[name], name), default="")
     is_small_and_local = dataset.storage.is_local and not is_large_table(len(parts))
     if cache and model and is_small_and_local and all(part.is_as_stored for part in parts):
-        keep_vectors([dataset.storage.path(f"clips/{part.name}") for part in parts], model, str(dataset))
+        for done, part in enumerate(parts):
+            show_step("reading embeddings", done, len(parts))
+            keep_vectors(dataset.storage.path(f"clips/{part.name}"), model, str(dataset))
     corrected = pa.concat_tables(survey.corrected for survey in surveys)
     with_examples = [part for part, survey in zip(parts, surveys, strict=True) if survey.has_examples]
     frames = _example_frames(with_examples, corrected, model, answered)

@@ -37,9 +37,10 @@ SHOTS = {"first/rabbit": ("bunny", 60), "first/taxi": ("bikes.1", 30), "later/ta
 
 @pytest.fixture(scope="module", autouse=True)
 def here(tmp_path_factory):
+    cache = tmp_path_factory.mktemp("cache")
     with in_process() as executor, pytest.MonkeyPatch.context() as changed:
         changed.setattr(concept, "SEARCH_MODEL", "clip_vit_b32_openai")  # a fifth of the work
-        changed.setenv("XDG_CACHE_HOME", str(tmp_path_factory.mktemp("cache")))
+        changed.setattr(vectors, "_cache", lambda: cache)
         yield executor
 
 
@@ -188,7 +189,7 @@ def test_partitions_give_the_values_of_one_job(out, videos, tmp_path):
 def test_an_example_follows_a_split_and_a_join_and_goes_with_its_video(out):
     clips, ids = clipmill.open(out), by_video(out, "clip_id")
     clips.concept("hero", yes=[ids["rabbit"]], no=[ids["taxi"]], progress=False)
-    first, second = (clip.clip_id for clip in clips.split_clip(ids["rabbit"], 1.2))
+    first, second = (clip.clip_id for clip in clips.split_clip(ids["rabbit"], 1.6))
     assert clips.examples("hero") == {first: True, second: True, ids["taxi"]: False}
     (note,) = store.update_concepts(concept.stored_spec(Dataset(out)), Dataset(out))  # as every job does
     assert "corrected clips (2) have the values of their earlier frames" in note
