@@ -1,14 +1,10 @@
 """Each benchmark still runs, on inputs so small that its figures mean nothing. Also the harness that they share."""
 
-import functools
-import hashlib
 import json
 import os
 import shlex
 import subprocess
 import sys
-import threading
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import cv2
@@ -16,9 +12,8 @@ import numpy as np
 import pytest
 
 import clipmill
-from tests.benchmarks import fetch
 from tests.benchmarks.__main__ import programs
-from tests.benchmarks.harness import file_hash, find_listed
+from tests.benchmarks.harness import file_hash
 from tests.benchmarks.many_clips import write_dataset
 from tests.media import Join, Shot, make_film
 from tests.media.sounds import SENTENCES, speech, video_with
@@ -119,7 +114,6 @@ class Inputs:
             "clean_text": [first | {"frame": 10, "text": marks["logo"]}],
             "cut_films": [first | {"transitions": [["hard", 125, 125]], "doubtful": []}],
             "cut_films_validation": [],
-            "camera_labels": [],
             "search_films": [first | {"at_s": [1, 2, 3], "caption": "A rabbit."}],
         }
         for name, videos in lists.items():
@@ -183,37 +177,4 @@ def test_a_benchmark_runs(command, inputs, tmp_path):
 
 
 def test_every_benchmark_has_a_smoke_run():
-    assert set(programs()) - {"fetch"} == {command.split()[0] for command in SMOKE_RUNS}
-
-
-@pytest.fixture
-def served(tmp_path):
-    """The address of a server for the files in `tmp_path`."""
-    handler = functools.partial(SimpleHTTPRequestHandler, directory=tmp_path)
-    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        yield f"http://127.0.0.1:{server.server_port}"
-        server.shutdown()
-
-
-def test_fetch_keeps_only_the_files_that_were_labelled(served, tmp_path, monkeypatch, capsys):
-    (tmp_path / "a b.mp4").write_text("a b")
-    (tmp_path / "changed.mp4").write_text("other content")
-    videos = [
-        {"source": f"{served}/{name}.mp4", "sha256": hashlib.sha256(name.encode()).hexdigest()}
-        for name in ("a b", "changed", "gone")
-    ]
-    (tmp_path / "list.json").write_text(json.dumps(videos))
-    monkeypatch.setattr(sys, "argv", ["fetch", str(tmp_path / "list.json"), str(tmp_path / "videos")])
-    with pytest.raises(SystemExit, match="1"):
-        fetch.main()
-    printed = capsys.readouterr().out
-    assert "has changed" in printed
-    assert "404" in printed
-    (kept,) = (tmp_path / "videos").iterdir()
-    assert find_listed(videos, tmp_path / "videos") == {kept: videos[0]}
-
-
-def test_a_page_on_github_gives_the_address_of_its_file():
-    page = "https://github.com/owner/name/blob/HEAD/blob/a%20b.mp4"
-    assert fetch.file_url(page) == "https://github.com/owner/name/raw/HEAD/blob/a%20b.mp4"
+    assert set(programs()) == {command.split()[0] for command in SMOKE_RUNS}

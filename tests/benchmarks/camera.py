@@ -3,12 +3,13 @@
     python -m tests.benchmarks.camera FOLDER [--part tuning]
 
 FOLDER holds the videos of clean_videos.json, which has the labels of the test part. For the tuning part,
-camera_labels.json lists up to two clips of a video as (first frame, end frame, labels). The clips were model-labelled
-from still frames and slices through time, before either model ran on them. A borderline tuning clip has a second label;
-a clip with a cut inside or no discernible camera has none and is not counted.
+curation/scorers/motion/learning/videos.json lists up to two clips of a video as (first frame, end frame, labels).
+The clips were model-labelled from still frames and slices through time, before either model ran on them. A borderline
+tuning clip has a second label; a clip with a cut inside or no discernible camera has none and is not counted.
 The network is trained on the tuning part.
 """
 
+import json
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,15 +22,16 @@ from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import CoarseMotion
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
+from curation.weights.training_videos import LISTS
 from tests.benchmarks.clean_labels import find_videos
-from tests.benchmarks.harness import new_parser, read_list, timed
+from tests.benchmarks.harness import new_parser, timed
 
 MODELS = {NAME: tracked_label, CoarseMotion.name: lambda frames, times: CoarseMotion().score(frames, times).camera}
 
 
 def clips(folder: Path, part: str) -> Iterator[tuple[np.ndarray, np.ndarray, list[str]]]:
     """Frames at 2 fps, their times and the labels of each clip."""
-    tuning_clips = {video["sha256"]: video["clips"] for video in read_list("camera_labels")}
+    tuning_clips = {video["sha256"]: video["clips"] for video in json.loads(LISTS["camera"].read_text())}
     for path, video in find_videos(folder, part).items():
         info = probe(Path(path))
         frames = FilmFrames(info, small_short_side_px=SHORT_SIDE_PX)

@@ -17,8 +17,7 @@ from typing import Any
 import numpy as np
 import psutil
 
-Video = dict[str, Any]
-"""An entry of a list: the `source` address, the `sha256` of the file, and its labels."""
+from curation.weights.training_videos import Video, find_files
 
 _RESAMPLES = 2000
 
@@ -42,13 +41,12 @@ def file_hash(path: Path) -> str:
 def find_listed(videos: Iterable[Video], *folders: Path) -> dict[Path, Video]:
     """The listed videos by their paths, once each. Files are recognized by their hashes, under any name."""
     wanted = {video["sha256"]: video for video in videos}
-    files = [path for folder in folders for path in sorted(folder.absolute().rglob("*")) if path.is_file()]
-    found = {path: video for path in files if (video := wanted.pop(file_hash(path), None))}
+    found = dict(sorted(find_files(wanted.values(), *folders).items()))
     if not found:
         where = ", ".join(map(str, folders))
-        raise SystemExit(f"{where}: none of the listed videos is there; see python -m tests.benchmarks.fetch --help")
-    if wanted:
-        print(f"{len(wanted)} of the listed videos are missing")
+        raise SystemExit(f"{where} has none of the listed videos; see python -m curation.weights.training_videos -h")
+    if missing := len(wanted) - len(found):
+        print(f"{missing} of the listed videos are missing")
     return found
 
 

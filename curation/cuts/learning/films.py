@@ -1,6 +1,5 @@
 """The films that the network learned from: where they come from, what is known of them, and how they are read."""
 
-import hashlib
 import json
 import multiprocessing
 import os
@@ -16,8 +15,9 @@ from curation.cuts.learning.footage import Source, twice_a_thumb
 from curation.cuts.pairs import thumb
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
+from curation.weights.training_videos import LISTS, find_files, may_train_on
 
-FILMS = Path(__file__).with_name("films.json")
+FILMS = LISTS["cuts"]
 """A list of films: `source` and `licence`, `sha256` of the file, its `transitions` as (kind, first mixed frame, first
 frame of the new shot), and the stretches in `doubtful` of which people would say different things."""
 _MOST_FRAMES = 3500  # of one film
@@ -75,10 +75,9 @@ class Film:
 
 
 def read(folder: Path) -> Iterator[tuple[Film, int]]:
-    """Those of FILMS that lie in a folder, whatever they are called there, and how many are still to come."""
-    known = {film["sha256"]: film for film in json.loads(FILMS.read_text())}
-    paths = {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in folder.iterdir() if path.is_file()}
-    found = [(paths[name], known[name]) for name in sorted(paths.keys() & known.keys())]
+    """Those of FILMS in a folder that may be trained on, under any name, and how many are still to come."""
+    listed = sorted(json.loads(FILMS.read_text()), key=lambda film: film["sha256"])
+    found = list(find_files(filter(may_train_on, listed), folder).items())
     with multiprocessing.Pool(os.cpu_count()) as pool:
         for number, film in enumerate(pool.imap(_read, found), 1):
             yield film, len(found) - number

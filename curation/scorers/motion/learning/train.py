@@ -1,13 +1,13 @@
 """Trains the network behind the `camera` label, and writes its weights.
 
-python -m curation.scorers.motion.learning.train VIDEOS --labels tests/benchmarks/camera_labels.json
+python -m curation.scorers.motion.learning.train VIDEOS
 
-VIDEOS is a folder of any real videos, over which camera moves are composed. Those that the file of labels lists are
-used as they are, and show the network where a name ends, such as how much sway is still static.
+VIDEOS is a folder of any real videos, over which camera moves are composed. Those that videos.json labels are used as
+they are, and show the network where a name ends, such as how much sway is still static. A video that one of the
+package's lists gives a non-commercial licence, or no pinned address, is skipped.
 """
 
 import argparse
-import hashlib
 import itertools
 import json
 import sys
@@ -26,6 +26,8 @@ from curation.scorers.motion.learning._scene import Scene, Shot
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights import perceptron
+from curation.weights.packaged import file_sha256
+from curation.weights.training_videos import LISTS, may_train_on
 
 Example = tuple[list[Step], np.ndarray, str]
 """The steps of a clip, their lengths in seconds, and its label."""
@@ -50,14 +52,17 @@ def main() -> None:
     parser.add_argument("videos", type=Path, help="folder with the videos")
     parser.add_argument("-o", "--output", type=Path, default=WEIGHTS, help="file for the weights")
     parser.add_argument("--examples", type=int, default=2000, help="clips to compose")
-    parser.add_argument("--labels", type=Path, help="JSON list of videos: sha256, and clips as [first, end, [label]]")
+    parser.add_argument("--labels", type=Path, default=LISTS["camera"], help="another list than videos.json")
     options = parser.parse_args()
-    listed = json.loads(options.labels.read_text()) if options.labels else []
-    labelled = {video["sha256"]: video["clips"] for video in listed}
+    labelled = {video["sha256"]: video["clips"] for video in json.loads(options.labels.read_text())}
+    listed = (video for file in (options.labels, *LISTS.values()) for video in json.loads(file.read_text()))
+    barred = {video["sha256"] for video in listed if not may_train_on(video)}
     shots, real = list[Shot](), list[Example]()
     for path in sorted(path for path in options.videos.iterdir() if path.is_file()):
         try:
-            if clips := labelled.get(hashlib.sha256(path.read_bytes()).hexdigest()):
+            if file_sha256(path) in barred:
+                print(f"skipped: {path} has a non-commercial licence or no pinned address")
+            elif clips := labelled.get(file_sha256(path)):
                 real += _labelled_clips(path, clips)
             else:
                 shots += shots_of(_read(path))

@@ -1,6 +1,7 @@
 """The real footage that the networks learn from, and its labels.
 
-videos.json lists videos by `source` and `sha256`. Each of their `shots` has a `span_s` and, where they apply:
+videos.json lists videos by `source`, `licence` and `sha256`. Each of their `shots` has a `span_s` and, where they
+apply:
 
 - `marks`: boxes of what lies over the scene all the time.
 - `text`: boxes within which text comes and goes. PP-OCR says where it is in a frame.
@@ -29,8 +30,9 @@ from curation.scorers.text.fast_text import FastTextArea
 from curation.video.frames import FilmFrames
 from curation.video.luma import SourceLuma
 from curation.video.probe import probe
+from curation.weights.training_videos import LISTS, Video, find_files, may_train_on
 
-VIDEOS = Path(__file__).with_name("videos.json")
+VIDEOS = LISTS["overlays"]
 FPS = 2
 _LABELLED_FRAMES = 3
 _OTHER_FRAMES = 7
@@ -85,19 +87,23 @@ class Labeller:
         return FrameLabels(*([box.moved(-picture.left, -picture.top) for box in boxes] for boxes in groups))
 
 
+def training_videos() -> list[Video]:
+    """Those of the list that the networks learn from."""
+    return [video for video in json.loads(VIDEOS.read_text()) if may_train_on(video) and not video.get("held_out")]
+
+
 def read_shots(folder: Path, cache: Path) -> Iterator[list[Shot]]:
-    """The shots of each listed video in a folder, whatever it is called there. They are kept in `cache`."""
-    listed = {video["sha256"]: video for video in json.loads(VIDEOS.read_text()) if not video.get("held_out")}
+    """The shots of each of the `training_videos` in a folder, whatever it is called there. They are kept in `cache`."""
     labeller = Labeller()
     cache.mkdir(parents=True, exist_ok=True)
-    for path in sorted(path for path in folder.rglob("*") if path.is_file()):
-        if video := listed.pop(hashlib.sha256(path.read_bytes()).hexdigest(), None):
-            kept = cache / f"{hashlib.sha256(json.dumps(video).encode()).hexdigest()[:16]}.pickle"
-            if not kept.exists():
-                frames = decoded(path, max(shot["span_s"][1] for shot in video["shots"]))
-                kept.with_suffix(".part").write_bytes(pickle.dumps(list(labeller.shots(frames, video))))
-                kept.with_suffix(".part").replace(kept)
-            yield pickle.loads(kept.read_bytes())
+    for path, video in find_files(training_videos(), folder).items():
+        key = json.dumps([video["sha256"], video["shots"]])
+        kept = cache / f"{hashlib.sha256(key.encode()).hexdigest()[:16]}.pickle"
+        if not kept.exists():
+            frames = decoded(path, max(shot["span_s"][1] for shot in video["shots"]))
+            kept.with_suffix(".part").write_bytes(pickle.dumps(list(labeller.shots(frames, video))))
+            kept.with_suffix(".part").replace(kept)
+        yield pickle.loads(kept.read_bytes())
 
 
 def decoded(path: Path, until_s: float) -> Luma:

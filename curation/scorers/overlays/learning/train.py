@@ -3,8 +3,10 @@
     python -m curation.scorers.overlays.learning.train overlays VIDEOS WORK
     python -m curation.scorers.overlays.learning.train faces VIDEOS WORK --yunet face_detection_yunet_2023mar.onnx
 
-VIDEOS holds the videos of videos.json, under any names. WORK gets their decoded frames and a checkpoint, from which the
-same command resumes. The fonts are those of Debian's fonts-noto-core, fonts-noto-cjk, fonts-noto-color-emoji,
+VIDEOS holds the videos of videos.json, under any names; `python -m curation.weights.training_videos overlays VIDEOS`
+downloads them. WORK gets their decoded frames and a checkpoint, from which the same command resumes.
+
+The fonts are those of Debian's fonts-noto-core, fonts-noto-cjk, fonts-noto-color-emoji,
 fonts-dejavu-core, fonts-liberation, fonts-roboto-unhinted, fonts-comic-neue, fonts-lobster, fonts-league-spartan,
 fonts-dancingscript, fonts-open-sans, fonts-bebas-neue, fonts-kaushanscript and fonts-font-awesome.
 """
