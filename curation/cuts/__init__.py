@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from curation.cuts.cut import CutDetector
 
-__all__ = ["DETECTORS", "detector"]
+__all__ = ["DETECTORS", "detector", "detector_version"]
 
 DETECTORS = ("cascade", "paper", "transnetv2", "adaptive", "content")
 
@@ -35,3 +35,14 @@ def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float]
 
         return PySceneDetector(name)
     raise ValueError(f"no cut detector is called {name!r}; known: {', '.join(DETECTORS)}")
+
+
+def detector_version(name: str) -> str:
+    """The name, with the hashes of the detector's weights if it has any."""
+    from curation.cuts.cascade import judge, verify
+    from curation.weights.packaged import TRANSNETV2
+    from curation.weights.versions import HASH_DIGITS, with_hashes
+
+    if name == "cascade":
+        return with_hashes(name, judge.WEIGHTS, verify.WEIGHTS)
+    return f"{name}+{TRANSNETV2.sha256[:HASH_DIGITS]}" if name == "transnetv2" else name

@@ -23,6 +23,7 @@ from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import Task, plan
 from curation.scoring.scorer import SOURCE
 from curation.weights.registry import Choice, class_of
+from curation.weights.versions import stored_versions
 
 MOTION = "motion"
 """What plays the role of those columns that need no model."""
@@ -84,7 +85,7 @@ def lacking(
     """
     found: dict[str, np.ndarray] = {}
     for column, measure in wanted.items():
-        same = pc.fill_null(pc.equal(clips[f"{column}_model"], measure.model), False)
+        same = pc.is_in(clips[f"{column}_model"], pa.array(stored_versions(measure.model)))
         failed = pc.fill_null(pc.match_substring_regex(clips[f"{column}_error"], f"^({'|'.join(FAILURES)})"), False)
         found[column] = ~np.asarray(same) | np.asarray(failed) | (stale or {}).get(column, False)
         for name in found.keys() & measure.inputs:

@@ -17,7 +17,7 @@ from typing import Any
 from curation.clips.plan import Plan
 from curation.clips.remaining import StoredClip, remaining
 from curation.clips.spans import Spans, id_with_spans
-from curation.cuts import detector
+from curation.cuts import detector, detector_version
 from curation.cuts.cut import CutDetector
 from curation.cuts.margins import with_margins
 from curation.cuts.paper.detector import cuts_per_pass
@@ -184,6 +184,7 @@ class SourceStage:
             for names in again.detect(source.clock):
                 yield from _progress(source, names)
         cuts = source.passes[-1].found.cuts
+        source.known["detector"] = detector_version(self._detector.name)
         source.known["hard_cuts"] = sum(cut.kind == "hard" for cut in cuts)
         source.known["gradual_cuts"] = sum(cut.kind == "gradual" for cut in cuts)
         if self._detector.name == "paper":

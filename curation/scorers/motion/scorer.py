@@ -10,6 +10,7 @@ from curation.scorers.base import BuiltIn
 from curation.scorers.motion.camera import LABELS
 from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput, Context
+from curation.weights.versions import with_hashes
 
 FLOW_UNIT = "px of the 16-px field per 0.5 s"
 _FIT = (
@@ -56,10 +57,10 @@ class Motion(BuiltIn):
     )
 
     def model(self, column: Column) -> str:
-        from curation.scorers.motion._camera_label import NAME
+        from curation.scorers.motion._camera_label import NAME, WEIGHTS
         from curation.scorers.motion.coarse_flow import CoarseMotion
 
-        return NAME if column.name == "camera" else CoarseMotion.name
+        return with_hashes(NAME, WEIGHTS) if column.name == "camera" else CoarseMotion.name
 
     def setup(self, context: Context) -> None:
         from curation.scorers.motion.coarse_flow import CoarseMotion

@@ -12,6 +12,7 @@ from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SOURCE, ClipInput, Context
+from curation.weights.versions import with_hashes
 
 if TYPE_CHECKING:
     from curation.scorers.evidence import Evidence
@@ -135,6 +136,11 @@ class Overlays(BuiltIn):
             words=Words("still image", high="still image"),
         ),
     )
+
+    def model(self, column: Column) -> str:
+        from curation.scorers.overlays import _face_network, _network
+
+        return with_hashes(super().model(column), _network.WEIGHTS, _face_network.WEIGHTS)
 
     def setup(self, context: Context) -> None:
         from curation.scorers.overlays._network import Network

@@ -21,6 +21,7 @@ from curation.dataset.schema import CONTENT_ID
 from curation.dataset.segment import PRUNED, parquet_bytes
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.decisions.score_table import check_version
+from curation.weights.versions import full_version
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.parts import Show
 from pipelines.job.merging._additions import File, Files, additions, described
@@ -117,7 +118,7 @@ class _Shuffle:
             staged.rows += rows
             staged.giving.update(giving)
             for column, model, number in scored:
-                staged.scored.setdefault(column, {}).setdefault(model, set()).add(number)
+                staged.scored.setdefault(column, {}).setdefault(full_version(model), set()).add(number)
         staged.names += names
 
 

@@ -1,5 +1,6 @@
 """The default detector leaves no jump cut and no part of a transition in a shot."""
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -137,8 +138,9 @@ def test_bars_do_not_hide_a_dissolve(tmp_path: Path) -> None:
 def test_continuity_shows_a_cut_that_the_detector_left(
     tmp_path: Path, settings: SourceSettings, graph: str, one_shot: bool
 ) -> None:
-    segment, _ = SourceStage(settings).run(edited(tmp_path, graph))
+    segment, report = SourceStage(settings).run(edited(tmp_path, graph))
     assert isinstance(segment, Segment)
     (clip,) = segment.clips
+    assert re.fullmatch(r"paper|cascade(\+[0-9a-f]{8}){2}", report.row["detector"])
     assert (clip.row["continuity"] >= 0.85) == one_shot
-    assert clip.row["camera_model"] == "camera_network"
+    assert clip.row["camera_model"].startswith("camera_network+")

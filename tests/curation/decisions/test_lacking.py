@@ -1,12 +1,13 @@
 """Which scores a stored clip lacks: never had, of another model, failed, or made of one that is measured again."""
 
+from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 import pytest
 
 from curation.dataset.schema import CLIPS
-from curation.decisions.lacking import lacking, measures, read_columns, roles_of, written_columns
+from curation.decisions.lacking import Measure, lacking, measures, read_columns, roles_of, written_columns
 from curation.weights.registry import choose
 
 
@@ -23,6 +24,29 @@ def test_what_a_model_has_said_stands_and_what_failed_does_not() -> None:
     ]
     clips = pa.table({"nsfw_model": [model for model, _, _ in cases], "nsfw_error": [error for _, error, _ in cases]})
     assert lacking(clips, wanted)["nsfw"].tolist() == [lacks for _, _, lacks in cases]
+
+
+@pytest.mark.parametrize(
+    ("column", "module"),
+    [("camera", "motion._camera_label"), ("crop_area", "overlays._network"), ("crop_area", "overlays._face_network")],
+)
+def test_a_score_of_other_weights_is_lacking(
+    column: str, module: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def wanted() -> dict[str, Measure]:
+        return {column: measures(choose("off", {"text": {"implementation": "fast"}}), motion=True)[column]}
+
+    clips = pa.table({f"{column}_model": [wanted()[column].model], f"{column}_error": pa.nulls(1, pa.string())})
+    assert not lacking(clips, wanted())[column].any()
+    (tmp_path / "other.npz").write_text("other weights")
+    monkeypatch.setattr(f"curation.scorers.{module}.WEIGHTS", tmp_path / "other.npz")
+    assert lacking(clips, wanted())[column].all()
+
+
+def test_a_released_version_without_a_hash_stands_for_the_weights_that_it_had() -> None:
+    clips = pa.table({"camera_model": ["camera_network"], "camera_error": pa.nulls(1, pa.string())})
+    assert not lacking(clips, {"camera": Measure("motion", "camera_network+0194e005")})["camera"].any()
+    assert lacking(clips, {"camera": Measure("motion", "camera_network+12345678")})["camera"].all()
 
 
 @pytest.fixture

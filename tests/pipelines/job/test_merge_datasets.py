@@ -135,6 +135,12 @@ def test_different_videos_with_one_path_both_stay(tmp_path: Path) -> None:
     assert (len(ids(a)), len(ids(b)), len(ids(whole))) == (CLIPS, CLIPS // 2, CLIPS + CLIPS // 2)
 
 
+def test_a_released_version_merges_with_the_same_weights_under_their_hash(parts: tuple[Dataset, Dataset]) -> None:
+    rescore(parts[0], "camera_network")
+    rescore(parts[1], "camera_network+0194e005")
+    assert merged(parts)[1] == []
+
+
 def test_scores_of_different_models_are_not_mixed_silently(parts: tuple[Dataset, Dataset], tmp_path: Path) -> None:
     a, b = parts
     rescore(a, "old")

@@ -1,0 +1,25 @@
+"""The versions of scores and detectors whose weights come with this package."""
+
+from pathlib import Path
+
+from curation.weights.packaged import file_sha256
+
+HASH_DIGITS = 8
+
+_WITHOUT_HASH = {"camera_network": "camera_network+0194e005"}
+"""Versions that a release stored without a hash, and the weights that it had. Their scores are still valid."""
+
+
+def with_hashes(name: str, *weights: Path) -> str:
+    """The name with the beginning of each file's SHA-256, so that other weights are another version."""
+    return "+".join([name, *(file_sha256(file)[:HASH_DIGITS] for file in weights)])
+
+
+def full_version(stored: str) -> str:
+    """A value of a `_model` column as it would be written today."""
+    return _WITHOUT_HASH.get(stored, stored)
+
+
+def stored_versions(version: str) -> list[str]:
+    """Every value of a `_model` column that means this version."""
+    return [version, *(short for short, full in _WITHOUT_HASH.items() if full == version)]
