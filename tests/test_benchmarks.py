@@ -62,6 +62,7 @@ SMOKE_RUNS = {
     "motion_resolution --every 100": "full resolution",
     "msra_text MSRA": "craft",
     "mutations --files 3": "outcomes",
+    "overlay_networks VIDEOS NETWORK/a.npz": "logos found | 2 |",
     "overlay_regions VIDEOS VIDEOS": "regions are overlays",
     "search VIDEOS conse": "R@10 1.00",
     "speed VIDEOS": "--preset clean",
@@ -118,6 +119,9 @@ class Inputs:
         }
         for name, videos in lists.items():
             (self.root / f"{name}.json").write_text(json.dumps(videos))
+
+    def network(self, folder: Path) -> None:
+        (folder / "a.npz").symlink_to(ROOT / "curation/scorers/overlays/network.npz")
 
     def dataset(self, folder: Path) -> None:
         clipmill.curate(self.path("VIDEOS"), str(folder))
