@@ -22,6 +22,7 @@ _NOISE = 1.0  # grey levels by which coding may change a repeat; less is no moti
 _REPEAT = 0.4  # the most that a repeat changes, as a fraction of the motion around it
 _KEYFRAME_NOISE = 6.0  # grey levels by which a repeat may change that is coded afresh
 _DIP = 0.35  # the most that a noisy repeat changes, as a fraction of the frames beside it
+_SLOWING = 0.8  # the most that a frame beside a stop changes, as a fraction of the next one outward
 _MIN_UNCHANGED = 0.3  # fraction of the repeats; between the flashes of a strobe, all frames are dips
 _LONE = 3  # frames on either side of a dip; with a strobe, one of them is as still as the dip
 _MAX_KEYFRAMES = 0.25  # fraction of the repeats that may change nearly as much as the frames around them
@@ -83,14 +84,17 @@ def true_fps(changes: Changes, rate_fps: float) -> float:
 def stutter(changes: Changes) -> float:
     """The fraction of the frames that are a single repeat in steady motion, regular or not.
 
-    Repeats within two frames of another do not count: animation holds its drawings that way.
+    Repeats within two frames of another do not count: animation holds its drawings that way. Nor does a frame that the
+    motion slows into and speeds up from: in sped-up footage, a stop or a turn lasts one frame.
     """
     if len(changes) <= _MIN_MOVING_FRAMES:
         return 0.0
     moving, unchanged = _moving_and_unchanged(changes)
     repeats = np.convolve(unchanged | _dips(changes), np.ones(5))[2:-2]
     usual = np.median(sliding_window_view(np.pad(changes, 3, "reflect"), 7), axis=1)  # not a strobe's flashes
-    return float(np.mean(moving & _dips(changes) & (changes < _DIP * usual) & (repeats == 1)))
+    far_before, before, _, after, far_after = sliding_window_view(np.pad(changes, 2), 5).T
+    is_stop = (before < _SLOWING * far_before) & (after < _SLOWING * far_after)
+    return float(np.mean(moving & _dips(changes) & (changes < _DIP * usual) & (repeats == 1) & ~is_stop))
 
 
 def frames_to_keep(changes: Changes, count: int) -> NDArray[np.int64]:

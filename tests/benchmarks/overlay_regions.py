@@ -16,9 +16,10 @@ import numpy as np
 
 from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import WEIGHTS, Region
+from curation.scorers.overlays._repair import CERTAIN
 from curation.scorers.overlays.bars import Box, evenly, inside_bars
 from curation.scorers.overlays.learning.footage import FPS, VIDEOS, decoded
-from curation.scorers.overlays.overlays import _CERTAIN, _FRAMES, OverlaySearch, source_layout
+from curation.scorers.overlays.overlays import _FRAMES, OverlaySearch, source_layout
 from tests.benchmarks import clean_labels
 from tests.benchmarks.harness import file_hash, new_parser
 
@@ -89,7 +90,7 @@ def main() -> None:
             groups.append((path, is_true))
     sizes = Counter(groups)  # a video with many clips must not decide alone
     true, counts = np.array([(group[1], sizes[group] ** -0.5) for group in groups]).T
-    certain = np.array([region.probability >= _CERTAIN for region in regions])
+    certain = np.array([region.probability >= CERTAIN for region in regions])
     print(f"{true.sum():.0f} regions are overlays, {true[certain].sum():.0f} of them certain ones")
     print(f"{(1 - true).sum():.0f} regions are none, {(1 - true[certain]).sum():.0f} of them taken for certain")
     cues = np.array([[region.cues[name] for name in WEIGHTS] for region in regions], float)

@@ -12,6 +12,8 @@ from curation.scorers.overlays._face_network import Face
 from curation.scorers.overlays.bars import Box
 
 CERTAIN_FACE = 0.85
+_MAIN_FACE = 1 / 3  # of the largest one's area
+_MINOR_FACE = 0.84  # the most that another face counts as
 ENOUGH = 0.6  # of the image; the preset drops a clip with a smaller crop
 _KEPT_OF_FACE = 0.92  # of its box
 _FACE_RISK = 0.5  # a crop through a possible face loses this fraction of its worth, times the face's probability
@@ -29,6 +31,10 @@ def best_rectangle(picture: Box, overlays: Sequence[Box], faces: Sequence[Face],
         left, top, right, bottom = box.moved(-picture.left, -picture.top)
         return float((sums[bottom, right] - sums[top, right] - sums[bottom, left] + sums[top, left]) / sums[-1, -1])
 
+    # A face in the background is no reason to drop a clip, but a crop still avoids it.
+    main = main_faces(faces)
+    faces = [Face(face, p if face in main else min(p, _MINOR_FACE)) for face, p in faces]
+
     def cut_faces(box: Box) -> list[float]:
         return [p for face, p in faces if face.within(box).area < _KEPT_OF_FACE * face.within(picture).area]
 
@@ -42,6 +48,13 @@ def best_rectangle(picture: Box, overlays: Sequence[Box], faces: Sequence[Face],
 
     allowed = filter(is_harmless, free_rectangles(picture, overlays))
     return max(allowed, key=rank, default=Box(picture.left, picture.top, picture.left, picture.top))
+
+
+def main_faces(faces: Sequence[Face]) -> list[Box]:
+    """The certain ones that are not much smaller than the largest."""
+    boxes = [box for box, probability in faces if probability >= CERTAIN_FACE and box.area]
+    least = _MAIN_FACE * max((box.area for box in boxes), default=0)
+    return [box for box in boxes if box.area >= least]
 
 
 def free_rectangles(picture: Box, overlays: Sequence[Box]) -> Iterator[Box]:

@@ -40,6 +40,7 @@ _CHANGE_LEVELS = 25  # of the scene behind a faint line, over the clip
 _SAME = 0.25  # correlation of a shared mark with a clip that shows it
 _WIDE = 0.3  # of the width
 _SHARED_LEVELS, _SHARED_FACTOR = 0.8, 8  # a mark's detail exceeds this sum of levels and of the usual detail
+_SHARED_GAIN = 12  # with which the text detector sees a mark of a few levels
 _SEAM_LEVELS, _PLATE_REACH = 4, 0.2  # the reach is of the height
 _SEAM_PX = 4  # rows over which the edge of a banner is blurred
 _FINE = 4  # masks are enlarged so many times, to find edges inside their cells
@@ -63,7 +64,7 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
     """`masks` cover `picture` in each of the frames. `shared`: see `shared_edges`."""
     mean = _sharpened_mean(frames)
     wide = _wide_lines(mean, picture, find_text)
-    marks = [] if shared is None else _shared_marks(masks, mean, shared, picture)
+    marks = [] if shared is None else _shared_marks(masks, mean, shared, picture, find_text)
     found = list(patches(masks, masks.max(axis=0) / _OUTLINE, picture))
     for box, peaks in (*patches(masks, masks.mean(axis=0) / _FAINT_OUTLINE, picture), *marks):
         if not _touches(box, (other for other, _ in found)):
@@ -78,6 +79,7 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
         own_wide = [line for line in wide if _touches(line, [box])]
         lasting += own_wide
         own_marks = [mark for mark, _ in marks if _touches(mark, [box])]
+        lasting += [mark for mark in own_marks if not _is_in_corner(mark, picture)]  # these were read as text
         edges = np.array([box, *lines, *lasting, *own_marks])
         whole = Box(*edges[:, :2].min(axis=0).tolist(), *edges[:, 2:].max(axis=0).tolist())
         cues = {"bias": 1.0, "peak": _log_odds(peaks.max()), "text": bool(lines), "lasting_text": bool(lasting)}
@@ -137,16 +139,24 @@ def _wide_lines(mean: Luma, picture: Box, find_text: FindText) -> list[Box]:
     return [line for line in lines if line.area and line.width > max(_WIDE * picture.width, 3 * line.height)]
 
 
-def _shared_marks(masks: Masks, mean: Luma, shared: Edges, picture: Box) -> list[tuple[Box, Masks]]:
-    """Patches near a corner that stand out in the detail that the source's shots share."""
+def _shared_marks(
+    masks: Masks, mean: Luma, shared: Edges, picture: Box, find_text: FindText
+) -> list[tuple[Box, Masks]]:
+    """Patches that stand out in the detail that the source's shots share: near a corner, or text anywhere."""
     detail = np.zeros((picture.height, picture.width), np.float32)
     detail[4:-4, 4:-4] = np.abs(picture.of(shared))[4:-4, 4:-4]  # the seams of bars are shared, too
     cells = cv2.blur(cv2.resize(detail, masks.shape[:0:-1], interpolation=cv2.INTER_AREA), (2, 2))
     found = patches(masks, cells / (_SHARED_LEVELS + _SHARED_FACTOR * np.percentile(cells, 85)), picture)
-    in_corners = (patch for patch in found if _place(patch[0], picture, is_text=False)["corner"])
-    return [
-        (box, peaks) for box, peaks in in_corners if min(box.width, box.height) > CELL_PX and _shows(mean, shared, box)
-    ]
+    marks = []
+    for box, peaks in found:
+        if min(box.width, box.height) <= CELL_PX or not _shows(mean, shared, box):
+            continue
+        if _is_in_corner(box, picture):
+            marks.append((box, peaks))
+        elif not _touches(box, (mark for mark, _ in marks)) and _is_lone(shared, [box.grown(*_AROUND_PX)], picture):
+            enhanced = cv2.convertScaleAbs(shared, alpha=_SHARED_GAIN, beta=128).astype(np.uint8)
+            marks += [(line, peaks) for line in _lines(enhanced, box, picture, find_text)]
+    return marks
 
 
 def _shows(mean: Luma, shared: Edges, box: Box) -> bool:
@@ -203,6 +213,10 @@ def _place(box: Box, picture: Box, *, is_text: bool) -> dict[str, float]:
         "corner": float(max(sideways, upright) < 1.3 * _BORDER),
         "inner_shape": float(not is_text and min(sideways, upright) > _BORDER),
     }
+
+
+def _is_in_corner(box: Box, picture: Box) -> bool:
+    return bool(_place(box, picture, is_text=False)["corner"])
 
 
 def _log_odds(probability: float) -> float:

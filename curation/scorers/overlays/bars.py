@@ -19,6 +19,11 @@ _NOISE = 4  # levels by which a bar of one colour varies after compression
 _WIDEST, _THINNEST = 0.42, 0.008  # of the side; 2.39:1 in a vertical frame leaves bars of 0.38
 _BLACK_SEAM, _PLAIN_SEAM = 0.3, 0.6  # fraction of its length over which the seam must show
 _EMPTY = 0.7  # fraction of a bar that is black or plain; the rest may be titles and logos
+_NARROWEST, _FLATTEST = 0.42, 3.6  # width over height: a phone's screen has 0.45, and the widest monitor 32:9
+_SMALLEST = 0.25  # of the frame, between bars that are not black; a phone's screen in a wide frame has 0.26
+_OBJECT = 0.8  # of the side; a narrower image may be an object before a wall
+_OPEN = 0.05  # fraction of an image's rows that may be as plain as its bars
+_SEAM_PX = 3
 
 
 class Box(NamedTuple):
@@ -69,13 +74,41 @@ def evenly(frames: np.ndarray, count: int) -> np.ndarray:
 def inside_bars(frames: Luma, of_source: Box | None = None) -> Box:
     """The image inside its bars. `of_source`, the result for the whole source, decides where a clip is too dark."""
     frames = evenly(frames, _FRAMES)
+    whole = Box(0, 0, frames.shape[2], frames.shape[1])
+    # An object before a plain wall has seams too. What fails the check may still lie between black bars.
+    box = _inside(frames, of_source or whole, only_black=False)
+    if box == whole or (box.area >= _SMALLEST * whole.area and _is_image(frames, box)):
+        return box
+    box = _inside(frames, of_source or whole, only_black=True)
+    return box if _is_image(frames, box) else whole
+
+
+def _inside(frames: Luma, known: Box, *, only_black: bool) -> Box:
     _, height, width = frames.shape
-    known = of_source or Box(0, 0, width, height)
-    top, bottom = _bar_pair(frames, known.top, height - known.bottom)
-    left, right = _bar_pair(_transposed(frames[:, top : height - bottom]), known.left, width - known.right)
+    top, bottom = _bar_pair(frames, known.top, height - known.bottom, only_black)
+    sideways = _transposed(frames[:, top : height - bottom])
+    left, right = _bar_pair(sideways, known.left, width - known.right, only_black)
     if left or right:  # the side bars hid a part of the horizontal seams
-        top, bottom = _bar_pair(frames[:, :, left : width - right], top, bottom)
+        top, bottom = _bar_pair(frames[:, :, left : width - right], top, bottom, only_black)
     return Box(left, top, width - right, height - bottom)
+
+
+def _is_image(frames: Luma, box: Box) -> bool:
+    """Whether a box has the shape of a video, and what lies beside it does not go on behind it."""
+    _, height, width = frames.shape
+    if not min(_NARROWEST, width / height) <= box.width / box.height <= max(_FLATTEST, width / height):
+        return False
+    around = box.grown(_SEAM_PX, _SEAM_PX)
+    if box.width < _OBJECT * width and _open_lines(around._replace(top=box.top, bottom=box.bottom).of(frames)) > _OPEN:
+        return False
+    across = around._replace(left=box.left, right=box.right).of(frames)
+    return not (box.height < _OBJECT * height and _open_lines(_transposed(across)) > _OPEN)
+
+
+def _open_lines(frames: Luma) -> float:
+    """The fraction of the rows that never cross an edge. Black ones do not count: a dark scene has them."""
+    has_edge = _mean_response(np.ascontiguousarray(frames), [[-1, 0, 1]]).max(axis=1) > _NOISE
+    return float(np.mean(~has_edge & (frames.max(axis=(0, 2)) > _BLACK + 3 * _NOISE)))
 
 
 def split_screen(frames: Luma) -> float:
@@ -109,15 +142,17 @@ def _steps(frames: Luma) -> NDArray[np.float32]:
     return _mean_response(frames, [[-1], [0], [1]])
 
 
-def _bar_pair(frames: Luma, known_top: int, known_bottom: int) -> tuple[int, int]:
+def _bar_pair(frames: Luma, known_top: int, known_bottom: int, only_black: bool) -> tuple[int, int]:
     """Heights of the top and the bottom bar."""
     steps, brightest = _steps(frames), frames.max(axis=0)
-    plain = (_mean_response(frames, [[-1, 0, 2, 0, -1]]) < 2).mean(axis=1)
     seams = _seams(steps), _seams(steps[::-1])
     top, bottom = _black_bar(brightest, seams[0], known_top), _black_bar(brightest[::-1], seams[1], known_bottom)
     # Bars are centred, so a black bar vouches for its opposite.
     top, bottom = top or _black_bar(brightest, seams[0], bottom), bottom or _black_bar(brightest[::-1], seams[1], top)
+    if only_black:
+        return top, bottom
     # A single plain band is usually the sky or a wall.
+    plain = (_mean_response(frames, [[-1, 0, 2, 0, -1]]) < 2).mean(axis=1)
     upper, lower = _plain_bars(plain, seams[0]), _plain_bars(plain[::-1], seams[1])
     pairs = [(a, b) for a in upper for b in lower if abs(a - b) <= 3 or min(seams[0][a], seams[1][b]) > 0.9]
     a, b = max(pairs, key=sum, default=(0, 0))

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import cv2
 import numpy as np
 
-from curation.scorers.overlays._crop import CERTAIN_FACE, best_rectangle
+from curation.scorers.overlays._crop import best_rectangle, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
@@ -25,7 +25,7 @@ _FRAMES, _CHECKED_FRAMES, _FACE_FRAMES = 16, 3, 4
 _MARGIN_PX = 6
 _CROPS = 2  # a crop that still shows a certain overlay is made once more
 _SURE_TEXT = 0.6
-_MAIN_FACE = 1 / 3  # of the largest one's area
+_LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken for an inset
 _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
 
 
@@ -103,6 +103,7 @@ class OverlaySearch:
             numbers = evenly(np.arange(is_kept.sum()), _CHECKED_FRAMES).tolist()
             checked, regions = self.look(frames[is_kept], shared, repair.rectangle, numbers)
             inset = _kinds(checked.kinds)["inset"]  # the crop may have removed it
+            regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * repair.rectangle.area]
             found += (again := [_overlay(each, picture, (timeline.whole,)) for each in regions])
             if not _certain(again):
                 break
@@ -144,9 +145,7 @@ def _kinds(of_frames: np.ndarray) -> dict[str, float]:
 
 
 def _around_main(faces: Sequence[Face]) -> Box | None:
-    boxes = [box for box, probability in faces if probability >= CERTAIN_FACE and box.area]
-    if not boxes:
+    if not (boxes := main_faces(faces)):
         return None
-    least = _MAIN_FACE * max(box.area for box in boxes)
-    lefts, tops, rights, bottoms = zip(*(box for box in boxes if box.area >= least), strict=True)
+    lefts, tops, rights, bottoms = zip(*boxes, strict=True)
     return Box(min(lefts), min(tops), max(rights), max(bottoms))

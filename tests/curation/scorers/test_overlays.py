@@ -70,6 +70,30 @@ def test_bars_are_found_to_a_pixel(picture: Box, fill: int | str) -> None:
     assert inside_bars(frames) == pytest.approx(picture, abs=1)
 
 
+@pytest.mark.parametrize("product", [Box(210, 0, 302, 288), Box(210, 50, 302, 250), Box(176, 70, 336, 288)])
+def test_a_plain_wall_beside_a_product_is_no_bar(product: Box) -> None:
+    frames = np.full_like(luma(*SHOTS[0]), 190)
+    product.of(frames)[:] = product.of(luma(*SHOTS[0])) // 2
+    assert inside_bars(frames) == FRAME
+    frames[:, :30] = frames[:, -30:] = 0
+    assert inside_bars(frames) == pytest.approx(Box(0, 30, 512, 258), abs=1)
+
+
+def test_faint_text_that_all_shots_share_is_found_away_from_the_corners() -> None:
+    mark = np.zeros((288, 512), np.uint8)
+    cv2.putText(mark, "UG edits", (290, 130), cv2.FONT_HERSHEY_SIMPLEX, 0.55, 30, 2, cv2.LINE_AA)
+    others = [luma("bikes.mp4", first)[0] for first in (0, 40, 60, 85, 120, 150, 200)]
+    source = source_layout(np.stack([cv2.add(frame, mark) for frame in others]))
+    found = findings(np.stack([cv2.add(frame, mark) for frame in luma(*SHOTS[0])]), source)
+    assert any(box.within(Box(295, 120, 350, 130)).area for box in found.overlays)
+
+
+def test_a_small_face_in_the_background_does_not_prevent_a_crop() -> None:
+    main, small, subtitle = Face(Box(220, 40, 300, 140), 1), Face(Box(80, 215, 115, 260), 1), Box(150, 236, 360, 288)
+    assert best_rectangle(FRAME, [subtitle], [main, small], EVEN) == Box(0, 0, 512, 236)
+    assert best_rectangle(FRAME, [subtitle], [small], EVEN).area < 0.6 * FRAME.area
+
+
 def test_a_dark_scene_has_the_bars_of_its_source_and_no_others() -> None:
     spot = cv2.GaussianBlur(cv2.circle(np.zeros((288, 512)), (256, 144), 60, 1, -1), (0, 0), 12)
     dark = (luma(*SHOTS[0]) * spot).astype(np.uint8)

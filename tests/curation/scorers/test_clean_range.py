@@ -1,0 +1,63 @@
+"""The choice between a crop and a trim."""
+
+import numpy as np
+import pytest
+
+from curation.scorers.overlays._crop import best_rectangle
+from curation.scorers.overlays._fades import dark_ranges
+from curation.scorers.overlays._repair import Overlay, Timeline, best_repair
+from curation.scorers.overlays.bars import Box
+from curation.video.repeats import stutter
+from tests.curation.scorers.test_quality import SHOTS, luma
+
+FRAME, SUBTITLE, TITLE = Box(0, 0, 512, 288), Box(100, 230, 400, 288), Box(60, 100, 450, 180)
+ABOVE = Box(0, 0, 512, 230)
+TEN_SECONDS = Timeline(np.arange(0, 100, 5), np.arange(101) / 10, min_s=2)
+
+
+def repair(overlays, *flawed):
+    def crop(boxes):
+        return best_rectangle(FRAME, boxes, [], np.ones((288, 512), np.float32))
+
+    return best_repair(FRAME, [Overlay(*each) for each in overlays], TEN_SECONDS._replace(flawed=flawed), crop)
+
+
+@pytest.mark.parametrize(
+    ("overlays", "expected"),
+    [
+        ([(SUBTITLE, 0.9, (range(90, 100),))], (FRAME, range(90))),
+        ([(SUBTITLE, 0.9, (range(50, 100),))], (ABOVE, range(100))),
+        ([(SUBTITLE, 0.9, (range(100),)), (TITLE, 0.9, (range(20),))], (ABOVE, range(20, 100))),
+        ([(TITLE, 0.9, (range(10), range(40, 50)))], (FRAME, range(50, 100))),
+        ([(TITLE, 0.7, (range(10),))], (FRAME, range(10, 100))),
+        ([(TITLE, 0.3, (range(10),))], (FRAME, range(100))),
+    ],
+)
+def test_the_repair_that_keeps_more_is_taken(overlays, expected):
+    assert repair(overlays) == expected
+
+
+def test_a_range_that_is_too_short_is_no_repair():
+    rectangle, frames = repair([(TITLE, 0.9, (range(85),))])
+    assert frames == range(100)
+    assert rectangle.area < 0.6 * FRAME.area
+
+
+def test_the_longer_side_of_a_possible_cut_is_kept():
+    assert repair([], range(30, 30)) == (FRAME, range(30, 100))
+
+
+def test_an_overlay_may_show_up_to_the_next_frames_without_it():
+    is_shown = np.isin(np.arange(20), (0, 4, 5, 19))
+    assert TEN_SECONDS.around(is_shown) == (range(5), range(16, 30), range(91, 100))
+
+
+def test_black_frames_take_their_fades_with_them():
+    levels = np.concatenate([np.linspace(0, 1, 11), np.ones(30), np.linspace(1, 0, 11)])
+    first, last = dark_ranges((luma(*SHOTS[0])[0, ::4, ::4] * levels[:, None, None]).astype(np.uint8))
+    assert (first, last) == (range(10), range(42, 52))
+
+
+def test_a_stop_in_sped_up_footage_is_no_stutter():
+    assert stutter(np.tile([12.0, 9, 5, 0.8, 5, 9], 10)) == 0
+    assert stutter(np.tile([9.0, 9, 9, 0.8, 9, 9], 10)) > 0.15
