@@ -38,15 +38,24 @@ def faults(clip: Delivered, video: Labels) -> set[str]:
 
 
 def tally_clips(exported: Sequence[Delivered], video: Labels) -> Tally:
-    """A usable clip is delivered if clips without a fault cover half of it."""
+    """A usable clip is delivered if clips without a fault cover half of its usable part."""
     kept = judged_clips(exported, video)
     good = [clip for clip in exported if not faults(clip, video)]
-    usable = [label["span_s"] for label in video["clips"] if labels.is_usable(label, video)]
-    delivered = [2 * sum(labels.overlap_s(clip, span) for clip in good) >= span[1] - span[0] for span in usable]
+    usable = [span for label in video["clips"] if (span := labels.usable_span(label, video))]
+    whole = [label["span_s"] for label in video["clips"] if labels.is_usable(label, video)]
+
+    def delivered_s(span: Sequence[float]) -> float:
+        return sum(labels.overlap_s(clip, span) for clip in good)
+
+    def is_delivered(span: Sequence[float]) -> bool:
+        return 2 * delivered_s(span) >= span[1] - span[0]
+
     plain = [clip for clip in kept if labels.labels_of(clip, video) and not labels.has_overlays(clip, video)]
     return {
         "kept clips clean and unharmed": _count([clip in good for clip in kept]),
-        "usable clips delivered": _count(delivered),
+        "usable clips delivered": _count(list(map(is_delivered, usable))),
+        "of those usable from end to end": _count(list(map(is_delivered, whole))),
+        "usable seconds delivered": (round(sum(map(delivered_s, usable))), round(sum(b - a for a, b in usable))),
         "needless crops on clean clips": _count(["needless crop" in labels.harms(clip, video) for clip in plain]),
     }
 

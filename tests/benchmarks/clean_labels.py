@@ -23,7 +23,7 @@ from tests.benchmarks.harness import find_listed, read_list
 
 Labels = dict[str, Any]
 Box = Sequence[float]
-KINDS = ("stock", "animation", "edited", "phone", "talking")
+KINDS = ("stock", "animation", "edited", "phone", "talking", "robots")
 WHOLE = (0, 0, 100, 100)
 MAX_CLIPS = 4  # of one video
 MIN_CLIP_S = 2.0
@@ -31,6 +31,7 @@ MIN_CLIP_S = 2.0
 _BOX_ERROR = 1.5  # percent: how exactly boxes were read off the sheets
 _RATE_ERROR = 1.07  # 24 and 25 fps look the same there
 _TIME_ERROR_S = 0.1
+_ROUNDING_S = 0.005
 _INVISIBLE = 0.1  # of a gradual transition, at either end
 _USABLE_AREA = 0.6  # of the image, which a crop must be able to keep
 _UNCROPPED_AREA = 0.95  # of the image: trimming the soft edge of a bar is no crop
@@ -120,8 +121,22 @@ def has_overlays(clip: Delivered, video: Labels) -> bool:
 
 
 def is_usable(label: Labels, video: Labels) -> bool:
-    """Whether a labelled clip is clean, or would be after a crop that keeps faces, subject and 60 % of the image."""
+    """Whether all of a labelled clip is clean, or would be after a crop that keeps faces, subject and 60 % of it."""
+    return _is_clean(label, video, *label["span_s"])
+
+
+def usable_span(label: Labels, video: Labels) -> Sequence[float] | None:
+    """The longest part of a labelled clip that is usable in that way, if it lasts `MIN_CLIP_S`."""
     start_s, end_s = label["span_s"]
+    brief = [box[4:] for name in ("logo", "subtitles") for box in label.get(name, ())]
+    times = {time_s for span in (*brief, *video["transitions_s"]) for time_s in span if start_s < time_s < end_s}
+    spans = itertools.combinations(sorted({start_s, end_s, *times}), 2)
+    long = (span for span in spans if span[1] - span[0] >= MIN_CLIP_S - _ROUNDING_S)
+    clean = (span for span in long if _is_clean(label, video, *span))
+    return max(clean, key=lambda span: span[1] - span[0], default=None)
+
+
+def _is_clean(label: Labels, video: Labels, start_s: float, end_s: float) -> bool:
     if label.get("defects") or _has_cut(video, start_s, end_s):
         return False
     overlays = _overlays(Delivered(start_s, end_s, 0), label)
@@ -182,6 +197,6 @@ def _area(box: Box) -> float:
 
 def _has_cut(video: Labels, start_s: float, end_s: float) -> bool:
     return any(
-        min(last - start_s, end_s - first) > _INVISIBLE * (last - first) + 0.005
+        min(last - start_s, end_s - first) > _INVISIBLE * (last - first) + _ROUNDING_S
         for first, last in video["transitions_s"]
     )
