@@ -336,6 +336,8 @@ def _key(path: str, model: str) -> str:
     with open(path, "rb") as file:
         for group in map(metadata.row_group, range(metadata.num_row_groups)):
             for chunk, column in ((group.column(n), name) for n, name in enumerate(columns) if name in _DECIDE_VECTORS):
+                if column != "embedding" and chunk.statistics and chunk.statistics.null_count == group.num_rows:
+                    continue  # as if it were absent: an older file gets such columns with its first concept
                 file.seek(chunk.dictionary_page_offset or chunk.data_page_offset)
                 size = chunk.total_compressed_size
                 digest.update(b"%d" % size + file.read(min(size, _HASHED) if column == "embedding" else size))
