@@ -123,7 +123,7 @@ def _background(embed_texts: Callable[[Sequence[str]], np.ndarray]) -> _Backgrou
 def _write_backgrounds() -> None:
     from curation.weights.registry import choose, load
 
-    arrays = {}
+    arrays: dict[str, np.ndarray] = {}
     for name in _MEASURED:
         model = load(choose("off", {"similarity": {"implementation": name}})["similarity"])
         mean, general = _background(model.embed_texts)
