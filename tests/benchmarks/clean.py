@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 
 from tests.benchmarks import clean_labels as labels
-from tests.benchmarks import clean_pixels, clean_run
+from tests.benchmarks import clean_peer, clean_pixels, clean_run
 from tests.benchmarks.clean_labels import Delivered, Labels
 from tests.benchmarks.harness import new_parser, print_table, with_interval
 
@@ -113,6 +113,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[2], help="of the product to measure")
     parser.add_argument("--kind", choices=labels.KINDS, action="append", help="only these kinds")
     parser.add_argument("--no-filters", action="store_true", help="the baseline: curate without `--preset clean`")
+    parser.add_argument("--data-juicer", metavar="PYTHON", help="measure it instead; see clean_peer.py")
     parser.add_argument("--no-cuts", action="store_true", help="skip the separate run of shot detection")
     parser.add_argument("--each", action="store_true", help="list the faulty clips and the videos that lose clips")
     return parser.parse_args()
@@ -122,6 +123,10 @@ def main() -> None:
     options = _options()
     videos = labels.find_videos(options.folder, options.part)
     videos = {path: video for path, video in videos.items() if video["kind"] in (options.kind or labels.KINDS)}
+    if options.data_juicer:
+        exported = clean_peer.exported_clips(options.data_juicer, list(videos), options.work.resolve() / "data-juicer")
+        print_results(exported, videos, {path: {} for path in videos}, each=options.each)
+        return
     checkout = options.checkout.resolve()
     inputs = _hash(json.dumps([(path, video["sha256"]) for path, video in videos.items()]).encode())
     work = options.work.resolve() / f"{options.part}-{inputs}-{clean_run.code_version(checkout)}"
@@ -132,7 +137,7 @@ def main() -> None:
     print(f"{len(videos)} videos; datasets and contact sheets are in {work}", flush=True)
 
     judge = _hash(Path(clean_pixels.__file__).read_bytes())
-    exported: dict[str, list[dict[str, Any]]] = {}
+    exported = {}
     rows = []
     for name, hd in (("hd", True), ("low-resolution", False)):
         if paths := [path for path in videos if clean_run.is_hd(path) == hd]:
@@ -143,19 +148,25 @@ def main() -> None:
             rows += clean_run.stored_clips(work / name)
     cuts = None if options.no_cuts else _cached(work / "cuts.json", clean_run.detect_cuts, checkout, list(videos))
 
+    others = {}
+    for path, video in videos.items():
+        others[path] = tally_camera([row for row in rows if row["source_uri"] == path], video)
+        others[path] |= tally_cuts(cuts[path], video) if cuts else {}
+    print_results(exported, videos, others, each=options.each)
+
+
+def print_results(exported: dict[str, Any], videos: dict[str, Labels], others: dict[str, Tally], *, each: bool) -> None:
+    """`others`: the measures that are not of the exported clips."""
     tallies, reasons = {}, Counter[str]()
     for path, video in videos.items():
         clips = [Delivered(**fields) for fields in exported.get(path, ())]
-        tallies[path] = tally_clips(clips, video)
-        tallies[path] |= tally_camera([row for row in rows if row["source_uri"] == path], video)
-        if cuts:
-            tallies[path] |= tally_cuts(cuts[path], video)
+        tallies[path] = tally_clips(clips, video) | others[path]
         for clip in judged_clips(clips, video):
             reasons.update(found := faults(clip, video))
-            if options.each and found:
+            if each and found:
                 print(f"  {Path(path).name} at {clip.start_s:.1f} s: {', '.join(sorted(found))}")
         delivered, usable = tallies[path]["usable clips delivered"]
-        if options.each and delivered < usable:
+        if each and delivered < usable:
             print(f"  {Path(path).name}: {delivered} of {usable} usable clips delivered")
     print_by_kind(tallies, videos)
     print("faults of kept clips:", ", ".join(f"{name} {count}" for name, count in reasons.most_common()))

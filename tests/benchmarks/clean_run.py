@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tarfile
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -100,20 +100,25 @@ def exported_clips(dataset: Path) -> dict[str, list[dict[str, Any]]]:
             for member in tar:
                 if member.name.endswith(".mp4") and (file := tar.extractfile(member)):
                     row = rows[member.name.removesuffix(".mp4")]
-                    files[row["source_uri"]].append((row, file.read()))
+                    files[row["source_uri"]].append(file.read())
+    return located(files, dataset)
+
+
+def located(files: Mapping[str, Sequence[bytes]], sheets: Path) -> dict[str, list[dict[str, Any]]]:
+    """Finds the files of clips in their videos. Writes contact sheets whose names begin with `sheets`."""
     found, strips = defaultdict(list), []
     for path in sorted(files):
         source = clean_pixels.decode(Path(path))
-        for row, data in files[path]:
+        for data in files[path]:
             try:
                 clip = clean_pixels.locate(clean_pixels.decode(io.BytesIO(data)), source)
             except ValueError as error:
-                print(f"{path} at {row['start_s']:.1f} s counts as harmed: {error}")
-                clip = Delivered(row["start_s"], row["start_s"] + row["duration_s"], 0, recognized=False)
+                print(f"a clip of {path} counts as harmed: {error}")
+                clip = Delivered(0, 0, 0, recognized=False)
             found[path].append(asdict(clip))
             title = f"{Path(path).name} at {clip.start_s:.1f} s, box {[round(side) for side in clip.box]}"
             strips.append(_strip(data, title))
-    _write_sheets(strips, dataset)
+    _write_sheets(strips, sheets)
     return found
 
 
