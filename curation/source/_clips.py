@@ -1,6 +1,7 @@
 """The second half of a source's way: planned clips are cut and scored, and come out in segments."""
 
 from collections.abc import Generator, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -8,6 +9,7 @@ import cv2
 import numpy as np
 
 from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
+from curation.clips.clean_range import clean_range
 from curation.clips.delivery import plan_delivery
 from curation.clips.remaining import StoredClip
 from curation.clips.spans import Spans, disjoint
@@ -36,12 +38,14 @@ from curation.source._settings import (
     SourceSettings,
 )
 from curation.source._shots import _Shots
+from curation.video.clip_frames import sample_part
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
 from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
 from curation.video.probe import VideoInfo
 
 _SMALL_CACHE_BYTES = 224 << 20  # the 2 fps frames of a quarter of an hour, also of wide video
+_PREVIEW_OFF_S = 0.5  # how far from the middle of its clip a thumbnail may be
 _CLIPS_AT_ONCE, _BYTES_AT_ONCE = 8, 64 << 20
 """Clips whose frames are asked for in one pass: up to 24 frames of 854x480 are 30 MB."""
 
@@ -169,6 +173,7 @@ class _ClipMaker:
                 scored.source["continuity"] = continuity(candidates, clip.span.start_frame, clip.span.end_frame)
                 scored.source["candidates"] = _in_clip(candidates, clip.span, luma)
             self._scorers.score(scored, info, frames, grid, clip.span.start_pts, broken)
+            _move_thumbnail_into_range(scored)
             finished.append(scored)
         return finished
 
@@ -294,6 +299,19 @@ def _key_pts(info: VideoInfo, clip: Clip) -> list[int]:
 
 def _flat(lists: Sequence[Sequence[int]]) -> list[int]:
     return sorted({each for part in lists for each in part})
+
+
+def _move_thumbnail_into_range(clip: FinishedClip) -> None:
+    """Pages show the thumbnail for the delivered clip, so it must not be a frame that is trimmed off."""
+    trim = clean_range(clip.row)
+    if trim is None or trim.start_s + _PREVIEW_OFF_S <= clip.row["duration_s"] / 2 <= trim.end_s - _PREVIEW_OFF_S:
+        return
+    middle = (trim.start + trim.end) // 2
+    with suppress(CannotDecode):
+        frames, _ = sample_part(
+            clip.data, None, THUMBNAIL_SHORT_SIDE_PX, lambda image, _: image, span=slice(middle, middle + 1)
+        )
+        clip.thumbnail = jpeg(frames[0])
 
 
 def _thumbnail(picture: np.ndarray) -> bytes:

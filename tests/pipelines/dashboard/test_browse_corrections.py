@@ -7,6 +7,8 @@ import threading
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 import yaml
 from PIL import Image
@@ -16,6 +18,7 @@ import clipmill
 from tests import chat_server
 from tests.pipelines.catalog.test_corrections import HEIGHT, SPEC, WIDTH, exported, numbers_of, shown, write_video
 from tests.pipelines.dashboard.pages import WAIT_MS, Network, fetch
+from tests.pipelines.export.cropping import SIDES
 from tests.pipelines.job.in_process import in_process
 
 SCREENSHOT = """video => {
@@ -273,3 +276,23 @@ def test_reasons_that_read_the_same_are_one_verdict(laptop: Page, address: str) 
     expect(menu.locator("option")).to_have_text(["Kept and dropped", "Dropped (3)", "Title card (3)"])
     laptop.goto(f"{address}/d/template/browse?rules={rules}&verdict=graphics above")
     expect(menu.locator(":checked")).to_have_text("Title card, by graphics (3)")
+
+
+def test_an_automatic_trim_is_shown_and_can_be_changed(laptop: Page, address: str, out: Path) -> None:
+    whole = {f"{box}_{side}": float(side in ("right", "bottom")) for box in ("crop", "clean") for side in SIDES}
+    trim = {"clean_start_frame": 5, "clean_end_frame": 20, "clean_start_s": 0.5, "clean_end_s": 2.0}
+    (path,) = out.glob("clips/*.parquet")
+    table = pq.read_table(path)
+    rows = [row | whole | dict.fromkeys(trim) | {"picture_area": 1.0, "crop_area": 1.0} for row in table.to_pylist()]
+    rows[1] |= trim
+    pq.write_table(pa.Table.from_pylist(rows, table.schema), path)
+    clipmill.open(out).filter({"crop": "auto"}).save("default")
+    laptop.goto(f"{address}/d/{out.name}/browse")
+    laptop.locator(".frame").nth(1).click()
+    expect(laptop.locator("#range-words")).to_have_text("in 5, out 19 · 15 of 20 frames · automatic")
+    laptop.keyboard.press("[")
+    assert on_screen(laptop) == 25
+    assert exports(out) == [(0, 19), (25, 39), (40, 59)]
+    laptop.locator("#untrim").click()
+    expect(laptop.locator("#range-words")).to_have_text("in 0, out 19 · 20 of 20 frames")
+    assert exports(out) == [(0, 19), (20, 39), (40, 59)]

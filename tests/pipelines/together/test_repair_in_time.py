@@ -14,9 +14,17 @@ import pyarrow.parquet as pq
 import pytest
 
 import clipmill
+from curation.clips.clean_range import CleanRange, range_columns
+from curation.clips.clip import Stretch
+from curation.clips.correction import correction_of
 from curation.decisions.stale import stale_scores
+from curation.scoring.finished_clip import FinishedClip
+from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decide import read_decision
+from pipelines.export.trainers.drop import drop_piece
+from pipelines.export.trainers.run import Order, preview
 from tests.media.packaged import rgb
+from tests.pipelines.job.in_process import in_process
 
 pytestmark = pytest.mark.xdist_group("repair_in_time")
 FPS, FRAMES, TITLE_FRAMES = 25, 125, 30
@@ -35,7 +43,8 @@ def curated(tmp_path_factory):
     command = f"ffmpeg -v error -f rawvideo -pix_fmt rgb24 -s 512x288 -r {FPS} -i - -f lavfi -i sine=d=5"
     options = "-pix_fmt yuv420p -preset veryfast -threads 1"
     subprocess.run([*command.split(), *options.split(), folder / "a.mp4"], input=frames.tobytes(), check=True)
-    clipmill.curate(folder / "a.mp4", folder / "out", preset="clean", progress=False)
+    with in_process():
+        clipmill.curate(folder / "a.mp4", folder / "out", preset="clean", progress=False)
     return folder / "out"
 
 
@@ -129,3 +138,31 @@ def test_no_part_of_a_split_clip_is_delivered_with_the_title(out, at_s, parts):
     assert len(delivered) == parts
     assert sum(map(len, delivered)) == FRAMES - clip.clean_start_frame
     assert not shows_title(np.concatenate(delivered)).any()
+
+
+def test_a_trainer_gets_the_same_frames_and_a_dropped_piece_leaves_the_title_out(out):
+    dataset, order = kept(out).dataset, Order("musubi-tuner", lengths=(17,), caption="none", trigger="any")
+    plan = preview(dataset, order)
+    (clip,) = plan.clips
+    assert clip.row["start_s"] == kept(out)[0].clean_start_s
+    drop_piece(dataset, "default", clip, plan.model, 1)
+    assert sum(len(each.files) for each in preview(dataset, order).clips) == len(clip.files) - 1
+    assert not any(shows_title(each.frames()).any() for each in kept(out))
+
+
+def test_scoring_again_finds_the_range_in_a_corrected_clip(out):
+    (clip,) = kept(out)
+    first, _ = clipmill.open(out).split_clip(clip.clip_id, 4.5)
+    with in_process():
+        clipmill.score(out, decision="default", progress=False)
+    again = kept(out)[first.clip_id]
+    assert not correction_of(again).stale
+    assert again.delivery.span == Stretch(clip.clean_start_frame, first["frames"] - clip.clean_start_frame)
+
+
+def test_the_thumbnail_is_not_of_the_frames_that_are_trimmed_off(curated):
+    (clip,) = clipmill.open(curated)
+    late = FinishedClip(dict(clip) | range_columns(CleanRange(0, 25, 0.0, 1.0)), clip.read_bytes(), b"")
+    _move_thumbnail_into_range(late)
+    image = cv2.imdecode(np.frombuffer(late.thumbnail, np.uint8), cv2.IMREAD_COLOR_RGB)
+    assert shows_title(image[None]).all()
