@@ -5,10 +5,12 @@ and far, as a whole, in its colours, whatever its brightness, and where things m
 mixture of those around it.
 """
 
+import functools
+
 import cv2
 import numpy as np
 
-from curation.cuts.pairs import HEIGHT, WIDTH, coarse, colour_bins, halved, histogram, luma
+from curation.cuts.pairs import HEIGHT, WIDTH, coarse, colour_bins, halved
 
 REACH = 64  # frames on either side that a row depends on
 _APART = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32)
@@ -22,65 +24,92 @@ _COARSE_LUMA = 144
 
 def evidence(thumbs: np.ndarray) -> np.ndarray:
     """(N, COUNT) float32 for thumbs (N, THUMB_BYTES) of consecutive frames; beyond the ends stands the last one."""
-    inside = np.arange(REACH, REACH + len(thumbs))
-    thumbs = np.concatenate([thumbs[:1].repeat(REACH, 0), thumbs, thumbs[-1:].repeat(REACH, 0)])
     rows = coarse(thumbs) / _LEVELS
-    norms = (rows**2).sum(1)
     light = rows[:, :_COARSE_LUMA]
     level, contrast = light.mean(1), light.std(1)
     shape = (light - level[:, None]) / np.sqrt(contrast**2 + _NOISE / _LEVELS**2)[:, None]
-    colours = np.stack([histogram(one) for one in colour_bins(thumbs)]).astype(np.float32)
+    planes, norms, shapes = _Shifted(rows), _Shifted(np.einsum("ij,ij->i", rows, rows)), _Shifted(shape)
+    colours = _Shifted(_histograms(thumbs))
 
-    def apart(k: int) -> np.ndarray:
-        """Mean squared distance of each frame from the one k before it."""
-        squared = norms[k:] + norms[:-k] - 2 * np.einsum("ij,ij->i", rows[k:], rows[:-k])
-        return np.concatenate([np.zeros(k, np.float32), np.maximum(squared, 0) / rows.shape[1]])
+    @functools.cache
+    def distance(first: int, second: int) -> np.ndarray:
+        """Mean squared distance between the frames at two offsets from each frame."""
+        squared: np.ndarray = norms[first] + norms[second] - 2 * planes.product(first, second)
+        return np.maximum(squared, 0) / np.float32(rows.shape[1])
 
-    distances = {k: apart(k) for k in sorted({*_APART, *_HALF_SPANS, *(2 * h for h in _HALF_SPANS)})}
-    found = [level[inside] - 2, contrast[inside], rows[inside, _COARSE_LUMA:].std(1)]
+    found = [level - 2, contrast, rows[:, _COARSE_LUMA:].std(1)]
     for k in _APART:
-        before = inside - k
-        found.append(np.sqrt(distances[k][inside]))
-        found.append(1 - np.einsum("ij,ij->i", colours[inside], colours[before]))
-        found.append(1 - np.einsum("ij,ij->i", shape[inside], shape[before]) / _COARSE_LUMA)
+        found.append(np.sqrt(distance(-k, 0)))
+        found.append(1 - colours.product(-k, 0))
+        found.append(1 - shapes.product(-k, 0) / _COARSE_LUMA)
     for half in _HALF_SPANS:
-        total = distances[2 * half][inside + half]
+        total = distance(-half, half)
         known = total + _NOISE / _LEVELS**2
-        from_start, to_end = distances[half][inside], distances[half][inside + half]
+        from_start, to_end = distance(-half, 0), distance(0, half)
         share = (from_start + total - to_end) / (2 * known)
         found.append(np.clip(share, -1, 2))
         found.append(np.sqrt(np.clip(from_start / known - share**2, 0, 4)))
     for k in _BLOCKS:
-        changed = np.abs(light[inside] - light[inside - k])
+        changed = np.abs(light - planes[-k][:, :_COARSE_LUMA])
         found.append(np.partition(changed, _COARSE_LUMA // 4, axis=1)[:, _COARSE_LUMA // 4])
-    found += _moved(halved(thumbs), inside)
-    steps = luma(thumbs).reshape(len(thumbs), -1)
-    for k in (1, 2):
-        change = cv2.absdiff(steps[inside], steps[inside - k])
-        found.append(cv2.reduce(change, 1, cv2.REDUCE_SUM, dtype=cv2.CV_32F)[:, 0] / (WIDTH * HEIGHT * _LEVELS))
+    found += _moved(halved(thumbs))
+    pixels = _Shifted(thumbs[:, : WIDTH * HEIGHT], 2)
+    found += [_mean_levels(cv2.absdiff(pixels[0], pixels[-k])) for k in (1, 2)]
     return np.stack(found, 1).astype(np.float32)
 
 
-def _moved(pictures: np.ndarray, inside: np.ndarray) -> list[np.ndarray]:
+class _Shifted:
+    """A value for each frame. `shifted[k]` is a view of those k frames later, with the first and last repeated."""
+
+    def __init__(self, values: np.ndarray, reach: int = max(_APART)) -> None:
+        self._count, self._reach = len(values), reach
+        self._values = np.concatenate([values[:1].repeat(reach, 0), values, values[-1:].repeat(reach, 0)])
+
+    def __getitem__(self, offset: int) -> np.ndarray:
+        return self._values[self._reach + offset :][: self._count]
+
+    def product(self, first: int, second: int) -> np.ndarray:
+        """The dot product of the values at two offsets from each frame."""
+        products: np.ndarray = np.einsum("ij,ij->i", self[first], self[second])
+        return products
+
+
+def _histograms(thumbs: np.ndarray) -> np.ndarray:
+    """Each thumb's `pairs.histogram`, without the bins that none of them uses, which are most."""
+    bins = colour_bins(thumbs)
+    is_used = np.bincount(bins.ravel()) > 0
+    used = int(is_used.sum())
+    places = (np.cumsum(is_used) - 1).take(bins) + used * np.arange(len(bins))[:, None]
+    counts = np.bincount(places.ravel(), minlength=used * len(bins)).reshape(-1, used)
+    roots: np.ndarray = np.sqrt(counts.astype(np.float32) / bins.shape[1])
+    return roots
+
+
+def _moved(pictures: np.ndarray) -> list[np.ndarray]:
     """What of each picture lies outside all that the one before it shows nearby: little where things only moved."""
-    count, height, width = pictures.shape
-    reach = max(by for _, by in _MOVED)
+    count, _, width = pictures.shape
+    reach, frames = max(by for _, by in _MOVED), max(k for k, _ in _MOVED)
     tall = np.pad(pictures, ((0, 0), (reach, reach), (0, 0)), mode="edge").reshape(-1, width)
     ranges = {}
     for by in {by for _, by in _MOVED}:
         around = np.ones((2 * by + 1, 2 * by + 1), np.uint8)
         ranges[by] = [
-            np.ascontiguousarray(extreme(tall, around).reshape(count, -1, width)[:, reach:-reach]).reshape(count, -1)
+            _Shifted(extreme(tall, around).reshape(count, -1)[:, reach * width : -reach * width], frames)
             for extreme in (cv2.dilate, cv2.erode)
         ]
-    flat = pictures.reshape(count, -1)
+    flat = _Shifted(pictures.reshape(count, -1), frames)
 
-    def outside(one: np.ndarray, other: np.ndarray, by: int) -> np.ndarray:
+    def outside(one: int, other: int, by: int) -> np.ndarray:
         highest, lowest = ranges[by]
-        beyond = cv2.subtract(flat[one], highest[other]) + cv2.subtract(lowest[other], flat[one])
-        return cv2.reduce(beyond, 1, cv2.REDUCE_SUM, dtype=cv2.CV_32F)[:, 0] / (width * height * _LEVELS)
+        return _mean_levels(cv2.subtract(flat[one], highest[other]) + cv2.subtract(lowest[other], flat[one]))
 
-    return [np.sqrt(np.minimum(outside(inside, inside - k, by), outside(inside - k, inside, by))) for k, by in _MOVED]
+    return [np.sqrt(np.minimum(outside(0, -k, by), outside(-k, 0, by))) for k, by in _MOVED]
+
+
+def _mean_levels(changes: np.ndarray) -> np.ndarray:
+    """The mean of each row of bytes, in units of a clear change."""
+    sums: np.ndarray = cv2.reduce(changes, 1, cv2.REDUCE_SUM, dtype=cv2.CV_32S)[:, 0]
+    return sums / (changes.shape[1] * _LEVELS)
 
 
 COUNT = evidence(np.zeros((1, WIDTH * HEIGHT * 3 // 2), np.uint8)).shape[1]
