@@ -9,6 +9,7 @@ if TYPE_CHECKING:
 __all__ = ["DETECTORS", "detector", "detector_version"]
 
 DETECTORS = ("cascade", "paper", "transnetv2", "adaptive", "content")
+_CASCADE_VERSION = 2  # of the code around its networks
 
 
 def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float] | None = None) -> "CutDetector":
@@ -38,11 +39,11 @@ def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float]
 
 
 def detector_version(name: str) -> str:
-    """The name, with the hashes of the detector's weights if it has any."""
+    """The name, with the version and the hashes of the detector's weights if it has any."""
     from curation.cuts.cascade import judge, verify
     from curation.weights.packaged import TRANSNETV2
     from curation.weights.versions import HASH_DIGITS, with_hashes
 
     if name == "cascade":
-        return with_hashes(name, judge.WEIGHTS, verify.WEIGHTS)
+        return with_hashes(f"{name}@{_CASCADE_VERSION}", judge.WEIGHTS, verify.WEIGHTS)
     return f"{name}+{TRANSNETV2.sha256[:HASH_DIGITS]}" if name == "transnetv2" else name

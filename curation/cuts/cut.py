@@ -35,6 +35,8 @@ class Cut:
     score: float  # of the detector that found it; larger is surer
     pass_fps: float  # rate of the pass that found it
     confidence: float = 1.0  # how probably it is one; 1 where its detector says only yes or no
+    exact_start: bool = False  # whether the start of a gradual transition was measured, so that no faint part is left
+    exact_end: bool = False
 
 
 class CutDetector(Protocol):

@@ -10,6 +10,7 @@ from dataclasses import replace
 from curation.cuts.cut import MIN_CONFIDENCE, Cut
 
 _TAIL = 0.15  # of a gradual transition's length: its faint ends escape the detector
+_MIN_TAIL = 2  # frames, or half of a shorter one
 _DOUBTFUL = 0.1  # confidence of a rejected candidate
 _TRIM_S = 1.2  # of a shot, at either end
 _LIKELY = 0.4  # of the confidence that a cut needs; about half of such candidates are cuts
@@ -56,5 +57,8 @@ def with_margins(
 
 
 def _widened(cut: Cut, frames: int) -> Cut:
-    tail = round(_TAIL * (cut.end_frame - cut.start_frame))
-    return replace(cut, start_frame=max(0, cut.start_frame - tail), end_frame=min(frames, cut.end_frame + tail))
+    length = cut.end_frame - cut.start_frame
+    tail = max(round(_TAIL * length), min(_MIN_TAIL, length // 2))
+    start = cut.start_frame if cut.exact_start else max(0, cut.start_frame - tail)
+    end = cut.end_frame if cut.exact_end else min(frames, cut.end_frame + tail)
+    return replace(cut, start_frame=start, end_frame=end)

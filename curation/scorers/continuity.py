@@ -11,6 +11,7 @@ from curation.scoring.scorer import SOURCE, ClipInput
 class Continuity(BuiltIn):
     stage = SOURCE
     batch = 1
+    version = 2
     columns = (
         Column(
             "continuity",

@@ -1,4 +1,4 @@
-"""How many real cuts the default detector still finds under a flash or a whip, and between wide coloured bars.
+"""How many real cuts the default detector still finds under a flash, a whip or graphics, and between wide bars.
 
     python -m tests.benchmarks.hidden_cuts FOLDER
 
@@ -8,7 +8,7 @@ clean_videos.json. Videos that the networks were trained on, and the test videos
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import cv2
@@ -54,12 +54,40 @@ def patterned_bars(plane: np.ndarray, number: int) -> np.ndarray:
     return _between(np.zeros_like(plane) + pattern, plane)
 
 
+def banner(plane: np.ndarray, number: int) -> np.ndarray:
+    """A banner, a ticker that scrolls and a logo, as in the news: a third of the frame."""
+    graphics, row = _graphics(plane, number), plane.shape[1] // 18
+    plane[:, 13 * row : 16 * row] = graphics[13 * row : 16 * row]
+    plane[:, 16 * row :] = [np.roll(graphics[16 * row :], -k // 3, 1) for k in range(len(plane))]
+    plane[:, row : 4 * row, row : 7 * row] = graphics[row : 4 * row, row : 7 * row]
+    return plane
+
+
+def inset(plane: np.ndarray, number: int) -> np.ndarray:
+    """The image takes 40 % of the frame, off its centre."""
+    framed, row = np.zeros_like(plane) + _graphics(plane, number), plane.shape[1] // 18
+    size = (20 * row, 12 * row)
+    framed[:, row : 13 * row, row : 21 * row] = [cv2.resize(each, size, interpolation=cv2.INTER_AREA) for each in plane]
+    return framed
+
+
+def _graphics(plane: np.ndarray, number: int) -> np.ndarray:
+    """Blue, with light letters."""
+    letters = np.random.default_rng(0).uniform(0, 1, plane.shape[1:]) ** 3
+    return (60, 180, 110)[number] + (170, 0, 0)[number] * letters
+
+
 def _between(bars: np.ndarray, plane: np.ndarray) -> np.ndarray:
     """Upright video in a wide frame."""
     height, width = plane.shape[1:]
     bar = width * 11 // 32
     bars[:, :, bar:-bar] = [cv2.resize(each, (width - 2 * bar, height), interpolation=cv2.INTER_AREA) for each in plane]
     return bars
+
+
+def under(effect: Callable[[np.ndarray, int], np.ndarray], thumbs: np.ndarray) -> np.ndarray:
+    changed = [effect(plane, number).reshape(len(thumbs), -1) for number, plane in enumerate(planes(thumbs))]
+    return np.hstack(changed).round().astype(np.uint8)
 
 
 def hidden(thumbs: np.ndarray, joins: Sequence[Sequence[int]]) -> Iterator[tuple[str, np.ndarray]]:
@@ -69,9 +97,8 @@ def hidden(thumbs: np.ndarray, joins: Sequence[Sequence[int]]) -> Iterator[tuple
     for at in alone[:CUTS_PER_VIDEO]:
         around = thumbs[at - SIDE : at + SIDE]
         yield "none", around
-        for effect in (flash, whip, plain_bars, patterned_bars):
-            changed = [effect(plane, number).reshape(2 * SIDE, -1) for number, plane in enumerate(planes(around))]
-            yield effect.__name__, np.hstack(changed).round().astype(np.uint8)
+        for effect in (flash, whip, plain_bars, patterned_bars, banner, inset):
+            yield effect.__name__, under(effect, around)
 
 
 def is_found(thumbs: np.ndarray) -> bool:

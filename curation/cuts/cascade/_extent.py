@@ -9,8 +9,9 @@ from dataclasses import replace
 
 import numpy as np
 
+from curation.cuts.cascade._hidden import detail
 from curation.cuts.cascade.judge import Transition
-from curation.cuts.pairs import luma, plain_steps
+from curation.cuts.pairs import luma, plain_steps, spreads
 
 _MAX_GROWTH_S = 0.8  # what lasts longer is motion in the shot
 _SHOT_S = 1.5  # beside a transition, in which the shot's usual step is measured
@@ -18,16 +19,21 @@ _MIN_FRAMES = 10
 _UNSETTLED, _NOISE = 1.8, 0.4  # a step belongs to the transition above this many usual steps plus grey levels
 _EFFECT, _EFFECT_LEVELS = 4.0, 6.0  # likewise, the step beside a hard cut that shows it to be more than one
 _EFFECT_AREA = 0.3  # fraction of the frame that such an effect changes; an animated title changes less
+_SHARP, _SHARP_LEVELS = 5.0, 12.0  # likewise, the step with which a gradual transition ends at once
+_SHARP_FRAMES = 6  # whose steps it is compared with
+_BLANK, _WHOLE = 3.0, 0.75  # contrast of a black frame; fraction of a shot's contrast in a frame that is not faded
+_BLURRED = 0.75  # the most of a shot's detail that a whip or a zoom leaves beside the cut
 _BLENDED = 0.4  # cosine of two consecutive changes, above which the frame between them mixes both shots
 _STANDS_OUT = 1.5  # the step of a hard cut over the largest unsettled one beside it
 _BLENDED_FRAMES = 2  # so few are left out beside any cut
+_TAIL_FRAMES = 6  # a gradual transition grows by these, or by half its length; what lasts longer may be motion
 _UNSETTLED_CONFIDENCE = 0.4
 
 
 def widened(thumbs: np.ndarray, found: list[Transition], rate_fps: float) -> tuple[list[Transition], list[Transition]]:
     """Transitions among thumbs (N, THUMB_BYTES), in order and apart, each with the unsettled frames beside it.
 
-    Those beside a cut that stays hard are returned apart, as candidates, which a job trims.
+    Those that may be motion in the shot are returned apart, as candidates, which a job trims.
     """
     shot = round(_SHOT_S * rate_fps)
     wider, candidates = list[Transition](), list[Transition]()
@@ -36,15 +42,35 @@ def widened(thumbs: np.ndarray, found: list[Transition], rate_fps: float) -> tup
         after = thumbs[each.end - 1 : found[k + 1].start if k + 1 < len(found) else None]
         left, right = (_unsettled(side[:shot], each.kind == "hard", rate_fps) for side in (before, after))
         grown = replace(each, kind="gradual", start=each.start - left, end=each.end + right)
-        if each.kind == "hard" and left + right > _BLENDED_FRAMES and _stands_out(thumbs, each.start, grown):
-            sides = (grown.start, each.start), (each.end, grown.end)
-            candidates += [
-                Transition("gradual", start, end, _UNSETTLED_CONFIDENCE) for start, end in sides if start < end
-            ]
-            wider.append(each)
-        else:
-            wider.append(grown if left or right else each)
+        if each.kind == "gradual":
+            most = max(_TAIL_FRAMES, (each.end - each.start) // 2)
+            left, right = (count if count <= most else 0 for count in (left, right))
+        elif left + right > _BLENDED_FRAMES and _stands_out(thumbs, each.start, grown):
+            left = right = 0
+        start, end = each.start - left, each.end + right
+        if start < end:
+            exact_start, exact_end = _ends_at_once(thumbs[: start + 2][::-1]), _ends_at_once(thumbs[max(0, end - 2) :])
+            each = Transition("gradual", start, end, each.probability, exact_start, exact_end)
+        wider.append(each)
+        candidates += remains(grown, [each])
     return wider, candidates
+
+
+def remains(effect: Transition, found: list[Transition]) -> list[Transition]:
+    """The frames of an effect that these transitions, in order, leave in the shots, as candidates that a job trims."""
+    edges = [effect.start, *(edge for each in found for edge in (each.start, each.end)), effect.end]
+    parts = zip(edges[::2], edges[1::2], strict=True)
+    return [Transition("gradual", start, end, _UNSETTLED_CONFIDENCE) for start, end in parts if start < end]
+
+
+def _ends_at_once(side: np.ndarray) -> bool:
+    """Whether a transition's last step is like a cut, as from black. `side` leads away, from its last two frames."""
+    if len(side) < _MIN_FRAMES:
+        return False
+    steps, contrasts = plain_steps(side[:_SHARP_FRAMES]), spreads(side[:_MIN_FRAMES])
+    if contrasts[:2].min() < _BLANK and contrasts[2] > max(_BLANK, _WHOLE * contrasts[2:].max()):
+        return bool(steps[:2].max() > _SHARP_LEVELS)
+    return bool(steps[:2].max() > _SHARP * steps[2:].max() + _SHARP_LEVELS)
 
 
 def _stands_out(thumbs: np.ndarray, cut: int, around: Transition) -> bool:
@@ -65,6 +91,9 @@ def _unsettled(side: np.ndarray, hard: bool, rate_fps: float) -> int:
         return 0
     area = (np.abs(light[1 + count] - light[1]) > _EFFECT_LEVELS).mean()
     if not hard or (bridged[0] >= _EFFECT * usual + _EFFECT_LEVELS and area >= _EFFECT_AREA):
+        return count
+    first, settled = detail(side[[1, 1 + count]])
+    if area >= _EFFECT_AREA and (first < _BLURRED * settled).any():
         return count
     into, onward = np.diff(light[:3], axis=0).reshape(2, -1)
     blended = into @ onward > _BLENDED * np.linalg.norm(into) * np.linalg.norm(onward)

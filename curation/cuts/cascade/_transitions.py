@@ -10,11 +10,15 @@ import numpy as np
 
 from curation.cuts.cascade import judge, verify
 from curation.cuts.cascade._bars import without_bars
+from curation.cuts.cascade._blends import blends
 from curation.cuts.cascade._bursts import bursts
-from curation.cuts.cascade._extent import widened
+from curation.cuts.cascade._extent import remains, widened
+from curation.cuts.cascade._fades import with_fades
+from curation.cuts.cascade._graphics import covered_cuts, without_graphics
 from curation.cuts.cascade._held import new_frames
 from curation.cuts.cascade._hidden import hidden_cuts
 from curation.cuts.cascade._jumps import jump_cuts
+from curation.cuts.cascade._wipes import wipes
 from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import luma
 
@@ -32,7 +36,7 @@ def transitions(
     thumbs: np.ndarray, rate_fps: float, min_confidence: float
 ) -> tuple[list[Transition], list[Transition]]:
     """The accepted transitions among thumbs (N, THUMB_BYTES) in order, and the rejected candidates between them."""
-    thumbs = without_bars(thumbs)
+    thumbs = without_graphics(without_bars(thumbs))
     shown = new_frames(thumbs, rate_fps)
     at = [*shown.tolist(), len(thumbs)]
     accepted, rejected = (
@@ -45,7 +49,6 @@ def transitions(
 def _search(thumbs: np.ndarray, rate_fps: float, min_confidence: float) -> tuple[list[Transition], list[Transition]]:
     found = verify.published().verified(thumbs, judge.published().transitions(thumbs))
     slow = _slow(thumbs, rate_fps)
-    sudden = bursts(thumbs, rate_fps) + hidden_cuts(thumbs, rate_fps) + jump_cuts(thumbs)
 
     def sure(candidates: list[Transition]) -> list[Transition]:
         return [each for each in candidates if each.probability >= min_confidence and not _comes_back(thumbs, each)]
@@ -57,11 +60,25 @@ def _search(thumbs: np.ndarray, rate_fps: float, min_confidence: float) -> tuple
         if not parts or (len(parts) == 1 and 0 < parts[0].end - parts[0].start < 0.7 * (each.end - each.start)):
             whole = replace(each, start=min(x.start for x in (each, *parts)), end=max(x.end for x in (each, *parts)))
             accepted = [*(other for other in accepted if other not in parts), whole]
+    sudden = [
+        *covered_cuts(thumbs),
+        *bursts(thumbs, rate_fps),
+        *wipes(thumbs, rate_fps),
+        *hidden_cuts(thumbs, rate_fps),
+        *jump_cuts(thumbs),
+        *(each for each in blends(thumbs, rate_fps) if not _touching(each, accepted)),
+    ]
     for each in sure(sudden):
         if not _touching(each, accepted):
             accepted.append(each)
     accepted, unsettled = widened(thumbs, sorted(accepted, key=lambda each: each.start), rate_fps)
-    return accepted, [each for each in (*found, *slow, *sudden) if not _touching(each, accepted)] + unsettled
+    accepted, fades = with_fades(thumbs, accepted, rate_fps)
+    rejected = [each for each in (*found, *slow, *sudden) if not _touching(each, accepted)]
+    # The networks may have seen only the first step of a push or a flash, as a hard cut.
+    for each in sure(sudden):
+        if each.kind == "gradual" and (parts := _touching(each, accepted)):
+            rejected += remains(each, parts)
+    return accepted, rejected + unsettled + fades
 
 
 def _touching(one: Transition, others: list[Transition]) -> list[Transition]:

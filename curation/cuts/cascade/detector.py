@@ -117,7 +117,8 @@ def _cut(info: VideoInfo, chunk: _Chunk, found: Transition) -> Cut:
     if found.kind == "gradual" and end >= info.frames - _EDGE_FRAMES:
         end = info.frames
     sure = found.probability
-    return Cut(end, cut_time_s(info, end), found.kind, start, end, sure, float(info.nominal_rate), sure)
+    cut = Cut(end, cut_time_s(info, end), found.kind, start, end, sure, float(info.nominal_rate), sure)
+    return replace(cut, exact_start=found.exact_start, exact_end=found.exact_end)
 
 
 def _chunks(info: VideoInfo, frames: Iterable[tuple[int, VideoFrame]]) -> Iterator[_Chunk]:

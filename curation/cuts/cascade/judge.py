@@ -30,6 +30,8 @@ class Transition:
     start: int
     end: int
     probability: float
+    exact_start: bool = False  # as in `Cut`
+    exact_end: bool = False
 
 
 class Judge:

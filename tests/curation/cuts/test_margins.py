@@ -1,5 +1,7 @@
 """What a job leaves out beside transitions."""
 
+from dataclasses import replace
+
 import pytest
 
 from curation.cuts.cut import Cut
@@ -25,6 +27,11 @@ def cut(start, end, confidence=1.0):
 def test_margins(cuts, candidates, left_out):
     found = with_margins(cuts, candidates, 300, 25, 2.0)
     assert sorted((each.start_frame, each.end_frame) for each in found) == left_out
+
+
+def test_an_end_that_was_measured_gets_no_margin():
+    (found,) = with_margins([replace(cut(100, 140), exact_start=True)], [], 300, 25, 2.0)
+    assert (found.start_frame, found.end_frame) == (100, 146)
 
 
 def test_a_higher_confidence_for_cuts_splits_less():

@@ -141,6 +141,6 @@ def test_continuity_shows_a_cut_that_the_detector_left(
     segment, report = SourceStage(settings).run(edited(tmp_path, graph))
     assert isinstance(segment, Segment)
     (clip,) = segment.clips
-    assert re.fullmatch(r"paper|cascade(\+[0-9a-f]{8}){2}", report.row["detector"])
+    assert re.fullmatch(r"paper|cascade@\d+(\+[0-9a-f]{8}){2}", report.row["detector"])
     assert (clip.row["continuity"] >= 0.85) == one_shot
     assert clip.row["camera_model"].startswith("camera_network+")

@@ -26,6 +26,7 @@ def test_the_command_prints_json_per_file_and_fails_only_for_bad_files(tmp_path:
     assert (shown["file"], shown["fps"], shown["frames"], shown["duration_s"]) == (good, 25.0, 250, 10.0)
     assert [cut["frame"] for cut in shown["cuts"]] == list(BIKES_CUTS)
     keys = ["frame", "time_s", "kind", "start_frame", "end_frame", "score", "pass_fps", "confidence"]
+    keys += ["exact_start", "exact_end"]
     assert all(list(cut) == keys for cut in shown["cuts"])
 
 

@@ -1,0 +1,112 @@
+"""Graphics hide no cut from the default detector, and no clip keeps a part of a fade, a wipe or a collage's dissolve.
+
+The effects are laid over the thumbs of real videos, so nothing is encoded.
+"""
+
+import functools
+
+import numpy as np
+import pytest
+
+from curation.cuts.cascade._transitions import transitions
+from curation.cuts.cascade.detector import every_frame
+from curation.cuts.pairs import thumb
+from curation.video.frames import FilmFrames
+from curation.video.probe import probe
+from tests.benchmarks.hidden_cuts import banner, inset, under
+from tests.media import BIKES_CUTS, film
+
+BLACK = (16, 128, 128)
+
+
+@functools.cache
+def thumbs_of(name):
+    return np.stack([thumb(frame) for _, frame in every_frame(FilmFrames(probe(film(name))))])
+
+
+def man():
+    return thumbs_of("carphone_pristine.mp4")
+
+
+def street():
+    """A shot of 50 frames, forwards and backwards for as long as `man`."""
+    shot = thumbs_of("bikes.mp4")[137:187]
+    return np.concatenate([shot, shot[::-1], shot[:20]])
+
+
+def ramp(start, end):
+    return np.clip((np.arange(120) - start + 1) / (end - start + 1), 0, 1)
+
+
+def mixed(a, b, weights):
+    return (a + weights[:, None] * (b - a.astype(float))).round().astype(np.uint8)
+
+
+def black():
+    return under(lambda plane, number: np.full_like(plane, BLACK[number]), man())
+
+
+def dim(thumbs):
+    """Graphics are much brighter than this."""
+    return mixed(thumbs, black()[0], np.full(len(thumbs), 0.6))
+
+
+def cuts(thumbs):
+    return [(each.start, each.end) for each in transitions(thumbs, 25, 0.5)[0]]
+
+
+def left_out(thumbs):
+    """The frames of the transitions, and of the candidates at which a job splits a shot."""
+    accepted, rejected = transitions(thumbs, 25, 0.5)
+    return {k for each in accepted + rejected if each.probability >= 0.2 for k in range(each.start, each.end)}
+
+
+@pytest.mark.parametrize("graphics", [banner, inset])
+def test_graphics_hide_no_cut_and_make_none(graphics):
+    assert cuts(under(graphics, dim(thumbs_of("bikes.mp4")))) == [(at, at) for at in BIKES_CUTS]
+    assert cuts(under(graphics, man())) == []
+
+
+def test_a_banner_hides_no_dissolve():
+    (cut,) = cuts(under(banner, dim(mixed(man(), street(), ramp(50, 70)))))
+    assert cut == pytest.approx((50, 70), abs=4)
+
+
+def test_a_banner_that_comes_and_goes_hides_no_cut():
+    thumbs = dim(thumbs_of("bikes.mp4"))
+    thumbs[160:215] = under(banner, thumbs[160:215])
+    assert (187, 187) in cuts(thumbs)
+
+
+def test_a_fade_that_a_hard_cut_interrupts_is_left_out():
+    thumbs = np.concatenate([mixed(man(), black(), ramp(60, 110))[:90], street()[:50]])
+    assert set(range(63, 90)) <= left_out(thumbs) <= set(range(55, 91))
+
+
+def test_the_ends_of_a_fade_are_measured():
+    thumbs = np.concatenate([mixed(man(), black(), ramp(60, 85))[:90], street()[:50]])
+    (fade,), _ = transitions(thumbs, 25, 0.5)
+    assert (fade.start, fade.end) == pytest.approx((60, 90), abs=2)
+    assert fade.exact_start
+    assert fade.exact_end
+
+
+def test_a_slow_push_between_moving_shots_is_left_out():
+    def push(plane, number):
+        width = plane.shape[2]
+        both = np.concatenate([plane[:120], plane[120:]], 2)
+        moved = [each[:, at : at + width] for each, at in zip(both, (ramp(45, 75) * width).astype(int), strict=True)]
+        return np.concatenate([moved, moved])
+
+    fast = np.concatenate([man()[::3], man()[::-3], man()[::3]])
+    assert set(range(48, 72)) <= left_out(under(push, np.concatenate([fast, street()]))[:120])
+
+
+def test_a_dissolve_in_one_panel_of_a_collage_is_left_out():
+    def collage(plane, number):
+        panel = plane.shape[2] * 3 // 8
+        plane[:120, :, panel:] = plane[120:, :, panel:]
+        return plane
+
+    thumbs = under(collage, np.concatenate([mixed(man(), street(), ramp(50, 66)), man()[::-1]]))[:120]
+    assert set(range(53, 63)) <= left_out(thumbs) <= set(range(35, 80))
