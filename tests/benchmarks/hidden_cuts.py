@@ -54,6 +54,12 @@ def patterned_bars(plane: np.ndarray, number: int) -> np.ndarray:
     return _between(np.zeros_like(plane) + pattern, plane)
 
 
+def blurred_bars(plane: np.ndarray, number: int) -> np.ndarray:
+    height, width = plane.shape[1:]
+    middle = [cv2.resize(each[height // 3 : -height // 3], (width, height)) for each in plane]
+    return _between(np.array([cv2.GaussianBlur(each, (0, 0), width / 20) for each in middle]), plane)
+
+
 def banner(plane: np.ndarray, number: int) -> np.ndarray:
     """A banner, a ticker that scrolls and a logo, as in the news: a third of the frame."""
     graphics, row = _graphics(plane, number), plane.shape[1] // 18
@@ -97,7 +103,7 @@ def hidden(thumbs: np.ndarray, joins: Sequence[Sequence[int]]) -> Iterator[tuple
     for at in alone[:CUTS_PER_VIDEO]:
         around = thumbs[at - SIDE : at + SIDE]
         yield "none", around
-        for effect in (flash, whip, plain_bars, patterned_bars, banner, inset):
+        for effect in (flash, whip, plain_bars, patterned_bars, blurred_bars, banner, inset):
             yield effect.__name__, under(effect, around)
 
 

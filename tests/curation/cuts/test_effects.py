@@ -8,12 +8,13 @@ import functools
 import numpy as np
 import pytest
 
+from curation.cuts.cascade._bars import without_bars
 from curation.cuts.cascade._transitions import transitions
 from curation.cuts.cascade.detector import every_frame
-from curation.cuts.pairs import thumb
+from curation.cuts.pairs import luma, thumb
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
-from tests.benchmarks.hidden_cuts import banner, inset, under
+from tests.benchmarks.hidden_cuts import banner, blurred_bars, inset, under
 from tests.media import BIKES_CUTS, film
 
 BLACK = (16, 128, 128)
@@ -65,6 +66,12 @@ def left_out(thumbs):
 def test_graphics_hide_no_cut_and_make_none(graphics):
     assert cuts(under(graphics, dim(thumbs_of("bikes.mp4")))) == [(at, at) for at in BIKES_CUTS]
     assert cuts(under(graphics, man())) == []
+
+
+def test_blurred_bars_are_cropped():
+    cropped = without_bars(under(blurred_bars, man()))
+    assert np.corrcoef(luma(cropped).ravel(), luma(man()).ravel())[0, 1] > 0.8
+    assert np.array_equal(without_bars(man()), man())
 
 
 def test_a_banner_hides_no_dissolve():
