@@ -14,7 +14,7 @@ _MIN_SIDE = 0.25  # fraction of a side that the image takes at least; 16:9 insid
 
 
 def without_bars(thumbs: np.ndarray) -> np.ndarray:
-    """Thumbs (N, THUMB_BYTES), without the rows and columns at the sides that stay black or blurred, or never change."""
+    """Thumbs (N, THUMB_BYTES), without the lines at the sides that stay black or blurred, or never change."""
     brightest, darkest = luma(thumbs).max(0), luma(thumbs).min(0)
     lit = (brightest > _BLACK) & (brightest - darkest > _STEADY)
     rows, columns = _inside(lit.mean(1) > 0.2), _inside(lit.mean(0) > 0.2)
