@@ -1,7 +1,8 @@
 """The labels of clean_videos.json, and what they say of a delivered clip. Nothing here calls the product.
 
 A video has a `kind`, `transitions_s` (start and end; equal for a hard cut) and `clips`. Its labels end at `until_s`, if
-that is given, and say nothing of cuts in its `doubtful_s`. A clip has a `span_s` and, where they apply:
+that is given, and say nothing of cuts in its `doubtful_s`. `speed` marks those from which the benchmarks of speed
+and of exports take their videos. A clip has a `span_s` and, where they apply:
 
 - `logo` and `subtitles`: boxes of marks and of text that were laid over the scene. A brief one adds its start and end.
 - `inside_bars`: the box of the image.
