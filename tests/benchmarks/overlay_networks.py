@@ -4,7 +4,7 @@
 
 FOLDER holds tuning videos of clean_videos.json. Those of the network's training list do not count. Intervals are 95 %,
 by video. One network may be bolder than another, so "at equal false clips" gives each the threshold at which a tenth
-of the clips have a false patch.
+of the clips have a false patch. A clip with graphics is found if it gets any of the network's kinds.
 """
 
 import json
@@ -35,6 +35,7 @@ _BOX_ERROR, _TIME_ERROR_S = 3, 0.5  # of the labels; the former in percent
 _MEASURES = (
     *("logos found", "subtitles found", "box area covered", "clips with a false patch"),
     *("frames of brief overlays found", "frames marked outside their time", "false inset", "false animated_still"),
+    *("graphics found", "stills found"),
 )
 
 
@@ -45,7 +46,7 @@ def video_peaks(frames: np.ndarray, video: Labels, networks: Sequence[Network]) 
     for clip in video["clips"][:MAX_CLIPS]:
         first, stop = (math.ceil(time_s * FPS) for time_s in clip["span_s"])
         numbers = evenly(np.arange(len(frames))[first:stop], _FRAMES)
-        if len(numbers) < 2 or clip.get("defects"):  # the text of graphics and stills has no boxes
+        if len(numbers) < 2:
             continue
         picture = _scaled(clip.get("inside_bars", WHOLE), WHOLE, frames.shape[1:])
         size = size_for(picture.width, picture.height)
@@ -59,6 +60,11 @@ def video_peaks(frames: np.ndarray, video: Labels, networks: Sequence[Network]) 
 
 
 def _clip_peaks(seen: Prediction, times_s: np.ndarray, clip: Labels) -> Iterator[tuple[str, Sequence[float]]]:
+    kinds = dict(zip(KINDS, seen.kinds.mean(axis=0).tolist(), strict=True))
+    if defects := clip.get("defects"):  # the overlays of such a clip may have no boxes
+        yield "graphics found", [max(kinds.values())] if "graphics" in defects else []
+        yield "stills found", [kinds["animated_still"]] if "still" in defects else []
+        return
     image, cells = clip.get("inside_bars", WHOLE), seen.overlay.shape[1:]
     labelled = [(name, box) for name in ("logo", "subtitles") for box in clip.get(name, ())]
     outside = seen.overlay.copy()
@@ -77,7 +83,7 @@ def _clip_peaks(seen: Prediction, times_s: np.ndarray, clip: Labels) -> Iterator
             yield "frames marked outside their time", _peaks(inside)[margin_s < -_TIME_ERROR_S]
     yield "clips with a false patch", [_peaks(outside).max()]
     for kind in ("inset", "animated_still"):
-        yield f"false {kind}", [seen.kinds[:, KINDS.index(kind)].mean()]
+        yield f"false {kind}", [kinds[kind]]
 
 
 def _scaled(box: Sequence[float], image: Sequence[float], shape: Sequence[int]) -> Box:
