@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from curation.dataset import schema
 from curation.decisions.by_part import ClipSet, Scores, Sorted, Spaced, reusable
-from curation.decisions.columns import WITHOUT_COLUMN
+from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN
 from curation.decisions.decide import Marked
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, judged_score, read_for
@@ -186,7 +186,7 @@ def histogram(scores: ScoreTable, column: str, marks: Marked, bound: Bound | Non
     The last bin also holds whatever lies above it: `beyond` says how many clips those are. Of fewer than FEW clips one
     is half a percent already: there the axis ends at the highest value, unless that lies FAR times as far out. From
     ROUNDED_FROM clips on, the ends are rounded outwards, so that new clips seldom move them and counts can be reused.
-    A probability's axis runs from 0 to 1.
+    The axis of a concept, or of a user's other probability, runs from 0 to 1.
     """
     axis = _axis(scores, column, bound)
     return _histogram(axis, _count_axis(scores, marks.keeps, axis))
@@ -197,7 +197,8 @@ def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
     low, high, highest = (values.at(_rank(values, share)) for share in (0.0, TOP, 1.0))
     if scores.clips < FEW and highest - low <= FAR * (high - low):
         high = highest
-    if column in scores.by_name and scores.by_name[column].unit == "probability":  # a rare concept lies in the tail
+    is_added = column in scores.by_name and column not in BUILT_IN
+    if is_added and scores.by_name[column].unit == "probability":  # a rare concept lies in the tail
         low, high = 0.0, 1.0
     if bound is not None:
         low = min([low, *(b for b in (bound.low, bound.high) if b is not None)])
