@@ -19,8 +19,7 @@ _MIN_FRAMES = 10
 _UNSETTLED, _NOISE = 1.8, 0.4  # a step belongs to the transition above this many usual steps plus grey levels
 _EFFECT, _EFFECT_LEVELS = 4.0, 6.0  # likewise, the step beside a hard cut that shows it to be more than one
 _EFFECT_AREA = 0.3  # fraction of the frame that such an effect changes; an animated title changes less
-_SHARP, _SHARP_LEVELS = 5.0, 12.0  # likewise, the step with which a gradual transition ends at once
-_SHARP_FRAMES = 6  # whose steps it is compared with
+_SHARP_LEVELS = 12.0  # the step of a cut from a blank frame
 _BLANK, _WHOLE = 3.0, 0.75  # contrast of a black frame; fraction of a shot's contrast in a frame that is not faded
 _BLURRED = 0.75  # the most of a shot's detail that a whip or a zoom leaves beside the cut
 _BLENDED = 0.4  # cosine of two consecutive changes, above which the frame between them mixes both shots
@@ -64,13 +63,12 @@ def remains(effect: Transition, found: list[Transition]) -> list[Transition]:
 
 
 def _ends_at_once(side: np.ndarray) -> bool:
-    """Whether a transition's last step is like a cut, as from black. `side` leads away, from its last two frames."""
+    """Whether a transition ends with a cut from a blank frame. `side` leads away from it, from its last two frames."""
     if len(side) < _MIN_FRAMES:
         return False
-    steps, contrasts = plain_steps(side[:_SHARP_FRAMES]), spreads(side[:_MIN_FRAMES])
-    if contrasts[:2].min() < _BLANK and contrasts[2] > max(_BLANK, _WHOLE * contrasts[2:].max()):
-        return bool(steps[:2].max() > _SHARP_LEVELS)
-    return bool(steps[:2].max() > _SHARP * steps[2:].max() + _SHARP_LEVELS)
+    contrasts = spreads(side[:_MIN_FRAMES])
+    is_whole = contrasts[2] > max(_BLANK, _WHOLE * contrasts[2:].max())
+    return bool(contrasts[:2].min() < _BLANK and is_whole and plain_steps(side[:3]).max() > _SHARP_LEVELS)
 
 
 def _stands_out(thumbs: np.ndarray, cut: int, around: Transition) -> bool:
