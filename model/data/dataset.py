@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 from torch.utils.data import Dataset
 
+from curation.clips.mask import MASK, Mask, parse_mask
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead, read_clip, read_image
 from model.data.latents import read_latents
@@ -97,9 +98,10 @@ class ClipDataset(Dataset[TrainingSample]):
         row: dict[str, Any] = source.table.row(number)
         url, key, bucket = source.table.urls[source.table.shard_of(number)], row["key"], source.bucket
         data = _member(url, row, "media", row["media"])
+        meta = {} if row["json_offset"] is None else json.loads(_member(url, row, "json", "json"))
         crop = self.streams.draws(Purpose.CROP, ordinal) if self._random_crop else None
         sample = TrainingSample(
-            ordinal, key, url, 1.0, _number(row["motion"]), self._caption(url, row, ordinal),
+            ordinal, key, url, 1.0, _number(row["motion"]), self._caption(url, row, meta, ordinal),
             _number(row["elevation_deg"]), None,
         )  # fmt: skip
         kind = MEDIA[row["media"]]
@@ -108,29 +110,30 @@ class ClipDataset(Dataset[TrainingSample]):
             if kind == "latents":
                 return read_latents(data, sample, bucket)
             if kind == "image":
-                taken = read_image(data, size, crop=crop)
+                taken = read_image(data, size, crop=crop, mask=_mask(meta))
             else:
                 draws = self.streams.draws(Purpose.FRAMES, ordinal)
                 taken = read_clip(
                     data, bucket.frames, size, rates_fps=self._rates_fps, choose=draws, crop=crop,
-                    whole=self._whole_clips,
+                    whole=self._whole_clips, mask=_mask(meta),
                 )  # fmt: skip
         except CannotRead as error:
             raise SampleError(f"sample {key} of {url}: {error}") from error
         sample.frames, sample.fps = taken.pixels, max(1.0, taken.fps)
+        sample.mask = taken.mask
         return sample
 
-    def _caption(self, url: str, row: dict[str, Any], ordinal: int) -> str:
+    def _caption(self, url: str, row: dict[str, Any], meta: dict[str, Any], ordinal: int) -> str:
         """One of the clip's captions, by weight among those there are; its .txt where its json has none."""
         there = [role for role in row["captions"] or [] if role in CAPTION_COLUMNS]
-        if there and row["json_offset"] is not None:
+        if there and meta:
             weights = np.array([self._caption_weights.get(role, 0.0) for role in there])
             if weights.sum() == 0:
                 weights = np.ones(len(there))
             ends = np.cumsum(weights / weights.sum())
             draw = self.streams.draws(Purpose.CAPTION, ordinal).random()
             role = there[min(int(np.searchsorted(ends, draw, side="right")), len(there) - 1)]
-            return str(json.loads(_member(url, row, "json", "json"))[CAPTION_COLUMNS[role]])
+            return str(meta[CAPTION_COLUMNS[role]])
         if row["captions"] and row["txt_offset"] is not None:
             return _member(url, row, "txt", "txt").decode("utf-8", errors="replace").strip()
         return ""
@@ -139,6 +142,13 @@ class ClipDataset(Dataset[TrainingSample]):
 def _member(url: str, row: dict[str, Any], kind: str, extension: str) -> bytes:
     name = f"{row['key']}.{extension}"
     return read_member(url, name, row[f"{kind}_offset"], row[f"{kind}_size"], row[f"{kind}_crc32"])
+
+
+def _mask(meta: dict[str, Any]) -> Mask:
+    try:
+        return parse_mask(meta.get(MASK))
+    except ValueError as error:
+        raise CannotRead(f"in its json, {error}") from None
 
 
 def _number(value: float | None) -> float:

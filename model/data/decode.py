@@ -10,12 +10,13 @@ from __future__ import annotations
 import io
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 import av
 import numpy as np
 from PIL import Image, ImageOps
 
+from curation.clips.mask import Mask, draw_mask
 from curation.video.color import shown_frames, to_rgb
 
 
@@ -30,6 +31,15 @@ class Frames:
     pixels: np.ndarray
     fps: float  # of these frames; 0 for a single one
     first_s: float  # time of the first one in the clip
+    mask: np.ndarray | None = None  # bool (T, H, W), true under the clip's mask; None for a clip without one
+
+
+class _Window(NamedTuple):
+    """The size to which a stored frame is scaled, and the part of that which is taken."""
+
+    width: int
+    height: int
+    part: tuple[slice, slice]
 
 
 def read_clip(
@@ -41,6 +51,7 @@ def read_clip(
     choose: np.random.Generator,
     crop: np.random.Generator | None,
     whole: bool = False,
+    mask: Mask = (),
 ) -> Frames:
     """Decode `frames` frames from a clip.
 
@@ -51,6 +62,7 @@ def read_clip(
         choose: draws the rate and the start.
         crop: draws the place of the crop; None crops the centre.
         whole: spread the frames over the whole clip, at whatever rate that is.
+        mask: the clip's, which is scaled and cropped with its frames.
 
     Raises:
         CannotRead: not a video, or too short for the frames at any rate in the range.
@@ -64,8 +76,8 @@ def read_clip(
             base = float(stream.time_base or 0)
             pts = np.array(sorted(p.pts for p in container.demux(stream) if p.pts is not None), dtype=np.int64)
             wanted, fps = spread(pts * base, frames) if whole else pick_frames(pts * base, frames, rates_fps, choose)
-            pictures = _decode(container, stream, pts, wanted, size, crop)
-            return Frames(pictures, fps, float((pts[wanted[0]] - pts[0]) * base))
+            pictures, covered = _decode(container, stream, pts, wanted, size, crop, mask)
+            return Frames(pictures, fps, float((pts[wanted[0]] - pts[0]) * base), covered)
     except av.FFmpegError as error:
         raise CannotRead(f"cannot be decoded ({error})") from error
 
@@ -128,7 +140,9 @@ def _decode(
     wanted: np.ndarray,
     size: tuple[int, int],
     crop: np.random.Generator | None,
-) -> np.ndarray:
+    mask: Mask,
+) -> tuple[np.ndarray, np.ndarray | None]:
+    """`Frames.pixels` and `Frames.mask`."""
     aspect = float(stream.sample_aspect_ratio or 1)
     needed = {int(p) for p in pts[wanted]}
     taken: dict[int, np.ndarray] = {}
@@ -141,14 +155,30 @@ def _decode(
                 break
     if len(taken) < len(needed):
         raise CannotRead(f"gave {len(taken)} of the {len(needed)} frames wanted")
-    return np.stack([taken[int(p)] for p in pts[wanted]])
+    pixels = np.stack([taken[int(p)] for p in pts[wanted]])
+    times_s = (pts[wanted] - pts[0]) * float(stream.time_base or 0)
+    return pixels, _fit_mask(mask, times_s, frame, _window(frame, size, place, aspect))
 
 
-def read_image(data: bytes, size: tuple[int, int], *, crop: np.random.Generator | None) -> Frames:
+def _fit_mask(mask: Mask, times_s: np.ndarray, frame: av.VideoFrame, window: _Window) -> np.ndarray | None:
+    """The mask of frames that `fit` took from this window. The window is in the stored frame, the mask upright."""
+    if not mask:
+        return None
+    is_taken = np.zeros((window.height, window.width), bool)
+    is_taken[window.part] = True
+    is_taken = turned(is_taken, frame)
+    height, width = is_taken.shape
+    covered = draw_mask(mask, times_s, (width, height))
+    return covered[:, is_taken.any(axis=1)][:, :, is_taken.any(axis=0)]
+
+
+def read_image(data: bytes, size: tuple[int, int], *, crop: np.random.Generator | None, mask: Mask = ()) -> Frames:
     """An image as a clip of one frame. Raises CannotRead when it is not an image."""
     picture = np.array(open_picture(io.BytesIO(data)))
     place = (0.5, 0.5) if crop is None else (float(crop.random()), float(crop.random()))
-    return Frames(fit(av.VideoFrame.from_ndarray(picture, format="rgb24"), size, place)[None], 0.0, 0.0)
+    frame = av.VideoFrame.from_ndarray(picture, format="rgb24")
+    covered = _fit_mask(mask, np.zeros(1), frame, _window(frame, size, place, 1.0))
+    return Frames(fit(frame, size, place)[None], 0.0, 0.0, covered)
 
 
 def open_picture(source: str | Path | IO[bytes]) -> Image.Image:
@@ -194,13 +224,18 @@ def fit(
         place: 0..1 down and right, in the stored picture.
         pixel_aspect: width of its pixels over their height.
     """
+    window = _window(frame, size, place, pixel_aspect)
+    return turned(to_rgb(frame, window.width, window.height, "BICUBIC")[window.part], frame)
+
+
+def _window(frame: av.VideoFrame, size: tuple[int, int], place: tuple[float, float], pixel_aspect: float) -> _Window:
     height, width = reversed(size) if _quarters(frame) % 2 else size
     shown = frame.width * pixel_aspect
     scale = max(height / frame.height, width / shown)
     h, w = max(height, round(frame.height * scale)), max(width, round(shown * scale))
-    picture = to_rgb(frame, w, h, "BICUBIC")
-    top, left = int(place[0] * (h - height + 1)), int(place[1] * (w - width + 1))
-    return turned(picture[min(top, h - height) :, min(left, w - width) :][:height, :width], frame)
+    top = min(int(place[0] * (h - height + 1)), h - height)
+    left = min(int(place[1] * (w - width + 1)), w - width)
+    return _Window(w, h, np.s_[top : top + height, left : left + width])
 
 
 def turned(picture: np.ndarray, frame: av.VideoFrame) -> np.ndarray:

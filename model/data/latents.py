@@ -4,6 +4,7 @@ Encoding 14 x 576 x 1024 costs a quarter of a training step, and gives the same 
 member is a safetensors file: `mean` and `logvar` (T, C, h, w) in bfloat16, `ends` (2, H, W, 3) uint8, the first and
 last frame (noise is added to them in every epoch anew, so they are kept as pixels), and `fps`, a float32 scalar. A
 sample is drawn from the posterior again in every epoch. Crop and frames are fixed when the latents are made.
+A clip with a mask also has `mask` (T, h, w) bool, true for the latents that the loss leaves out.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import torch
 from safetensors import SafetensorError
 from safetensors.torch import load, save
 from torch import Tensor
+from torch.nn import functional as F
 
 from model.conditioning.latents import Autoencoder
 from model.data.buckets import Bucket
@@ -39,9 +41,19 @@ def posterior(autoencoder: Autoencoder, frames: Tensor, *, chunk: int = 16) -> t
     return torch.cat(means), torch.cat(logvars)
 
 
-def pack_latents(mean: Tensor, logvar: Tensor, ends: Tensor, fps: float) -> bytes:
-    """The bytes of a `.latents` member. mean, logvar (T, C, h, w); ends (2, H, W, 3) uint8."""
+def latent_mask(sample: TrainingSample, latents: Tensor) -> Tensor:
+    """Which of a sample's latents (T, C, h, w) stand for a masked pixel: (T, h, w) bool, on the CPU."""
+    frames, _, height, width = latents.shape
+    if sample.mask is None:
+        return torch.zeros((frames, height, width), dtype=torch.bool)
+    return F.adaptive_max_pool2d(torch.from_numpy(sample.mask).float(), (height, width)) > 0
+
+
+def pack_latents(mean: Tensor, logvar: Tensor, ends: Tensor, fps: float, mask: Tensor | None = None) -> bytes:
+    """The bytes of a `.latents` member. mean, logvar (T, C, h, w); ends (2, H, W, 3) uint8; mask (T, h, w) bool."""
     tensors = {"mean": mean.bfloat16(), "logvar": logvar.bfloat16(), "ends": ends, "fps": torch.tensor(float(fps))}
+    if mask is not None and mask.any():
+        tensors["mask"] = mask
     return bytes(save({k: v.contiguous().cpu() for k, v in tensors.items()}))
 
 
@@ -65,4 +77,6 @@ def read_latents(data: bytes, sample: TrainingSample, bucket: Bucket) -> Trainin
     sample.mean = mean[: bucket.frames].float().numpy()
     sample.std = (0.5 * logvar[: bucket.frames].float()).exp().numpy()
     sample.ends, sample.fps = ends.numpy(), max(1.0, float(tensors["fps"]))
+    if "mask" in tensors:
+        sample.mask = tensors["mask"][: bucket.frames].numpy()
     return sample

@@ -23,3 +23,4 @@ class TrainingSample:
     std: np.ndarray | None = None
     ends: np.ndarray | None = None  # first and last frame beside latents, RGB uint8 (2, H, W, 3)
     replaced: tuple[str, ...] = field(default=())  # messages of the samples that could not be read
+    mask: np.ndarray | None = None  # what is not learned from, bool (T, H, W); (T, h, w) beside latents

@@ -8,10 +8,13 @@ With the preconditioning (10)-(13), lambda c_out^2 = 1, so (2) equals
 
 which never divides by sigma. The weighted form loses everything to cancellation at small sigma in bf16; `weighted`
 computes it anyway, for the test that the two are equal and for reading.
+
+With a mask, the mean is over the latents outside it.
 """
 
 from dataclasses import dataclass
 
+import torch
 from torch import Tensor
 
 from model.conditioning.conditioning import Conditioning
@@ -45,10 +48,12 @@ class DiffusionLoss:
         conditioning: Conditioning,
         *,
         image_only: Tensor | None = None,
+        mask: Tensor | None = None,
     ) -> Tensor:
         """Mean squared error over frames, channels and pixels of each video: (B,).
 
-        x0 and noise: latents and unit-variance noise (B, T, C, H, W); sigma (B,); image_only (B, T) bool.
+        x0 and noise: latents and unit-variance noise (B, T, C, H, W); sigma (B,); image_only (B, T) bool;
+        mask (B, T, h, w) bool, true for the latents that do not count.
 
         Raises:
             ValueError: the denoiser is not preconditioned by (10)-(13), for which the v form holds.
@@ -58,6 +63,18 @@ class DiffusionLoss:
         x = add_noise(x0, noise, sigma)
         if self.weighted:
             error = (denoiser(x, sigma, conditioning, image_only=image_only) - x0) ** 2
-            return weighting(sigma.to(x0)) * error.flatten(1).mean(1)
+            return weighting(sigma.to(x0)) * _mean_outside(mask, error)
         output = denoiser.network_output(x, sigma, conditioning, image_only=image_only)
-        return ((output - v_target(x0, noise, sigma)) ** 2).flatten(1).mean(1)
+        return _mean_outside(mask, (output - v_target(x0, noise, sigma)) ** 2)
+
+
+def _mean_outside(mask: Tensor | None, error: Tensor) -> Tensor:
+    """The mean error of each video outside its mask, or 0 if nothing is outside.
+
+    A video with an empty mask has weights of exactly 1, so its loss does not depend on the others in its batch.
+    """
+    if mask is not None:
+        counted = (~mask)[:, :, None].float()
+        fraction = counted.mean(dim=(1, 2, 3, 4), keepdim=True)
+        error = error * torch.where(fraction > 0, counted / fraction, 0)
+    return error.flatten(1).mean(1)

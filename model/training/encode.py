@@ -15,7 +15,7 @@ from torch import Tensor, nn
 
 from model.conditioning.conditioning import Conditioning, drop
 from model.conditioning.motion import DEFAULT, MotionBuckets
-from model.data.latents import posterior
+from model.data.latents import latent_mask, posterior
 from model.data.randomness import Purpose, Streams
 from model.data.sample import TrainingSample
 from model.diffusion.noise import LogNormal
@@ -34,6 +34,7 @@ class EncodedBatch:
     sigma: Tensor  # (B,)
     conditioning: Conditioning
     image_only: Tensor | None  # (B, T) bool
+    mask: Tensor | None = None  # (B, T, h, w) bool, true for the latents that the loss leaves out
 
 
 def frozen_parts(model: VideoModel, stage: StageConfig) -> list[nn.Module]:
@@ -66,7 +67,10 @@ class Encoder:
         image = x0.shape[1] == 1
         conditioning = self._conditioning(samples, x0.shape[1], image)
         image_only = torch.ones(x0.shape[:2], dtype=torch.bool, device=self.device) if image else None
-        return EncodedBatch(x0, noise, sigma, self._dropped(conditioning, samples), image_only)
+        mask = None
+        if any(sample.mask is not None for sample in samples):
+            mask = torch.stack([latent_mask(sample, x0[0]) for sample in samples]).to(self.device)
+        return EncodedBatch(x0, noise, sigma, self._dropped(conditioning, samples), image_only, mask)
 
     def _latents(self, samples: Sequence[TrainingSample]) -> Tensor:
         """Scaled latents, drawn from each sample's posterior."""

@@ -19,9 +19,10 @@ from pathlib import Path
 import numpy as np
 import torch
 
+from curation.clips.mask import MASK
 from model.conditioning.latents import Autoencoder
 from model.data.buckets import Bucket
-from model.data.latents import pack_latents, posterior
+from model.data.latents import latent_mask, pack_latents, posterior
 from model.data.sample import TrainingSample
 from model.data.shards import DataError, SampleError, Shard, read_member, scan_tar, write_index
 from model.data.table import SampleTable
@@ -135,7 +136,8 @@ def _encoded(sample: TrainingSample, autoencoder: Autoencoder, device: torch.dev
     assert sample.frames is not None
     frames = torch.from_numpy(sample.frames).permute(0, 3, 1, 2).float().to(device) / 127.5 - 1
     mean, logvar = posterior(autoencoder, frames, chunk=config.compute.encode_chunk)
-    return pack_latents(mean, logvar, torch.from_numpy(sample.frames[[0, -1]].copy()), sample.fps)
+    ends = torch.from_numpy(sample.frames[[0, -1]].copy())
+    return pack_latents(mean, logvar, ends, sample.fps, latent_mask(sample, mean))
 
 
 def _meta(data: StageData, number: int, sample: TrainingSample, bucket: Bucket) -> dict[str, object]:
@@ -146,6 +148,7 @@ def _meta(data: StageData, number: int, sample: TrainingSample, bucket: Bucket) 
         url = data.table.urls[data.table.shard_of(number)]
         text = read_member(url, f"{row['key']}.json", row["json_offset"], row["json_size"], row["json_crc32"])  # type: ignore[arg-type]
         meta = json.loads(text)
+        meta.pop(MASK, None)  # it is that of the whole clip; the latents have their own
     return meta | {
         "frames": bucket.frames, "rate_fps": sample.fps, "width": bucket.width, "height": bucket.height,
         "latents_of": row["media"],

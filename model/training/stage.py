@@ -193,8 +193,9 @@ class StageTrainer:
             batch = self.encoder(loaded)
             self.gradients.begin_micro_step()
             each = self.loss(
-                self.denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning, image_only=batch.image_only
-            )
+                self.denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning,
+                image_only=batch.image_only, mask=batch.mask,
+            )  # fmt: skip
             (each.sum() / stage.global_batch).backward()
             self.gradients.end_micro_step()
             losses.append(each.detach())
