@@ -10,7 +10,8 @@ import duckdb
 
 from curation.decisions.score_table import quote
 
-_TOTALS = "count(*), count(DISTINCT source_id), sum(round(duration_s * 1e6)), min(source_id), max(source_id)"
+_TOTALS = "count(*), count(DISTINCT source_id), sum(round({} * 1e6)), min(source_id), max(source_id)"
+_TRIMMED_S = "coalesce(clean_end_s - clean_start_s, duration_s)"
 Totals = tuple[int, int, float]
 """Clips, source videos and seconds."""
 
@@ -30,12 +31,13 @@ class Contents:
     models: Sequence[Sequence[str]]
 
     @classmethod
-    def of(cls, con: duckdb.DuckDBPyConnection, condition: str = "true") -> Contents:
-        """Of the rows of the relation `clips` that satisfy a condition in SQL."""
+    def of(cls, con: duckdb.DuckDBPyConnection, condition: str = "true", *, trims: bool = False) -> Contents:
+        """Of the rows of the relation `clips` that satisfy a condition in SQL. `trims`: with `crop: auto`."""
         columns, rows = con.table("clips").columns, f"FROM clips WHERE {condition}"
         licensed = "nullif(trim(license::VARCHAR), '')" if "license" in columns else "NULL"
-        (total,) = con.execute(f"SELECT {_TOTALS} {rows}").fetchall()
-        licenses = con.execute(f"SELECT {licensed}, {_TOTALS} {rows} GROUP BY 1 ORDER BY 1").fetchall()
+        sums = _TOTALS.format(_TRIMMED_S if trims else "duration_s")
+        (total,) = con.execute(f"SELECT {sums} {rows}").fetchall()
+        licenses = con.execute(f"SELECT {licensed}, {sums} {rows} GROUP BY 1 ORDER BY 1").fetchall()
         named = [each for each in columns if each.endswith("_model") and each.removesuffix("_model") in columns]
         # One table of combinations: a DISTINCT for each column takes a hash table each, and exceeds the memory limit.
         combinations = con.execute(f"SELECT DISTINCT {', '.join(map(quote, named))} {rows}").fetchall()

@@ -140,12 +140,12 @@ def surveyed(part: KeptPart, split: str, crop_limit: float | None) -> dict[str, 
         hashed = f"SELECT * EXCLUDE ({', '.join(_NOT_IN_SAMPLES)}) FROM clips"
         ((digest,),) = con.execute(f"SELECT sum(hash(sample)) FROM ({hashed}) sample").fetchall()
         found = {"clips": len(rows), "digest": str(digest), "survey": vars(Survey.of(con))}
-        found["contents"] = vars(Contents.of(con))
+        found["contents"] = vars(Contents.of(con, trims=crop_limit is not None))
     affected, scores = count_stale([rows] if len(rows) else [], part.schema, crop_limit)
     return found | {"stale_clips": affected, "stale_scores": dict(scores)}
 
 
-def contents_without_errors(part: KeptPart, split: str, errors: str) -> Mapping[str, Any]:
+def contents_without_errors(part: KeptPart, split: str, errors: str, trims: bool) -> Mapping[str, Any]:
     """`Contents` of a part's kept clips but those that the dataset's file `errors` lists."""
     rows, storage = part.read(split), part.storage
     with storage.fs.open(storage.path(errors), "rb") as stream:
@@ -153,4 +153,4 @@ def contents_without_errors(part: KeptPart, split: str, errors: str) -> Mapping[
             if pc.any(pc.is_in(rows["clip_id"], batch["clip_id"])).as_py():
                 rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], batch["clip_id"])))
     with connected(rows, part.edited) as con:
-        return vars(Contents.of(con))
+        return vars(Contents.of(con, trims=trims))

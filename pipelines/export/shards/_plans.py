@@ -126,6 +126,7 @@ class SplitPlan:
         crop_limit: float | None,
     ) -> None:
         self._storage, self._folder, self._split, self._files = storage, folder, split, files
+        self._trims = crop_limit is not None
         self._before: dict[str, Any] = {"format": None, "files": {}, "groups": []}
         with suppress(FileNotFoundError, ValueError):  # it only saves work
             self._before |= json.loads(storage.read(f"{folder}/{GROUPS}"))
@@ -221,7 +222,8 @@ class SplitPlan:
         else:
             self._groups = []  # the next export tries these clips again
             files = [self._files[name] for name, facts in self.facts.items() if facts["clips"]]
-            contents = list(over_parts(contents_without_errors, files, self._split, errors, step="writing the card"))
+            arguments = self._split, errors, self._trims
+            contents = list(over_parts(contents_without_errors, files, *arguments, step="writing the card"))
         if len(self._files) > 1:
             recorded = {"format": self._format, "files": self.facts, "groups": self._groups}
             self._storage.write(f"{self._folder}/{GROUPS}", json.dumps(recorded).encode())

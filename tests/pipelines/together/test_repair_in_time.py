@@ -21,6 +21,7 @@ from curation.decisions.stale import stale_scores
 from curation.scoring.finished_clip import FinishedClip
 from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decide import read_decision
+from pipelines.catalog.formatting import clock
 from pipelines.export.trainers.drop import drop_piece
 from pipelines.export.trainers.run import Order, preview
 from tests.media.packaged import rgb
@@ -76,6 +77,7 @@ def test_the_shards_hold_the_frames_after_the_title_and_say_which_they_are(curat
     frames, about = shard_sample(curated)
     start = clip.clean_start_frame
     assert TITLE_FRAMES <= start <= TITLE_FRAMES + FPS // 2
+    assert f"| {clock(about['duration_s'])} |" in (curated / "shards/default/README.md").read_text()
     assert len(frames) == about["frames"] == len(clip.frames()) == FRAMES - start
     assert not shows_title(frames).any()
     assert (about["start_frame"], about["start_s"], about["width"]) == (start, pytest.approx(start / FPS), 512)
