@@ -18,6 +18,7 @@ import numpy as np
 from curation.clips import clean_range
 from curation.clips.clip import Stretch
 from curation.clips.correction import CORRECTION, MANUAL_CROP, correction_of
+from curation.clips.mask import OVERLAY_BOXES, Mask, MaskBox, mask_between, stored_mask
 
 MAX_LOSS = 0.4
 """Fraction of the image inside the bars that a crop may remove, unless a rule on `crop_loss` says otherwise."""
@@ -40,10 +41,12 @@ COLUMNS = (
     "codec",
     "tone_mapping",
     CORRECTION,
+    OVERLAY_BOXES,
 )
 """The columns that `plan_delivery` reads."""
 _REPEATS = 0.97  # of the stored rate: 24 fps in 25 is below it, 29.97 in 30 is not
 SMALLEST_PX = 16
+_OVERLAY_MARGIN = 0.02  # of the shorter side: an overlay's box is about so much larger than the overlay
 
 Size = tuple[int, int]
 """(width, height) in pixels."""
@@ -139,6 +142,8 @@ class Delivery:
     """Delivered frames that make one file each, in order and without overlap; none for one file of all frames."""
     trim: clean_range.CleanRange | None = None
     """The part of the clip's row that `span` is, if `crop: auto` has trimmed it."""
+    overlays: Mask = ()
+    """What `overlays: mask` masks, in the whole stored frame and timed from the start of `span`. See `mask`."""
 
     @property
     def is_cropped(self) -> bool:
@@ -204,6 +209,28 @@ class Delivery:
         return self.span.frames / self.stored.rate_fps if self.span else self.stored.duration_s
 
     @property
+    def mask(self) -> Mask:
+        """The overlays that it shows, in its own frame and time. Of `pieces`, each has its part of that time."""
+        if not self.overlays:
+            return ()
+        is_resampled = self.distinct or self.format.fps  # then a frame may show what was a little earlier or later
+        shift_s = 1 / self.rate_fps if is_resampled else 0.0
+        boxes = []
+        for box in self.overlays:
+            if sides := self._shown_sides(box):
+                boxes.append(MaskBox(*sides, box.start_s - shift_s, box.end_s + shift_s))
+        return mask_between(tuple(boxes), 0.0, self.duration_s)
+
+    def _shown_sides(self, box: MaskBox) -> list[float] | None:
+        """Its sides in fractions of the delivered frame; None if no more than its margin is left there."""
+        frame, shown = (self.stored.width, self.stored.height), self.shown
+        corners = np.reshape(box[:4], (2, 2)) * frame
+        inside = np.clip(corners - (shown.left, shown.top), 0, shown.size)
+        if (inside[1] - inside[0]).min() <= _OVERLAY_MARGIN * min(frame):
+            return None
+        return list((inside / shown.size).ravel().tolist())
+
+    @property
     def key(self) -> str:
         """Eight hex digits that change with the rectangle and the frames. Exported files have them in their names."""
         frames = self.distinct or self.stored
@@ -229,14 +256,19 @@ class Delivery:
             said.append(f"cropped to {self.box.width}×{self.box.height}")
         if self.distinct:
             said.append(f"{self.stored.rate_fps:.4g} → {self.distinct.rate_fps:.4g} fps")
+        if self.mask:
+            said.append("masked")
         return ", ".join(said)
 
 
-def plan_delivery(row: Mapping[str, Any], crop_limit: float | None, format: OutputFormat = AS_STORED) -> Delivery:
+def plan_delivery(
+    row: Mapping[str, Any], crop_limit: float | None, format: OutputFormat = AS_STORED, *, masks: bool = False
+) -> Delivery:
     """The delivery of the clip with this row. Of `COLUMNS`, those that were not measured may be missing.
 
     Args:
         crop_limit: the largest `crop_loss` of a decision with `crop: auto`; None if only manual corrections apply.
+        masks: the decision also says `overlays: mask`.
     """
     stored = Stored._make(row.get(name) for name in Stored._fields)
     used, span, correction = stored.frames, None, correction_of(row)
@@ -258,7 +290,10 @@ def plan_delivery(row: Mapping[str, Any], crop_limit: float | None, format: Outp
     distinct = Distinct(frames, rate_fps) if frames < used else None
     if trim:  # at a variable frame rate, a part has a rate of its own
         stored = stored._replace(rate_fps=_rate_of_part(stored.rate_fps, used / trim.duration_s))
-    return Delivery(stored, box, distinct, span, format, trim=trim)
+    overlays = stored_mask(row) if masks else ()
+    if trim:
+        overlays = mask_between(overlays, trim.start_s, trim.end_s)
+    return Delivery(stored, box, distinct, span, format, trim=trim, overlays=overlays)
 
 
 def _rate_of_part(whole_fps: float, part_fps: float) -> float:

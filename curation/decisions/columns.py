@@ -9,7 +9,9 @@ import pyarrow as pa
 
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import crop_loss, delivered_rate, even_span
+from curation.clips.mask import MASK
 from curation.dataset import schema
+from curation.decisions import masking
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.scoring.column import SCORED_ON, Words
 
@@ -23,6 +25,8 @@ RESERVED = frozenset(
         "description",
         "crop",
         "crop_box",
+        MASK,
+        masking.OVERLAYS,
         BALANCE,
         SPLIT,
         COPIES,
@@ -48,6 +52,7 @@ class Column(schema.Score):
     wide: bool = False  # compared as float64: float32 cannot tell 20240101 from 20240100
     inputs: tuple[str, ...] = ()  # of `formula`, for a column that is not stored
     formula: Callable[..., np.ndarray] | None = None
+    reads_lists: bool = False  # `formula` takes a table with the inputs, in place of an array of numbers for each
 
     @property
     def reads(self) -> tuple[str, ...]:
@@ -56,7 +61,7 @@ class Column(schema.Score):
 
     def numbers(self, clips: pa.Table) -> np.ndarray:
         """Its values as they are compared, NaN where there is no finite one: (rows,)."""
-        given = [np.asarray(clips[name].cast(pa.float64(), safe=False)) for name in self.reads]
+        given = [clips] if self.reads_lists else [masking.floats(clips[name]) for name in self.reads]
         with np.errstate(all="ignore"):
             values: np.ndarray = (self.formula(*given) if self.formula else given[0]).astype(precision(self))
         values[~np.isfinite(values)] = np.nan
@@ -108,25 +113,36 @@ DERIVED = (
     Column("trim_loss", "number", "fraction", "part of the clip's time that `crop: auto` trims off", "low",
            inputs=("duration_s", "clean_start_s", "clean_end_s"), formula=_trim_loss,
            words=Words("loss by trimming", high="too much trimmed off")),
+    Column("mask_area", "number", "fraction", "part of the image that `overlays: mask` masks in any frame", "low",
+           inputs=masking.AREA_INPUTS, formula=masking.mask_area, reads_lists=True),
+    Column("mask_on_face", "number", "fraction", "part of the box around the main faces that it masks", "low",
+           inputs=masking.FACE_INPUTS, formula=masking.mask_on_face, reads_lists=True),
 )  # fmt: skip
 
 
-def _of_rectangle(name: str, unit: str, formula: Callable[[np.ndarray, np.ndarray], np.ndarray]) -> Column:
+def _of_rectangle(
+    name: str, unit: str, formula: Callable[[np.ndarray, np.ndarray], np.ndarray], *, masked: bool = False
+) -> Column:
     def values(*given: np.ndarray) -> np.ndarray:
         width, height, clean, manual = *given[:2], given[2:6], given[6:]
         left, top, right, bottom = np.where(np.isnan(manual), clean, manual)
         sides = (width, left, right), (height, top, bottom)
         return formula(*(np.fmin(side[0], even_span(*side)[1]) for side in sides))
 
-    inputs = ("width", "height", "clean_left", "clean_top", "clean_right", "clean_bottom", *MANUAL_CROP)
-    return Column(f"{name}.cropped", "number", unit, f"{name} after `crop: auto`", inputs=inputs, formula=values)
+    twin, prefix, doc = ("masked", "crop", "inside the bars") if masked else ("cropped", "clean", "after `crop: auto`")
+    sides = (f"{prefix}_{side}" for side in ("left", "top", "right", "bottom"))
+    inputs = ("width", "height", *sides, *MANUAL_CROP)
+    return Column(f"{name}.{twin}", "number", unit, f"{name} {doc}", inputs=inputs, formula=values)
 
 
+_SIZES: tuple[tuple[str, str, Callable[[np.ndarray, np.ndarray], np.ndarray]], ...] = (
+    ("width", "px", lambda width, _: width),
+    ("height", "px", lambda _, height: height),
+    ("short_side", "px", np.minimum),
+    ("aspect_ratio", "", np.divide),
+)
 CROPPED = (
-    _of_rectangle("width", "px", lambda width, _: width),
-    _of_rectangle("height", "px", lambda _, height: height),
-    _of_rectangle("short_side", "px", np.minimum),
-    _of_rectangle("aspect_ratio", "", np.divide),
+    *(_of_rectangle(*size) for size in _SIZES),
     Column("rate_fps.cropped", "number", "1/s", "rate_fps after `crop: auto`", inputs=("rate_fps", "true_fps"),
            formula=delivered_rate),
     Column("duration_s.cropped", "number", "s", "duration_s after `crop: auto`",
@@ -137,6 +153,17 @@ CROPPED = (
     _in_clean_range("black"),
 )  # fmt: skip
 """With `crop: auto`, a rule on NAME reads NAME.cropped where there is such a score or column."""
+UNCROPPED = (
+    *(_of_rectangle(*size, masked=True) for size in _SIZES),
+    Column("crop_loss.masked", "number", "fraction", "0, as no crop is made", inputs=("width",), formula=np.zeros_like),
+)
+"""What rules read of a masked clip that loses only its bars."""
+MASKED = (
+    *UNCROPPED,
+    Column("overlay_left.masked", "number", "probability", "an overlay is left outside the mask", "low",
+           inputs=masking.LEFT_INPUTS, formula=masking.overlay_left_unmasked, reads_lists=True),
+)  # fmt: skip
+"""With `overlays: mask`, a rule on NAME reads NAME.masked of a masked clip, where there is such a score or column."""
 
 
 _WORDS = {
@@ -165,7 +192,7 @@ def filterable(clips: pa.Schema) -> tuple[schema.Score, ...]:
     scores = schema.scores_of(clips)
     taken = {score.column for score in scores} | {"gate"}  # no rule sees a clip that a gate has stopped
     stored = [column for field in clips if field.name not in taken and (column := _column(field))]
-    return (*scores, *stored, *(each for each in DERIVED if each.name not in clips.names), *CROPPED)
+    return (*scores, *stored, *(each for each in DERIVED if each.name not in clips.names), *CROPPED, *MASKED)
 
 
 WITHOUT_COLUMN = {
@@ -174,6 +201,7 @@ WITHOUT_COLUMN = {
         schema.FOUND,
         schema.BY_HAND,
         schema.Score(COPIES, "label", "", "of the same footage in several videos, only the best clip is kept"),
+        schema.Score(masking.OVERLAYS, "label", "", "overlays that no crop or trim removes are masked"),
         schema.Score(BALANCE, "label", "", "a budget, and a limit per source, for the clips that pass the other rules"),
         schema.Score(SPLIT, "label", "", "the fraction of the source videos that is held out for validation"),
     )

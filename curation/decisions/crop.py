@@ -3,7 +3,14 @@
 from collections.abc import Mapping
 from typing import Any
 
+from curation.decisions.masking import OVERLAYS
+
 
 def limit_of(decision: Mapping[str, Any]) -> float | None:
     """The largest `crop_loss` of a saved decision; None if it does not crop."""
     return decision["rules"]["crop_loss"]["resolved"].get("max", 1.0) if decision.get("crop") == "auto" else None
+
+
+def masks_overlays(decision: Mapping[str, Any]) -> bool:
+    """Whether a saved decision says `overlays: mask`."""
+    return OVERLAYS in decision["rules"]

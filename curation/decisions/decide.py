@@ -28,6 +28,7 @@ from curation.decisions import split as _split
 from curation.decisions.by_part import ODD, ClipSet, Scores, Sorted, clip_numbers, reusable
 from curation.decisions.columns import Column, precision
 from curation.decisions.copies import was_compared
+from curation.decisions.masking import OVERLAYS
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import (
     Bound,
@@ -35,6 +36,7 @@ from curation.decisions.reasons import (
     columns_read,
     judged_score,
     keeps_of,
+    masked_clips,
     masks,
     read_for,
     reasons,
@@ -80,6 +82,8 @@ def resolve(scores: Scores, rules: Rules, *, within: np.ndarray | None = None) -
         measured = scores.measured[score.name]
         if rule.score == COPIES and scores.ungated and not was_compared(scores):
             raise RulesError(f"rules.{COPIES}: no clip of this dataset was compared; `clipmill score DATASET` does it")
+        if rule.score == OVERLAYS:
+            _check_masks(scores)
         if scores.ungated and not measured.scored and not _was_asked(scores, score):
             if rule.score == "crop_loss":
                 raise RulesError(
@@ -107,6 +111,19 @@ def resolve(scores: Scores, rules: Rules, *, within: np.ndarray | None = None) -
             _balance.resolved(scores, rule.balance)  # raises for what the dataset lacks
         bounds.append(Bound(rule, low, high, measured.scored, measured.unscored, rules.crop, within))
     return [_with_fraction(scores, bound, bounds) for bound in bounds]
+
+
+def _check_masks(scores: Scores) -> None:
+    if scores.measured[scores.score("crop_area").name].scored and not can_mask(scores):
+        raise RulesError(
+            f"{OVERLAYS}: this dataset was scored by an earlier version, which did not store where overlays are; "
+            "`clipmill score DATASET` adds that"
+        )
+
+
+def can_mask(scores: Scores) -> bool:
+    """Whether any clip has the boxes of its overlays."""
+    return bool(scores.measured[scores.score("mask_area").name].scored)
 
 
 def _percentiles(rule: Rule, score: schema.Score, ranked: Callable[[str], Sorted]) -> Iterator[tuple[bool, str, int]]:
@@ -356,7 +373,8 @@ def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
         "rules": rules,
     }
     if any(bound.crop for bound in bounds):
-        record |= {"crop": "auto", "repaired": {kind: len(of) for kind, of in repaired(scores, judged.kept).items()}}
+        counts = {kind: len(of) for kind, of in repaired(scores, judged.kept, bounds).items()}
+        record |= {"crop": "auto", "repaired": counts}
     return record
 
 
@@ -371,10 +389,13 @@ def repairs(scores: PartScores) -> dict[str, np.ndarray]:
     return {"cropped": cropped, "trimmed": shrinks("frames"), "retimed": shrinks("rate_fps")}
 
 
-def repaired(scores: Scores, kept: ClipSet) -> dict[str, ClipSet]:
-    """`repairs` of the kept clips."""
+def repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound] = ()) -> dict[str, ClipSet]:
+    """`repairs` of the kept clips, and if the bounds say `overlays: mask`, those that are `masked` instead."""
     found = list(scores.map(_repair_bits, step="counting repairs"))
-    return {kind: ClipSet.joined(scores.part_starts, (some[kind] for some in found)) & kept for kind in found[0]}
+    kinds = {kind: ClipSet.joined(scores.part_starts, (some[kind] for some in found)) & kept for kind in found[0]}
+    if masked := masked_clips(scores, bounds):
+        kinds |= {"cropped": kinds["cropped"] - masked.uncropped, "masked": masked.clips & kept}
+    return kinds
 
 
 @reusable

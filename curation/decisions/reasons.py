@@ -11,19 +11,22 @@ Four kinds come last, and hold only for clips that nothing before them drops: `c
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial, reduce
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.clips.correction import MANUAL_CROP
+from curation.clips.mask import MASKED_FROM
 from curation.dataset.schema import BY_HAND, FOUND, Score
 from curation.dataset.segment import PRUNED
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.by_part import ClipSet, Scores, clips_where, with_ids
-from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, precision
+from curation.decisions.columns import OTHER, UNCROPPED, WITHOUT_COLUMN, Column, precision
 from curation.decisions.copies import worse_copies
+from curation.decisions.masking import MAX_OF_FACE, OVERLAYS
 from curation.decisions.matching import refused
 from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import Rule
@@ -83,6 +86,62 @@ def crop_limit(bounds: Sequence[Bound]) -> float | None:
     return None if bound is None else 1.0 if bound.high is None else bound.high
 
 
+def has_masks(bounds: Sequence[Bound]) -> bool:
+    """Whether these bounds say `overlays: mask`."""
+    return any(bound.rule.score == OVERLAYS for bound in bounds)
+
+
+class Masked(NamedTuple):
+    """The clips that rules judge by what is outside their masks, and those of them that lose only their bars."""
+
+    clips: ClipSet
+    uncropped: ClipSet
+
+    def judged_by(self, twin: Score) -> ClipSet:
+        """The clips of which a rule reads this `masked_score`."""
+        return self.uncropped if twin in UNCROPPED else self.clips
+
+
+def masked_score(scores: Scores, name: str) -> Score | None:
+    """What a rule on `name` reads of a masked clip; None if that is what it reads of the others."""
+    return scores.score(f"{name}.masked") if f"{name}.masked" in scores.by_name else None
+
+
+def masked_clips(scores: Scores, bounds: Sequence[Bound]) -> Masked | None:
+    """None without `overlays: mask`."""
+    area, limit = next((each.rule.mask for each in bounds if each.rule.score == OVERLAYS), None), crop_limit(bounds)
+    if area is None or limit is None:
+        return None
+
+    def find() -> Masked:
+        columns = ["crop_loss", "overlay_left", MANUAL_CROP[0], "mask_area", "mask_on_face"]
+        scores.read(columns)
+        where = partial(clips_where, scores, step="finding clips to mask", columns=columns)
+        clips = where(_is_masked, limit, float(area))
+        return Masked(clips, clips & where(_is_over, limit))
+
+    latest: dict[tuple[float, float], Masked] = scores.once(OVERLAYS, dict)  # a slider asks for many limits
+    if (key := (limit, float(area))) not in latest:
+        latest.clear()
+        latest[key] = find()
+    return latest[key]
+
+
+def _values(part: PartScores, name: str) -> np.ndarray:
+    return part.column(part.score(name).name)
+
+
+def _is_over(part: PartScores, limit: float) -> np.ndarray:
+    return np.asarray(_values(part, "crop_loss") > np.float32(limit))
+
+
+def _is_masked(part: PartScores, limit: float, max_area: float) -> np.ndarray:
+    is_left = _is_over(part, limit) | (_values(part, "overlay_left") >= MASKED_FROM)
+    is_left |= ~np.isnan(_values(part, MANUAL_CROP[0]))  # then `mask_area` is that inside the crop
+    area, on_face = _values(part, "mask_area"), _values(part, "mask_on_face")
+    return np.asarray(is_left & (area > 0) & (area <= max_area) & (on_face <= MAX_OF_FACE))
+
+
 def choices(bounds: Sequence[Bound]) -> dict[str, str]:
     """What a person has chosen, `keep` or `drop`, by clip id."""
     found: dict[str, str] = {}
@@ -102,15 +161,28 @@ class Reason:
     bit: int
     column: str  # what `test` looks at: a value column, `gate` or `place`
     test: Callable[[np.ndarray], np.ndarray]  # which values of a piece of that column fail
+    masked: ClipSet | None = None  # the clips for which `test` looks at `masked_column`, if they have a value there
+    masked_column: str = ""
+
+    def holds(self, scores: PartScores, rows: slice | np.ndarray) -> np.ndarray:
+        """Which of these clips have this reason."""
+        values = scores.column(self.column)[rows]
+        if self.masked is not None:
+            outside = scores.column(self.masked_column)[rows]
+            values = np.where(self.masked.where[rows] & ~np.isnan(outside), outside, values)
+        return self.test(values)
 
     def of_part(self, rows: slice) -> "Reason":
         """The same reason for the part with these rows."""
+        if self.masked is not None:
+            return replace(self, masked=self.masked.of_part(rows))
         return replace(self, test=self.test.of_part(rows)) if isinstance(self.test, ClipSet) else self
 
 
 def columns_read(found: Sequence[Reason]) -> list[str]:
     """The value columns that `masks` reads."""
-    return [reason.column for reason in found if reason.column not in ("gate", "place")]
+    columns = (column for reason in found for column in (reason.column, reason.masked_column))
+    return [column for column in columns if column not in ("gate", "place", "")]
 
 
 def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
@@ -127,6 +199,7 @@ def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
                 found.append(Reason(text, BY_HAND.name, False, drops, bit=len(found), column="place", test=test))
     for number, gate in enumerate(scores.gates, start=1):
         add(f"gate:{gate}", f"gate:{gate}", "gate", partial(np.equal, number))
+    masked = masked_clips(scores, bounds)
     for bound in bounds:
         name, score = bound.rule.score, judged_score(scores, bound.rule.score, bound.crop)
         if score is FOUND:
@@ -137,6 +210,9 @@ def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
             continue
         for word, column, breaks in _tests(scores, score, bound.rule, bound.low, bound.high):
             add(f"{name} {word}", name, column, breaks)
+            if masked and (twin := masked_score(scores, name)):
+                masked_column = (low_column if word == "below" else high_column)(twin, bound.rule.frames)
+                found[-1] = replace(found[-1], masked=masked.judged_by(twin), masked_column=masked_column)
         if bound.unscored:
             drops, low = bound.rule.on_error == "drop", low_column(score, bound.rule.frames)
             found.append(Reason(f"{name} unscored", name, True, drops, bit=len(found), column=low, test=_absent))
@@ -265,7 +341,7 @@ def masks(scores: PartScores, found: Sequence[Reason]) -> np.ndarray:
         planes: dict[int, np.ndarray] = {}  # eight bits at a time, in bytes: most of the work is done on those
         for reason in found:
             byte, bit = divmod(reason.bit, 8)
-            held = reason.test(scores.column(reason.column)[block]).view(np.uint8)
+            held = reason.holds(scores, block).view(np.uint8)
             if bit:
                 held = held * np.uint8(1 << bit)  # NumPy vectorises this, but not a shift of bytes
             planes[byte] = held if byte not in planes else np.bitwise_or(planes[byte], held, out=planes[byte])
@@ -288,7 +364,7 @@ def masks(scores: PartScores, found: Sequence[Reason]) -> np.ndarray:
 
 def why(scores: ScoreTable, found: Sequence[Reason], places: Sequence[int]) -> list[list[str]]:
     """The reasons that drop each of these clips, by their places in `scores`; an empty list for one that is kept."""
-    held = [reason.test(scores.column(reason.column)[np.asarray(places, np.int64)]) for reason in found]
+    held = [reason.holds(scores, np.asarray(places, np.int64)) for reason in found]
     told = []
     for i in range(len(places)):
         hits = [reason for reason, hit in zip(found, held, strict=True) if hit[i]]

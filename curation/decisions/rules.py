@@ -23,6 +23,8 @@ A clip is kept when no rule drops it. A rule names a score or any scalar column 
 
 `crop: auto`, beside the rules or among them, judges clips by their clean rectangle and makes exports deliver it
 (`curation.clips.delivery`). It brings the rule `crop_loss: {max: 0.4}`, unless there is one on `crop_loss`.
+`overlays: mask`, in either place too, is short for `overlays: {mask: 20%}`, and implies `crop: auto`
+(`curation.decisions.masking`).
 """
 
 import math
@@ -39,6 +41,7 @@ from curation.clips.delivery import MAX_LOSS
 from curation.dataset import schema
 from curation.dataset.as_written import number, shown
 from curation.decisions.columns import BOOLEAN, BUILT_IN, Column, suggested
+from curation.decisions.masking import MAX_AREA, OVERLAYS
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT, Balance, read_balance
 
 Frames = Literal["any", "all", "mean"]
@@ -51,6 +54,9 @@ EXTENDS = "extends"
 _NUMERIC_KEYS = ("min", "max", "range", "drop_lowest", "drop_highest")
 _LABEL_KEYS = ("in", "not_in", "matches", "not_matches")
 RULE_KEYS = (*_NUMERIC_KEYS, *_LABEL_KEYS, "frames", "on_error")
+_BESIDE_RULES = ("rules", "on_error", "description", "crop", OVERLAYS)
+NO_MASKS = ("drop", "off", False)
+"""What `overlays` can say instead of `mask`. YAML reads off as false."""
 _CHOICES = ("keep", "drop", "reset")
 _SHARE = re.compile(r"\s*(\d{1,3}(?:\.\d{1,20})?)\s*%\s*")  # as many digits as `write_share` gives back
 _LARGEST = (2 - 2**-23) * 2.0**127  # scores are float32, so bounds are compared as such
@@ -81,6 +87,7 @@ class Rule:
     fraction: Fraction | None = None  # of `validation_split` alone
     reset: tuple[str, ...] = ()  # clip ids, of `by_hand` alone; never in a saved decision
     videos: int | None = None  # of `validation_split` alone; it is resolved to a `fraction`, which is saved
+    mask: Fraction | None = None  # of `overlays` alone: how much of the image a mask may cover
 
     def as_data(self) -> dict[str, Any]:
         """The rule as it is written in YAML; `parse_rule` of it gives the same rule."""
@@ -89,6 +96,8 @@ class Rule:
             data["fraction"] = write_share(self.fraction)
         if self.videos is not None:
             data["videos"] = self.videos
+        if self.mask is not None:
+            data["mask"] = write_share(self.mask)
         if self.score == COPIES:
             data["keep"] = "best"
         if self.min is not None:
@@ -229,6 +238,13 @@ def _copies(spec: Any, where: str) -> Rule:
     return Rule(COPIES)
 
 
+def _overlays(spec: Any, where: str) -> Rule:
+    spec = {"mask": MAX_AREA} if spec == "mask" else spec
+    if not isinstance(spec, Mapping) or spec.keys() - {"on_error"} != {"mask"}:
+        raise RulesError(f"{where}: {shown(spec)}; write mask, {{mask: 10%}} for another limit of its area, or drop")
+    return Rule(OVERLAYS, mask=read_share(spec["mask"], f"{where}.mask"))
+
+
 def _named(name: str, scores: Iterable[schema.Score]) -> schema.Score:
     known = BUILT_IN | {each.name: each for each in scores}
     if name in known:
@@ -248,7 +264,7 @@ def parse_rule(name: str, spec: Any, *, on_error: OnError = "drop", scores: Iter
     """
     score = _named(name, scores)
     kind, where = score.kind, f"rules.{name}"
-    if read := {BALANCE: _balance, SPLIT: _split, COPIES: _copies}.get(name):
+    if read := {BALANCE: _balance, SPLIT: _split, COPIES: _copies, OVERLAYS: _overlays}.get(name):
         return read(spec, where)
     if score.labels == BOOLEAN and isinstance(spec, bool):
         spec = {"in": spec}
@@ -332,11 +348,11 @@ def parse_rules(data: Any, *, scores: Iterable[schema.Score] = ()) -> Rules:
     if EXTENDS in data:
         raise RulesError(f"{EXTENDS}: goes beside `rules` in a rules file; in a job spec, write decision.preset")
     on_error: OnError = "drop"
-    crop = data.get("crop")
+    crop, beside = data.get("crop"), {OVERLAYS: data[OVERLAYS]} if OVERLAYS in data else {}
     if "rules" in data or "on_error" in data:
-        surplus = [key for key in data if key not in ("rules", "on_error", "description", "crop")]
+        surplus = [key for key in data if key not in _BESIDE_RULES]
         if surplus:
-            raise RulesError(f"unknown key {surplus[0]!r} beside `rules`; known: rules, on_error, description, crop")
+            raise RulesError(f"unknown key {surplus[0]!r} beside `rules`; known: {', '.join(_BESIDE_RULES)}")
         given = data.get("on_error", "drop")
         if given not in get_args(OnError):
             raise RulesError(f"on_error: {shown(given)}; write drop or keep")
@@ -344,10 +360,16 @@ def parse_rules(data: Any, *, scores: Iterable[schema.Score] = ()) -> Rules:
         data = {} if data.get("rules") is None else data["rules"]
         if not isinstance(data, Mapping):
             raise RulesError(f"rules: expected a mapping of scores to rules, got {shown(data)}")
-    given = {str(name): spec for name, spec in data.items() if spec is not None}
+    given = {str(name): spec for name, spec in {**beside, **data}.items() if spec is not None}
+    if given.get(OVERLAYS) in NO_MASKS:
+        del given[OVERLAYS]
     scores, crop = tuple(scores), given.pop("crop", crop)
     if crop not in ("auto", "off", False, None):  # YAML reads off as false
         raise RulesError(f"crop: {shown(crop)}; write auto or off")
+    if OVERLAYS in given:
+        if crop in ("off", False):
+            raise RulesError(f"{OVERLAYS}: masks are for what `crop: auto` cannot remove, and crop is off")
+        crop = "auto"
     if crop == "auto" and "crop_loss" not in given:
         given = {"crop_loss": {"max": MAX_LOSS}} | given
     parsed = tuple(parse_rule(name, spec, on_error=on_error, scores=scores) for name, spec in given.items())

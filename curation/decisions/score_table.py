@@ -39,7 +39,7 @@ from curation.decisions._clip_view import view_clips as view_clips
 from curation.decisions.by_part import ClipSet, Scores
 from curation.decisions.by_part import Measured as Measured
 from curation.decisions.by_part import frequent_values as frequent_values
-from curation.decisions.columns import CROPPED, DERIVED
+from curation.decisions.columns import CROPPED, DERIVED, MASKED
 from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import Frames
 from curation.decisions.score_columns import Ranked, _absent, _padded, columns_of
@@ -225,7 +225,7 @@ class ScoreTable(Scores, PartScores):
             for values in result.fetchall():
                 row = dict(zip(names, values, strict=True))
                 found[row["place"]] = row
-        for column in (*DERIVED, *CROPPED):
+        for column in (*DERIVED, *CROPPED, *MASKED):
             inputs = pa.table({name: [row.get(name) for row in found.values()] for name in column.reads})
             for row, value in zip(found.values(), nullable(column.numbers(inputs)).to_pylist(), strict=True):
                 row.setdefault(column.column, value)

@@ -51,6 +51,11 @@ def clean_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
     return _box(row, "clean", height, width) if row.get("crop_area") else None
 
 
+def picture_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
+    """The stored image inside the bars, in pixels of frames of this size; None if the clip has none."""
+    return _box(row, "crop", height, width) if row.get("picture_area") else None
+
+
 def in_clean_range(clip: ClipInput) -> LumaFrames:
     """Return the luma frames of a clip that lie in its clean range, or all if it has none."""
     assert clip.luma is not None

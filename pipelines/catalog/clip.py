@@ -24,8 +24,10 @@ class Clip(Mapping[str, Any]):
     describe the stored clip, with the times of a manual correction.
     """
 
-    def __init__(self, dataset: Dataset, row: dict[str, Any], crop_limit: float | None = None) -> None:
-        self._dataset, self._row, self._crop_limit = dataset, row, crop_limit
+    def __init__(
+        self, dataset: Dataset, row: dict[str, Any], crop_limit: float | None = None, masks: bool = False
+    ) -> None:
+        self._dataset, self._row, self._crop_limit, self._masks = dataset, row, crop_limit, masks
 
     def __getitem__(self, column: str) -> Any:
         return self._row[column.replace(".", "_")]
@@ -53,8 +55,8 @@ class Clip(Mapping[str, Any]):
 
     @property
     def delivery(self) -> Delivery:
-        """What becomes of the stored clip in an export: its rectangle, frames, size and rate."""
-        return plan_delivery(self._row, self._crop_limit)
+        """What becomes of the stored clip in an export: its rectangle, frames, size, rate and `mask`."""
+        return plan_delivery(self._row, self._crop_limit, masks=self._masks)
 
     def read_bytes(self, *, stored: bool = False) -> bytes:
         """The MP4 file as shards hold it, or as it is `stored`. Raises CannotDecode if it is missing or has changed."""

@@ -18,6 +18,7 @@ import pyarrow as pa
 
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import resolve
+from curation.decisions.masking import OVERLAYS
 from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rules
 from pipelines.catalog import _columns, _saving, correcting, editing, formatting, listing, selection
@@ -157,10 +158,11 @@ class Clips:
         for start in range(0, len(selected.places), _CLIPS_AT_ONCE):
             if snapshot.is_replaced():
                 raise RuntimeError(f"{self.path} changed during iteration")
-            yield from self._clips(snapshot, selected.places[start : start + _CLIPS_AT_ONCE], limit)
+            yield from self._clips(snapshot, selected.places[start : start + _CLIPS_AT_ONCE], limit, selected.rules)
 
-    def _clips(self, snapshot: Snapshot, places: np.ndarray, limit: float | None) -> list[Clip]:
-        return [Clip(self.dataset, row, limit) for row in _columns.rows(snapshot, places)]
+    def _clips(self, snapshot: Snapshot, places: np.ndarray, limit: float | None, rules: Rules) -> list[Clip]:
+        masks = any(rule.score == OVERLAYS for rule in rules.rules)
+        return [Clip(self.dataset, row, limit, masks) for row in _columns.rows(snapshot, places)]
 
     @overload
     def __getitem__(self, key: int | str) -> Clip: ...
@@ -178,7 +180,7 @@ class Clips:
             if not len(found):
                 advice = "for a column, use to_pandas() or to_arrow()"
                 raise KeyError(f"no clip of this selection has the id {key!r}; {advice}")
-            return self._clips(snapshot, found, _crop_limit(snapshot, selected))[0]
+            return self._clips(snapshot, found, _crop_limit(snapshot, selected), selected.rules)[0]
 
     def parts(self, columns: Sequence[str] | None = None) -> Iterator[pa.Table]:
         """The rows of `to_arrow`, one table after the other, for selections that do not fit in memory."""
@@ -388,7 +390,7 @@ class Clips:
             warnings.warn(line, stacklevel=3)
         with self.current() as (snapshot, selected):
             places = listing.places_of(snapshot.scores, done.clip_ids)
-            return self._clips(snapshot, places, _crop_limit(snapshot, selected))
+            return self._clips(snapshot, places, _crop_limit(snapshot, selected), selected.rules)
 
     def undo_edit(self, change: int | None = None) -> str:
         """Undo the dataset's last edit or correction, or the one with that number. Returns what was undone."""

@@ -1,7 +1,7 @@
 """A clip as pages show it: the delivered one, or where the crop is being judged, the stored one with its outline."""
 
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Literal
 
@@ -16,26 +16,51 @@ Part = Literal["delivered", "uncropped", "stored"]
 """What a video or thumbnail shows: the exported clip, its frames without the crop, or all that is stored."""
 
 
-def shown_as_delivered(row: Mapping[str, Any], crop_limit: float | None) -> dict[str, Any]:
-    """For the templates: `_repair` in words, and `_media`, the end of the URLs of the clip's thumbnail and video."""
-    delivery = plan_delivery(row, crop_limit)
+def shown_as_delivered(row: Mapping[str, Any], crop_limit: float | None, masks: bool = False) -> dict[str, Any]:
+    """For the templates: `_repair` in words, `_media`, the end of the URLs of the clip's thumbnail and video, and
+    `_mask`, what to draw on them."""
+    delivery = plan_delivery(row, crop_limit, masks=masks)
     media = "" if delivery.is_stored else f"&delivery={delivery.key}"
     if media and crop_limit is not None:
         media += f"&crop_limit={crop_limit!r}"
-    return {"_repair": delivery.words(), "_media": media}
+    return {
+        "_repair": delivery.words(),
+        "_media": media,
+        "_mask": drawn_mask(mask_rectangles(delivery), delivery.shown),
+    }
 
 
-def shown_with_outline(row: Mapping[str, Any], crop_limit: float | None, *, exported: bool = True) -> dict[str, Any]:
-    """For the templates: `_repair` in words, `_box`, the rectangle to draw on the stored frame, or None, and
+def shown_with_outline(
+    row: Mapping[str, Any], crop_limit: float | None, *, exported: bool = True, masks: bool = False
+) -> dict[str, Any]:
+    """For the templates: `_repair` in words, `_box`, the rectangle to draw on the stored frame, or None, `_mask`, and
     `_uncropped`, the end of the URLs of the whole frames.
 
     A clip that is not exported shows its clean rectangle however small that is, as that may be the reason.
     """
-    delivery = plan_delivery(row, crop_limit if exported or crop_limit is None else 1.0)
+    delivery = plan_delivery(row, crop_limit if exported or crop_limit is None else 1.0, masks=masks and exported)
     uncropped = f"&delivery={delivery.key}&part=uncropped" if delivery.span else ""
     if delivery.trim:
         uncropped += f"&crop_limit={crop_limit!r}"
-    return {"_box": delivery.box if delivery.is_cropped else None, "_repair": delivery.words(), "_uncropped": uncropped}
+    box = delivery.box if delivery.is_cropped else None
+    mask = drawn_mask(mask_rectangles(delivery), Box(0, 0, delivery.stored.width, delivery.stored.height))
+    return {"_box": box, "_mask": mask, "_repair": delivery.words(), "_uncropped": uncropped}
+
+
+def mask_rectangles(delivery: Delivery) -> list[Box]:
+    """The boxes of the delivery's mask, in pixels of the stored frame."""
+    shown, rectangles = delivery.shown, []
+    for box in delivery.mask:
+        left, right = (round(shown.left + side * shown.width) for side in (box.left, box.right))
+        top, bottom = (round(shown.top + side * shown.height) for side in (box.top, box.bottom))
+        rectangles.append(Box(left, top, right - left, bottom - top))
+    return rectangles
+
+
+def drawn_mask(rectangles: Iterable[Box], view: Sequence[int]) -> dict[str, str] | None:
+    """The `view` and the `path` of an SVG with these rectangles; None without any. `view`: what the image shows."""
+    path = "".join(f"M{left} {top}h{width}v{height}h-{width}Z" for left, top, width, height in rectangles)
+    return {"view": " ".join(map(str, view)), "path": path} if path else None
 
 
 def stored_media(row: Mapping[str, Any]) -> str:

@@ -98,6 +98,7 @@ def rule_words(rule: dict[str, Any]) -> str:
         parts.append("does not match " + " or ".join(rule["not_matches"]))
     words = {"budget": "budget {}", "per_source": "at most {} per source", "content": "content balanced"}
     words |= {"clusters": "{} clusters", "best": "best by {}", "fraction": "{} of the videos", "videos": "{} videos"}
+    words |= {"mask": "mask at most {} of the image"}
     parts += [text.format(rule[key]) for key, text in words.items() if key in rule]
     if rule.get("keep") == "best":
         parts.append("keep the best")
@@ -125,4 +126,6 @@ def repair_words(decision: dict[str, Any]) -> str:
     if not (done := decision.get("repaired")):
         return ""
     trimmed = f"{clip_count(done['trimmed'])} trimmed, " if done.get("trimmed") else ""
-    return f"{clip_count(done['cropped'])} cropped, {trimmed}{clip_count(done['retimed'])} with repeated frames removed"
+    masked = f"{clip_count(done['masked'])} masked, " if "masked" in done else ""
+    retimed = f"{clip_count(done['retimed'])} with repeated frames removed"
+    return f"{clip_count(done['cropped'])} cropped, {trimmed}{masked}{retimed}"

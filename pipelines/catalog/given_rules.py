@@ -13,7 +13,8 @@ from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
 from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, with_changes
-from curation.decisions.rules import EXTENDS, Rules, RulesError, is_decision, parse_rules
+from curation.decisions.masking import OVERLAYS
+from curation.decisions.rules import EXTENDS, NO_MASKS, Rules, RulesError, is_decision, parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import names, read_decision, saved_name
 
@@ -74,10 +75,12 @@ def _as_written(data: Any) -> Mapping[str, Any]:
 
 def _on_top(base: Rules, own: Rules, written: Mapping[str, Any]) -> Rules:
     """A rule replaces the base's on the same score, and an empty one removes it. Manual choices add up."""
-    crop = base.crop if written.get("crop") is None else own.crop
+    crop = (base.crop or own.crop) if written.get("crop") is None else own.crop
     rules = {rule.score: rule for rule in base.rules}
     if base.crop and not crop:
         del rules["crop_loss"]
+    if not crop or written.get(OVERLAYS) in NO_MASKS:
+        rules.pop(OVERLAYS, None)
     for name in (name for name, rule in written.items() if rule is None):
         rules.pop(name, None)
     for rule in own.rules:

@@ -13,7 +13,7 @@ from curation.clips.correction import CORRECTION
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
 from curation.decisions.columns import BOOLEAN, Column, precision
 from curation.decisions.decide import Outcome, marked, outcome, repairs
-from curation.decisions.reasons import OCCASIONAL, Bound, judged_score, passes_and_breaks
+from curation.decisions.reasons import OCCASIONAL, Bound, has_masks, judged_score, masked_clips, passes_and_breaks
 from curation.decisions.rules import Rule
 from curation.decisions.score_table import ScoreTable, high_column
 from pipelines.catalog.decide import DatasetError
@@ -295,6 +295,8 @@ def verdicts(scores: ScoreTable, bounds: Sequence[Bound], result: Outcome | None
     result = result or outcome(scores, bounds)
     counts = {"kept": result.kept[0], "dropped": result.all[0] - result.kept[0]}
     counts["repaired"] = int(np.count_nonzero(_with_verdict(scores, bounds, "repaired")))
+    if has_masks(bounds):
+        counts["masked"] = int(np.count_nonzero(_with_verdict(scores, bounds, "masked")))
     return counts | {each.text: result.total(result.has([each]))[0] for each in result.reasons}
 
 
@@ -311,18 +313,25 @@ def _repaired(scores: ScoreTable, bounds: Sequence[Bound]) -> np.ndarray:
     return np.asarray(np.logical_or.reduce([scores.once("corrected clips", corrected), *automatic]))
 
 
+def _masked(scores: ScoreTable, bounds: Sequence[Bound]) -> np.ndarray:
+    masked = masked_clips(scores, bounds)
+    return masked.clips.where if masked else np.zeros(scores.clips, bool)
+
+
 def _with_verdict(scores: ScoreTable, bounds: Sequence[Bound], verdict: str) -> np.ndarray:
     with marked(scores, bounds) as marks:
         if verdict in ("kept", "dropped"):
             return np.asarray(marks.keeps == (verdict == "kept"))
         if verdict == "repaired":
-            return np.asarray(marks.keeps & _repaired(scores, bounds))
+            return np.asarray(marks.keeps & (_repaired(scores, bounds) | _masked(scores, bounds)))
+        if verdict == "masked":
+            return np.asarray(marks.keeps & _masked(scores, bounds))
         reasons = {each.text: each for each in marks.reasons}
         found = np.zeros(scores.clips, bool)
         for text in verdict.split(ANY_OF):
             if text in reasons:
                 found |= marks.has(reasons[text])
             elif text not in OCCASIONAL:
-                known = ", ".join(["kept", "dropped", "repaired", *reasons])
+                known = ", ".join(["kept", "dropped", "repaired", "masked", *reasons])
                 raise DatasetError(f"verdict: there is no {text!r}; there are: {known}")
         return found

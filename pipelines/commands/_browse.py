@@ -43,7 +43,7 @@ _QUERY = [
         help="Such as 'height>=720', 'camera=static', 'caption~dog', 'tag=blurry' or 'edited=true'; repeatable.",
     ),
     click.option("--source", default="", metavar="NAME", help="A source's id, URI or file name."),
-    click.option("--verdict", default="", help="kept, dropped, repaired, or a reason such as 'text_area above'."),
+    click.option("--verdict", default="", help="kept, dropped, repaired, masked, or a reason: 'text_area above'."),
     click.option("--search", default="", metavar="TEXT", help="Clips that match, as in `clipmill find`."),
     _MIN_PROBABILITY,
     _MIN_SIMILARITY,

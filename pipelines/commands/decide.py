@@ -97,6 +97,7 @@ def decide_command(
           source_uri: {not_matches: "*/trailers/*"}
         on_error: drop        # clips without a score: drop or keep
         crop: auto            # judge and export clips without bars, logos, subtitles and repeated frames
+        overlays: mask        # keep clips whose overlays cannot be cropped, with a loss mask
     \b
     A rule names a score or any scalar column, also aspect_ratio, short_side and bits_per_pixel.
     Numbers: min, max, range: [low, high], drop_lowest, drop_highest (percentages of the scored clips).

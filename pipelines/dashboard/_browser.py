@@ -18,7 +18,7 @@ from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.columns import Column, suggested
 from curation.decisions.decide import outcome
-from curation.decisions.reasons import Bound, choices, crop_limit
+from curation.decisions.reasons import Bound, choices, crop_limit, has_masks
 from curation.decisions.score_table import ScoreTable, high_column
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog import display, formatting, listing
@@ -143,8 +143,8 @@ class Browser:
             if result.telling_frame:
                 tile |= {"frame": get_args(KeyFrame)[result.telling_frame(row["place"])]}
             if planned:
-                shown = display.shown_as_delivered(row, limit)
-                tile |= {"media": shown["_media"], "repair": shown["_repair"]}
+                shown = display.shown_as_delivered(row, limit, has_masks(self.bounds))
+                tile |= {"media": shown["_media"], "repair": shown["_repair"], "mask": shown["_mask"]}
         return tiles
 
     def _judged(self, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -168,7 +168,7 @@ class Browser:
                 value = scores.column(high_column(score, "any"))[row["place"]].item()
                 value = [None, *scores.labels[score.name]][value] if score.kind == "label" else value
                 values.append((filter_words(score.name, scores.known), _shown(value), score.name))
-        delivery, transcript = plan_delivery(row, limit), clip_transcript(row)
+        delivery, transcript = plan_delivery(row, limit, masks=has_masks(self.bounds)), clip_transcript(row)
         rate = "" if delivery.distinct else f"{row['rate_fps']:.4g} fps"  # else the repair names both rates
         return {
             "caption": {"text": clip_caption(row) or "", "original": original(row) or ""},

@@ -6,7 +6,7 @@ from typing import Any
 from curation.clips.clip import Stretch
 from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, correction_of
 from curation.clips.delivery import plan_delivery
-from curation.decisions.reasons import crop_limit
+from curation.decisions.reasons import crop_limit, has_masks
 from curation.errors import CannotDecode
 from pipelines.catalog import correcting, display
 from pipelines.catalog.decide import DatasetError
@@ -28,7 +28,7 @@ def footage_of(browser: Browser, clip_id: str) -> dict[str, Any]:
         raise DatasetError(str(error)) from None
     correction = correction_of(row)
     footage = correction.footage if correction else None
-    delivery = plan_delivery(row, crop_limit(browser.bounds))
+    delivery = plan_delivery(row, crop_limit(browser.bounds), masks=has_masks(browser.bounds))
     span = delivery.span or Stretch(0, len(times) - 1)
     manual = [row[side] for side in MANUAL_CROP]
     previous, following = correcting.neighbours(data.snapshot, clip_id)
@@ -40,6 +40,10 @@ def footage_of(browser: Browser, clip_id: str) -> dict[str, Any]:
         "is_trim_automatic": delivery.trim is not None,
         "size": (row["width"], row["height"]),
         "box": delivery.box,
+        "mask": [
+            {"box": rectangle, "start_s": box.start_s, "end_s": box.end_s}
+            for rectangle, box in zip(display.mask_rectangles(delivery), delivery.mask, strict=True)
+        ],
         "crop": "auto" if manual[0] is None else "none" if manual == WHOLE_FRAME else "manual",
         "stored": display.stored_media(row),
         "previous": previous,

@@ -38,7 +38,7 @@ class FilterCards:
         self._unused = Fold("Scores without a filter")
         for score in scores.known:
             measured = scores.measured[score.name]
-            is_twin = score.name.endswith(".cropped")  # with `crop: auto`, the plain score's card shows it
+            is_twin = score.name.endswith((".cropped", ".masked"))  # with `crop: auto`, the plain score's card shows it
             if (measured.scored or measured.failed) and not is_twin:
                 self.add(score.name)
         self._count()

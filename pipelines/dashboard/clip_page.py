@@ -9,7 +9,7 @@ from nicegui import ui
 from curation.dataset.segment import PRUNED
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
-from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit, judged_score
+from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit, judged_score, masked_clips, masked_score
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog import formatting
 from pipelines.catalog.display import has_thumbnail, shown_as_delivered, stored_media
@@ -136,6 +136,8 @@ def _scores(
         bound.rule.score: formatting.rule_words(bound.resolved() | {"frames": bound.rule.frames}) for bound in bounds
     }
     failed = {reason.rpartition(" ")[0] for reason in reasons}
+    masked = masked_clips(dataset.scores, bounds)
+    listed = {*wants, *(("mask_area", "mask_on_face") if masked else ())}
 
     def verdict(name: str) -> str:
         if f"{name} unscored" in reasons:
@@ -144,6 +146,9 @@ def _scores(
             return ""
         judged = judged_score(dataset.scores, name, bounds[0].crop)
         after = f" (after cropping: {formatting.score(row[judged.column])})" * (judged.name != name)
+        twin = masked_score(dataset.scores, name)
+        if masked and twin and masked.judged_by(twin).where[row["place"]] and row[twin.column] is not None:
+            after = f" (with the mask: {formatting.score(row[twin.column])})"
         return f"{'dropped, because the rule is' if name in failed else 'kept by the rule'}: {wants[name]}{after}"
 
     found = []
@@ -165,7 +170,7 @@ def _scores(
         told = f"{shown}{f'  ({model})' if model else ''}"
         found.append((score.name, told, verdict(score.name), score.name in failed))
     for each in dataset.scores.filterable:
-        if isinstance(each, Column) and (each.name in wants or is_joined(each)):
+        if isinstance(each, Column) and (each.name in listed or is_joined(each)):
             found.append((each.name, formatting.score(row[each.column]), verdict(each.name), each.name in failed))
     for key in ("flow_dx", "flow_dy", "flow_divergence", "flow_curl", "flow_residual"):
         if row[key] is not None and key not in wants:

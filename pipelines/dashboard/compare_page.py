@@ -7,9 +7,9 @@ from urllib.parse import quote, urlencode
 import pyarrow.parquet as pq
 from nicegui import ui
 
-from curation.decisions.crop import limit_of
+from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.decide import TABLE
-from curation.decisions.reasons import crop_limit
+from curation.decisions.reasons import crop_limit, has_masks
 from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError, read_decision
 from pipelines.catalog.diff import UNSAVED, diff
@@ -93,10 +93,13 @@ class ComparePage:
             pieces.append('<section class="panel"><p class="hint">They keep the same clips.</p></section>')
         return f'<div class="stack">{"".join(pieces)}</div>'
 
-    def _crop_limit(self, decision: str) -> float | None:
+    def _repairs(self, decision: str) -> tuple[float | None, bool]:
+        """Its crop limit, and whether it masks overlays."""
         if decision == UNSAVED:
-            return crop_limit(self.data.bounds(self.view.rules))
-        return limit_of(read_decision(self.data.dataset, decision))
+            bounds = self.data.bounds(self.view.rules)
+            return crop_limit(bounds), has_masks(bounds)
+        record = read_decision(self.data.dataset, decision)
+        return limit_of(record), masks_overlays(record)
 
     def _rows(self, clips: list[dict[str, Any]], keeps: str) -> list[dict[str, Any]]:
         why = {clip["clip_id"]: clip["reasons"] for clip in clips}
@@ -106,8 +109,8 @@ class ComparePage:
         places = self.data.ask(f"SELECT place FROM clips WHERE clip_id IN ({listed}) ORDER BY clip_id", list(why))
         rows = self.data.rows(place for (place,) in places)
         query = self.view.query() if keeps == UNSAVED else f"decision={keeps}"
-        limit = self._crop_limit(keeps)
-        rows = [row | shown_with_outline(row, limit) for row in rows]
+        limit, masks = self._repairs(keeps)
+        rows = [row | shown_with_outline(row, limit, masks=masks) for row in rows]
         known = self.data.scores.known
         rows = [row | {"why": reasons_words(why[row["clip_id"]], known)} for row in rows]
         return [row | {"reasons": why[row["clip_id"]], "look": "dropped", "query": query, "badge": ""} for row in rows]

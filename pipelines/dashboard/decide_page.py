@@ -11,10 +11,9 @@ from nicegui import ui
 
 from curation.dataset.schema import BY_HAND, Score
 from curation.decisions import presets
-from curation.decisions.columns import CROPPED, Column, suggested
-from curation.decisions.copies import was_compared
+from curation.decisions.columns import Column, suggested
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
-from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
+from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog import formatting
 from pipelines.catalog.decide import DatasetError, read_decision
@@ -22,6 +21,7 @@ from pipelines.catalog.reason_words import filter_words, menu_words
 from pipelines.dashboard import _overview
 from pipelines.dashboard._examples import Examples
 from pipelines.dashboard._filter_cards import FilterCards, Fold
+from pipelines.dashboard._switches import Switches
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.export_dialog import Cancelled, Export
 from pipelines.dashboard.page import background, figure, html, may_change, part
@@ -115,33 +115,19 @@ class DecidePage:
         scores = self.data.scores
         with ui.element("div").classes("options filter-bar"):
             html("<h2>Filters</h2>").style("width: auto; flex: 1")
-            columns = [each.name for each in scores.filterable if isinstance(each, Column) and each not in CROPPED]
+            columns = [each.name for each in scores.filterable if isinstance(each, Column)]
             measured = [each.name for each in scores.known if scores.measured[each.name].scored]
             names = [*measured, *suggested(scores.filterable), *columns]
-            offered = {name: _with_title(name, scores.known) for name in names if not name.endswith(".cropped")}
+            names = [name for name in names if not name.endswith((".cropped", ".masked"))]
+            offered = {name: _with_title(name, scores.known) for name in names}
             self.add = ui.select(offered, label="Add a filter", with_input=True, on_change=self._add_filter)
             self.add.props("dense outlined options-dense").style("width: 190px")
-            self.crop = ui.switch("Auto crop", value=self.view.rules.crop, on_change=self._crop_changed).props("dense")
-            self.crop.tooltip("Judge and export clips without bars, logos, subtitles and repeated frames")
-            self.crop.set_visibility("crop_area" in scores.measured and scores.measured["crop_area"].scored > 0)
-            drops_copies = self.view.rule(COPIES) is not None
-            self.copies = ui.switch("Drop copies", value=drops_copies, on_change=self._copies_changed).props("dense")
-            self.copies.tooltip("Of the same footage in several videos, keep only the best clip")
-            self.copies.set_visibility(was_compared(scores))
+            self.switches = Switches(scores, lambda: self.view.rules, self._switched)
 
-    async def _copies_changed(self, event: Any) -> None:
-        if event.value != (self.view.rule(COPIES) is not None):
-            rules = [rule for rule in self.view.rules.rules if rule.score != COPIES]
-            if event.value:
-                rules.append(Rule(COPIES))
-            self.view = View(replace(self.view.rules, rules=tuple(rules)), show=self.view.show)
-            await self.refresh()
-
-    async def _crop_changed(self, event: Any) -> None:
-        if event.value != self.view.rules.crop:
-            rules = tuple(rule for rule in self.view.rules.rules if event.value or rule.score != "crop_loss")
-            self.view, self._rearrange = View(Rules(rules, event.value), show=self.view.show), True
-            await self.refresh()
+    async def _switched(self, rules: Rules) -> None:
+        self._rearrange |= rules.crop != self.view.rules.crop
+        self.view = View(rules, show=self.view.show)
+        await self.refresh()
 
     async def _add_filter(self, event: Any) -> None:
         name = event.value
@@ -257,8 +243,7 @@ class DecidePage:
         if self.saved.value != self.view.saved:
             self.saved.set_value(self.view.saved)
         self.name, self._began = self.view.saved or self.name, self.view.recorded or self._began
-        self.crop.value = self.view.rules.crop
-        self.copies.value = self.view.rule(COPIES) is not None
+        self.switches.update()
         self.anew.set_visibility(False)
         self.export.set_enabled(self.view.saved is not None)
         self.to_trainer.set_enabled(self.what.outcome.kept[0] > 0)

@@ -7,7 +7,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 from nicegui import Client, app, run, ui
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions.reasons import Bound, choices, crop_limit, judged_score
+from curation.decisions.reasons import Bound, choices, crop_limit, has_masks, judged_score
 from pipelines.catalog import display, formatting
 from pipelines.catalog.reason_words import reasons_words
 from pipelines.dashboard.datasets import OpenDataset, Registry
@@ -150,6 +150,7 @@ def dressed(
         shown = formatting.score(value) if value not in (None, []) else ""
         told = {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
         told["why"] = reasons_words(why, dataset.scores.known)
-        told |= display.shown_with_outline(row, limit, exported=not why or told["choice"] == "keep")
+        is_exported = not why or told["choice"] == "keep"
+        told |= display.shown_with_outline(row, limit, exported=is_exported, masks=has_masks(bounds))
         found.append(row | told | {"query": query, "badge": shown})
     return found

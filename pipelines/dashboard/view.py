@@ -14,6 +14,7 @@ from urllib.parse import quote, urlencode
 from curation.data_files import read_json
 from curation.dataset.schema import BY_HAND, Score
 from curation.decisions.choices import with_changes
+from curation.decisions.masking import OVERLAYS
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
 from pipelines.catalog.decide import read_decision
@@ -69,7 +70,7 @@ class View:
 def restricts(rule: Rule) -> bool:
     """Whether a rule can change what becomes of a clip that has a value."""
     sides = (rule.min, rule.max, rule.drop_lowest, rule.drop_highest, rule.labels, rule.not_labels, rule.fraction)
-    if rule.score == COPIES:
+    if rule.score in (COPIES, OVERLAYS):
         return True
     if rule.balance and (rule.balance.budget or rule.balance.per_source):
         return True

@@ -22,7 +22,7 @@ from curation.dataset.parts import partial_notice
 from curation.decisions.by_part import ClipSet, Scores, reusable
 from curation.decisions.decide import Judged, judge, repaired
 from curation.decisions.part_scores import PartScores
-from curation.decisions.reasons import Bound, Reason, columns_read, crop_limit, masks
+from curation.decisions.reasons import Bound, Reason, columns_read, crop_limit, has_masks, masks
 from curation.decisions.score_columns import scattered, spread
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
 from curation.decisions.videos import counted_runs
@@ -97,15 +97,15 @@ def render(
             card["figure"] = figures.histogram(summary["histogram"], resolved) if "histogram" in summary else None
             cards.append(card)
     judged = judge(scores, bounds)
-    limit = crop_limit(bounds)
+    limit, is_masked = crop_limit(bounds), has_masks(bounds)
     all_kept: dict[str, Any] = {"shown": _some(scores, judged.kept)}
-    dropped, repairs = _dropped(scores, judged), [] if limit is None else _repaired(scores, judged.kept)
+    dropped, repairs = _dropped(scores, judged), [] if limit is None else _repaired(scores, judged.kept, bounds)
     _read_shown(dataset, scores, [all_kept, *dropped, *repairs])
     kept = all_kept["shown"]
     for row in kept:
-        row |= display.shown_as_delivered(row, limit) | {"thumbnail": _thumbnail(dataset, row, limit)}
+        row |= display.shown_as_delivered(row, limit, is_masked) | {"thumbnail": _thumbnail(dataset, row, limit)}
     for row in (row for group in repairs for row in group["shown"]):
-        row |= display.shown_with_outline(row, limit)
+        row |= display.shown_with_outline(row, limit, masks=is_masked)
     for row in (row for group in dropped if "crop_loss" in group["filters"] for row in group["shown"]):
         row["_box"] = display.shown_with_outline(row, limit, exported=False)["_box"]
     return (
@@ -135,11 +135,11 @@ def render(
     )
 
 
-def _repaired(scores: Scores, kept: ClipSet) -> list[dict[str, Any]]:
+def _repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound]) -> list[dict[str, Any]]:
     """Per kind of repair, how many of the kept clips get it, and the places of some."""
     return [
         {"kind": kind, "clips": len(clips), "shown": _some(scores, clips)}
-        for kind, clips in repaired(scores, kept).items()
+        for kind, clips in repaired(scores, kept, bounds).items()
         if clips
     ]
 

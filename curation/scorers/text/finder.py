@@ -9,8 +9,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.clips.clean_range import clean_range
+from curation.clips.mask import draw_mask, stored_mask
 from curation.errors import CannotScore
-from curation.scorers.evidence import clean_box
+from curation.scorers.evidence import clean_box, picture_box
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import Polygon, union_mask
 from curation.scorers.text.text_look import TextLook
@@ -96,6 +97,11 @@ def _columns(frames: Images, row: Mapping[str, Any], found: Sequence[_Found]) ->
         columns["text_area_cropped"] = _in_clean_range(
             row, [np.count_nonzero(box.of(mask)) / box.area for mask in masks]
         )
+    if (box := picture_box(row, *masks[0].shape)) and box.area:
+        times_s = np.linspace(0, row["duration_s"] * (1 - 1 / row["frames"]), len(masks))
+        covered = draw_mask(stored_mask(row), times_s, masks[0].shape[::-1])
+        left = [np.count_nonzero(box.of(text)[~box.of(mask)]) for text, mask in zip(masks, covered, strict=True)]
+        columns["text_area_masked"] = _in_clean_range(row, [pixels / box.area for pixels in left])
     return columns
 
 

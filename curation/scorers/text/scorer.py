@@ -45,6 +45,17 @@ class Text(BuiltIn):
             words=Words("text after cropping", high="too much text"),
         ),
         Column(
+            "text_area.masked",
+            "per_frame",
+            "fraction of the image",
+            "text_area inside the bars and outside the mask; rules read it for a clip that `overlays: mask` keeps",
+            "low",
+            "any",
+            role="text",
+            made_of=("overlay_area",),
+            words=Words("text outside the mask", high="too much text"),
+        ),
+        Column(
             "watermark",
             "number",
             "fraction of the frame",
@@ -76,4 +87,5 @@ class Text(BuiltIn):
         for columns in results:
             if isinstance(columns, dict):  # a clip without a clean rectangle is not cropped
                 columns.setdefault("text_area_cropped", columns["text_area"])
+                columns.setdefault("text_area_masked", columns["text_area"])
         return list(results)

@@ -2,7 +2,9 @@
 
 from typing import NamedTuple
 
+from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.plan import (
+    MASKED,
     NO_CAPTION,
     NO_SHARED_SIZE,
     TINY,
@@ -59,6 +61,9 @@ def _seconds(clips: list[LeftOut]) -> float:
 def _fix(plan: Plan, reason: str, clips: list[LeftOut]) -> Fix:
     if reason == NO_CAPTION:
         return Fix("Click a clip to type its caption.")
+    if reason == MASKED:
+        readers = " and ".join(name for name, trainer in TRAINERS.items() if trainer.reads_masks)
+        return Fix(f"Of the trainers here, {readers} do.")
     if reason.startswith(TOO_SHORT):
         return _shorter_length(plan, clips)
     if reason.startswith(TINY):

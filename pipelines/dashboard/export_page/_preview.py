@@ -11,7 +11,7 @@ from curation.clips.render import render
 from pipelines.catalog import formatting
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, read_decision
-from pipelines.catalog.display import for_player
+from pipelines.catalog.display import drawn_mask, for_player
 from pipelines.catalog.media import clip_media
 from pipelines.catalog.splits import splits_of
 from pipelines.export.trainers.all import TRAINERS
@@ -39,6 +39,12 @@ class File(NamedTuple):
     @property
     def has_manual_crop(self) -> bool:
         return self.clip.row.get(MANUAL_CROP[0]) is not None
+
+    @property
+    def mask(self) -> dict[str, str] | None:
+        """The image that the trainer gets as its loss mask, for the templates."""
+        still = self.clip.masks.get(self.clip.stretches[self.number], ()) if self.clip.masks else ()
+        return drawn_mask(still, (0, 0, *self.clip.size))
 
     @property
     def ends_mid_sentence(self) -> bool:

@@ -13,6 +13,7 @@ import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
+from curation.clips.mask import MASK, MaskBox, mask_data
 from curation.dataset import schema
 from pipelines.catalog.media import BLOCK
 from pipelines.catalog.retimed import delivered_columns
@@ -26,6 +27,7 @@ ADDED = (
     pa.field("decision", pa.string()),
     pa.field("crop_box", pa.list_(pa.int64())),
     pa.field("shard_format", pa.string()),
+    pa.field(MASK, pa.list_(pa.struct([(name, pa.float64()) for name in MaskBox._fields]))),
 )
 """Keys of a sample's JSON that are no columns of the dataset."""
 
@@ -38,6 +40,7 @@ class SampleFormat:
         texts: columns that are "" where they have no value.
         is_any_cropped: some clip of the export has a manual crop.
         append: the layout, in which the columns `RELATIVE` are null.
+        masks: the decision says `overlays: mask`.
     """
 
     decision: str
@@ -46,6 +49,7 @@ class SampleFormat:
     texts: tuple[str, ...]
     is_any_cropped: bool
     append: bool
+    masks: bool = False
 
 
 @dataclass
@@ -81,6 +85,8 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
             delivery, stored = delivered(row, format)
             if format.crop_limit is not None or format.video.size or format.is_any_cropped:
                 row["crop_box"] = list(delivery.shown)
+            if format.masks:
+                row[MASK] = mask_data(delivery.mask)
             if format.video != AS_STORED:
                 row["shard_format"] = as_json(format.video)  # shards are rewritten when their JSON changes
             meta = {
@@ -94,7 +100,7 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
 
 def delivered(row: dict[str, Any], format: SampleFormat) -> tuple[Delivery, dict[str, Any]]:
     """Change a stored row into the delivered one. Returns its delivery, and the values that were replaced."""
-    delivery = plan_delivery(row, format.crop_limit, format.video)
+    delivery = plan_delivery(row, format.crop_limit, format.video, masks=format.masks)
     changed = delivered_columns(row, delivery)
     stored = {name: row[name] for name in changed}
     row |= changed

@@ -17,8 +17,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import yaml
 
+from curation.clips.mask import MASK
 from curation.dataset.schema import BY_HAND
 from curation.dataset.storage import Storage
+from curation.decisions.crop import masks_overlays
 from curation.decisions.split import SPLITS, TRAIN
 from pipelines.catalog import formatting
 from pipelines.catalog.dataset import Dataset
@@ -31,6 +33,7 @@ from pipelines.export.shards.layout import placed_among, shard_numbers
 
 CARD, BESIDE = NAMES = ("README.md", "README.clipmill.md")
 _FILTERS = "## Filters"
+_CROPPED = "(`crop: auto`)"
 _MOST_LICENSES = 50
 _SHARDS_AT_ONCE = 256
 _SIZES = ("n<1K", "1K<n<10K", "10K<n<100K", "100K<n<1M", "1M<n<10M", "10M<n<100M", "100M<n<1B", "1B<n<10B")
@@ -52,11 +55,18 @@ def renew_card(dataset: Dataset, name: str, exported: Iterable[tuple[ClipPart, p
     """`write_card_of` what the shards hold now. `exported`: each part with its rows of `exported_clips`."""
     edits, contents = Edits(dataset).refresh(), dict[str, list[Contents]]()
     edited = edits.captions(), edits.transcripts()
+    trims = _is_cropped(dataset.storage, name)
     for part, rows in exported:
         for split in pc.unique(rows["split"]).to_pylist():
             with connected(rows_of(part, rows.filter(pc.field("split") == split)["clip_id"]), edited) as con:
-                contents.setdefault(split, []).append(Contents.of(con))
+                contents.setdefault(split, []).append(Contents.of(con, trims=trims))
     write_card_of(dataset.storage, name, exported_schema(dataset.clip_schema(), edited), contents, None)
+
+
+def _is_cropped(storage: Storage, name: str) -> bool:
+    """Whether the card says that the shards were made with `crop: auto`. The decision may have changed since."""
+    cards = (f"shards/{name}/{each}" for each in NAMES)
+    return any(_CROPPED.encode() in storage.read(card) for card in cards if storage.exists(card))
 
 
 def write_card_of(
@@ -155,7 +165,9 @@ def _filters(decision: dict[str, Any]) -> str:
     if decision.get("gates"):
         parts.append(f"Gates stopped clips during the job: {_cell(', '.join(decision['gates']))}.")
     if decision.get("crop") == "auto":
-        parts.append("Bars, logos, subtitles and repeated frames were removed where found (`crop: auto`).")
+        parts.append(f"Bars, logos, subtitles and repeated frames were removed where found {_CROPPED}.")
+    if masks_overlays(decision):
+        parts.append(f"Some clips still show overlays. Leave the boxes of `{MASK}` in their `.json` out of the loss.")
     return "\n\n".join(parts)
 
 

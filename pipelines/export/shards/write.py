@@ -48,7 +48,7 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import AS_STORED
 from curation.dataset import schema, shard_summary
 from curation.dataset.storage import Storage
-from curation.decisions.crop import limit_of
+from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.split import SPLITS
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset
@@ -161,7 +161,13 @@ def export(
         # All are planned before any is written: the decision may be saved again meanwhile.
         for split, plan in plans.splits.items():
             format = SampleFormat(
-                decision["name"], limit_of(decision), video, texts, plan.survey.is_any_cropped, append
+                decision["name"],
+                limit_of(decision),
+                video,
+                texts,
+                plan.survey.is_any_cropped,
+                append,
+                masks=masks_overlays(decision),
             )
             planned[split] = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify)
         for split, folder in folders.items():

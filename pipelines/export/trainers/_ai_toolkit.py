@@ -4,6 +4,7 @@ https://github.com/ostris/ai-toolkit: `DatasetConfig` in toolkit/config_modules.
 `num_frames` over the whole clip, which changes the speed of a clip of any other length: so each bucket is an entry.
 `resolution` is the side of a square whose area no frame exceeds. In a batch where only some clips have audio, it
 gives the others audio latents of zeros to learn, or goes by the first clip (data_transfer_object/data_loader.py).
+It loads a video's image in `mask_path` only if latents are cached (`load_and_process_image` in dataloader_mixins.py).
 """
 
 import math
@@ -13,6 +14,7 @@ from pathlib import Path
 import yaml
 
 from pipelines.export.trainers._destination import Destination
+from pipelines.export.trainers._masks import mask_folder
 from pipelines.export.trainers.target import LTX_2, MINIMAX_H3, WAN, WAN_5B, Bucket, Model, Trainer
 
 
@@ -29,9 +31,14 @@ def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Mode
             "shrink_video_to_frames": True,
             "do_audio": model.makes_audio,
         }
+        | _mask_keys(mask_folder(folder, bucket))
         for bucket in buckets
     ]
     return {"datasets.yaml": yaml.safe_dump({"datasets": entries}, sort_keys=False, allow_unicode=True)}
+
+
+def _mask_keys(masks: Path | None) -> dict[str, object]:
+    return {"mask_path": str(masks), "cache_latents_to_disk": True} if masks else {}
 
 
 TRAINER = Trainer(
@@ -41,4 +48,5 @@ TRAINER = Trainer(
     "replace `datasets` in your ai-toolkit job with the contents of '{folder}/datasets.yaml', and start run.py",
     keeps_sound=True,
     mixes_audio=False,
+    reads_masks=True,
 )

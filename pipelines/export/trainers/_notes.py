@@ -8,7 +8,7 @@ from pipelines.export.trainers.target import Trainer
 
 
 def notes(plan: Plan, trainer: Trainer) -> list[str]:
-    """One sentence each on judder, audio, captions and repeated clips, where there is something to say."""
+    """One sentence each on judder, audio, captions, masks and repeated clips, where there is something to say."""
     if plan.model is None:
         return []
     rate, sizes = plan.model.rate_fps, [number for number, _ in plan.buckets().values()]
@@ -27,6 +27,11 @@ def notes(plan: Plan, trainer: Trainer) -> list[str]:
             "to train on video alone, pass --skip-audio to preprocess.sh and remove training_strategy.audio"
         )
     found += _audio_notes(plan, trainer, sum(sizes)) + _caption_notes(plan, sum(sizes))
+    if masked := sum(map(bool, plan.masks().values())):
+        found.append(
+            f"{masked} of {sum(sizes)} files show overlays, which their loss masks leave out of training; "
+            "keep `mask_path` in the dataset configuration"
+        )
     batch_size = trainer.batch_size
     if batch_size and (small := sum(number < batch_size for number in sizes)):
         found.append(

@@ -4,6 +4,7 @@ https://github.com/tdrussell/diffusion-pipe/blob/main/examples/dataset.toml, and
 `size_buckets`. It resamples frames to the model's rate, drops clips shorter than the shortest bucket, and takes a file
 of the folder that is no caption for a picture: so nothing else lies there.
 It trains on audio for MiniMax-H3 (models/minimax_h3.py), but not for LTX-2 (models/ltx2.py).
+A video's mask is the image of its name and size in `mask_path` (utils/dataset.py, models/base.py).
 """
 
 import json
@@ -11,16 +12,19 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from pipelines.export.trainers._destination import Destination
+from pipelines.export.trainers._masks import mask_folder
 from pipelines.export.trainers.target import Bucket, Model, Trainer, _models
 
 
 def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None) -> dict[str, str]:
     """`dataset.toml`."""
-    parts = [
-        f"[[directory]]\npath = {json.dumps(str(folder / bucket.name), ensure_ascii=False)}\n"
-        f"size_buckets = [{list(bucket)}]  # width, height, frames\nnum_repeats = 1\n"
-        for bucket in buckets
-    ]
+    parts = []
+    for bucket in buckets:
+        paths = {"path": folder / bucket.name, "mask_path": mask_folder(folder, bucket)}
+        lines = "".join(f"{key} = {json.dumps(str(path), ensure_ascii=False)}\n" for key, path in paths.items() if path)
+        parts.append(
+            f"[[directory]]\n{lines}size_buckets = [{list(bucket)}]  # width, height, frames\nnum_repeats = 1\n"
+        )
     return {"dataset.toml": "\n".join(parts)}
 
 
@@ -30,4 +34,5 @@ TRAINER = Trainer(
     configure,
     'set dataset = "{folder}/dataset.toml" in diffusion-pipe\'s configuration, and start train.py',
     full_buckets=True,
+    reads_masks=True,
 )

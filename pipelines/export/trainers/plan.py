@@ -10,7 +10,9 @@ from typing import Any, NamedTuple
 from curation.clips.clip import Stretch
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
+from curation.clips.mask import mask_between
 from curation.dataset.schema import CAPTIONS, clip_caption
+from curation.decisions.crop import masks_overlays
 from curation.scorers.transcript import words
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset
@@ -19,6 +21,7 @@ from pipelines.catalog.missing_captions import caption_command, missing_captions
 from pipelines.catalog.retimed import delivered_columns
 from pipelines.export.kept import Kept, open_kept
 from pipelines.export.trainers import _framing, sizes
+from pipelines.export.trainers._masks import Still, name_part, still_mask
 from pipelines.export.trainers._pauses import Speech, with_lengths_for_speech
 from pipelines.export.trainers._shared_sizes import NO_SHARED_SIZE as NO_SHARED_SIZE
 from pipelines.export.trainers._shared_sizes import TINY as TINY
@@ -38,6 +41,7 @@ _COLUMNS = (
 )
 _OPTIONAL_COLUMNS = (*_framing.COLUMNS, "loudness", *(f"caption_{kind}_model" for kind in CAPTIONS))
 NO_CAPTION = "no caption"
+MASKED = "masked, and this trainer does not read loss masks"
 TOO_SHORT = "shorter than"
 TRIMMED = "trimmed at both ends to fit the lengths"
 _ENOUGH = 0.01  # of a frame: durations are sums of rounded numbers
@@ -71,6 +75,8 @@ class Planned:
     """The kind of caption that is written anew for each piece that shows only a part of it."""
     mid_sentence: frozenset[Stretch] = frozenset()
     """The stretches that end in the middle of a sentence."""
+    masks: Mapping[Stretch, Still] = field(default_factory=dict)
+    """Of the stretches that show an overlay."""
 
     def delivery(self, model: Model | None, audio: Audio) -> Delivery:
         """What makes its files."""
@@ -107,7 +113,10 @@ class Planned:
         if not self.stretches:
             return [(clip_id, AS_CUT)]
         kind = "-even" * self.even_motion + "-silent" * self.silent + "-mute" * self.mute + self.label
-        return [(f"{clip_id}-{each.start:04d}{kind}", Bucket(*self.size, each.frames)) for each in self.stretches]
+        return [
+            (f"{clip_id}-{each.start:04d}{kind}{name_part(self.masks.get(each, ()))}", Bucket(*self.size, each.frames))
+            for each in self.stretches
+        ]
 
 
 def _repaired_stem(clip_id: str, delivery: Delivery) -> str:
@@ -161,6 +170,14 @@ class Plan:
                 found[bucket] = number + 1, seconds + length
         return dict(sorted(found.items(), reverse=True))
 
+    def masks(self) -> dict[str, Still]:
+        """The mask of each converted file, which may be empty, by its path in the folder without the suffix."""
+        return {
+            f"{bucket.name}/{name}": clip.masks.get(stretch, ())
+            for clip in self.clips
+            for stretch, (name, bucket) in zip(clip.stretches, clip.files, strict=False)
+        }
+
     @property
     def used_s(self) -> float:
         """Seconds in the buckets."""
@@ -193,6 +210,7 @@ def plan(
     sizing: Sizing | None = None,
     template: Template | None = None,
     known_lengths: Lengths = (),
+    reads_masks: bool = False,
 ) -> Plan:
     """Plan the export of a decision's clips for a model; for none, as they were cut.
 
@@ -204,6 +222,7 @@ def plan(
         sizing: in place of `size`. Without it, known buckets are taken for those of an earlier release.
         template: composes the captions; `caption` gives its `{caption}`.
         known_lengths: those that the earlier export was planned with; earlier releases did not record them.
+        reads_masks: of the trainer. Without it, clips with a mask are left out.
 
     Raises:
         DatasetError: there is no such decision, or no clip of it can be exported: which, and what to do.
@@ -219,10 +238,14 @@ def plan(
         text = caption(row)
         if row["_split"] != split:
             found.left_out.append(_left_out(row, row["duration_s"], f"in the {row['_split']} split"))
+        elif row["_delivery"].mask and not reads_masks:
+            found.left_out.append(_left_out(row, row["duration_s"], MASKED))
         elif template.caption(_whole(row), text) if template else text:
             captioned.append((row, text))
         else:
             found.left_out.append(_left_out(row, row["duration_s"], NO_CAPTION))
+    if not captioned and NO_CAPTION not in found.reasons():
+        raise DatasetError(f"every clip that {decision!r} keeps is {MASKED}; export shards, or for one that does")
     if not captioned:
         raise NoCaptions(
             f"no clip that {decision!r} keeps has such a caption. Generate captions "
@@ -260,7 +283,7 @@ def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, 
     rows = []
     for side, clips in (exported.splits() or {"train": exported.clips}).items():
         for row in clips.to_arrow(list(dict.fromkeys([*_COLUMNS, *columns]))).to_pylist():
-            delivery = plan_delivery(row, limit)
+            delivery = plan_delivery(row, limit, masks=masks_overlays(exported.record))
             rows.append(row | delivered_columns(row, delivery) | {"_delivery": delivery, "_split": side})
     if not any(row["_split"] == split for row in rows):
         raise DatasetError(f"decision {decision!r} has no clip in the split {split!r}; see its rule validation_split")
@@ -373,7 +396,16 @@ def _add(found: Plan, model: Model, clip: Planned, pieces: list[int], frames: in
     if lost := used - sum(each.frames for each in captioned):
         found.left_out.append(_left_out(row, lost / model.rate_fps, NO_CAPTION))
     if captioned:
-        found.clips.append(replace(clip, stretches=captioned))
+        clip = replace(clip, stretches=captioned)
+        found.clips.append(replace(clip, masks=_masks(clip, model)))
+
+
+def _masks(clip: Planned, model: Model) -> dict[Stretch, Still]:
+    whole, found = clip.delivery(model, "keep").mask, {}
+    for stretch, piece in zip(clip.stretches, clip.pieces(model), strict=True):
+        if mask := mask_between(whole, piece.start_s, piece.end_s):
+            found[stretch] = still_mask(mask, clip.size, model.size_step_px)
+    return found
 
 
 def _words_of_earlier_releases(row: Mapping[str, Any], model: Model) -> list[tuple[float, float]]:

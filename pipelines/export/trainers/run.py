@@ -85,6 +85,7 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
             sizing=_sizing(order, trainer, model, record) if model else None,
             template=template,
             known_lengths=tuple(record.lengths),
+            reads_masks=trainer.reads_masks,
         )
     except NothingKept as error:  # after any other error, the corrected command removes those clips
         if removed_clips(dataset).isdisjoint(map(clip_id_of, record.files)):

@@ -164,6 +164,8 @@ class Trainer:
     """Whether a batch may hold clips with and without audio."""
     full_buckets: bool = False
     """Drops or repeats the clips of a bucket that does not fill a batch, so its clips share sizes where they can."""
+    reads_masks: bool = False
+    """Leaves the pixels under a video's mask image out of the loss. Other trainers get no clip that has a mask."""
 
     def audio(self, model: Model | None) -> Audio:
         """What becomes of the clips' audio."""

@@ -1,6 +1,7 @@
 """Writes a planned export into its folder, and keeps what is there.
 
     FOLDER/832x480x81/CLIP-START.mp4, .txt    clips of one size and length with their captions; or clips/, as cut
+    FOLDER/832x480x81-masks/CLIP-START.png    their loss masks, if one of them has any
     FOLDER/dataset.toml, ...                  the trainer's own files
     FOLDER/left-out.csv                       what is not here, and why
     FOLDER/.clipmill.json                     what the export has written
@@ -30,6 +31,7 @@ from pipelines.catalog.spreadsheet import cells
 from pipelines.export.limits import rendering_limits
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._input_columns import write_input_columns
+from pipelines.export.trainers._masks import mask_name, write_masks
 from pipelines.export.trainers._owners import Owner, clip_id_of
 from pipelines.export.trainers._piece_captions import PieceCaptions
 from pipelines.export.trainers._shared_sizes import Sizing
@@ -165,6 +167,7 @@ def _write(
     record.files |= {name: before[name] | owner.stamp(before[name].get("source", "")) for name in own}
     record.files |= {name: before.get(name, {}) | owner.stamp(clip.row["source_uri"]) for name, clip in wanted.items()}
     _save(out, record)
+    write_masks(out, plan.buckets(), plan.masks())  # first, so that no video is ever there without its mask
     here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     missing = [clip for clip in plan.clips if any(f"{bucket.name}/{name}" not in here for name, bucket in clip.files)]
     show(len(plan.clips) - len(missing), len(plan.clips))
@@ -178,6 +181,7 @@ def _write(
     present = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     for name in wanted.keys() - present:
         del record.files[name]
+        out.remove(mask_name(name))
     for progress in pieces.write(out, record.files):
         _save(out, record)
         show(*progress)
@@ -280,8 +284,9 @@ def _is_edited(there: str, caption: str, file: Mapping[str, str]) -> bool:
 
 
 def _remove(out: Destination, name: str, file: Mapping[str, str]) -> None:
-    """Remove a clip, and its caption unless a person has changed it."""
+    """Remove a clip and its mask, and its caption unless a person has changed it."""
     out.remove(f"{name}.mp4")
+    out.remove(mask_name(name))
     caption = out.text(f"{name}.txt")
     if caption is not None and _mark(caption.strip()) == file.get("caption"):
         out.remove(f"{name}.txt")

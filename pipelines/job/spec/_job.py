@@ -18,6 +18,7 @@ from curation.dataset.entries import CAPTION, schema_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import FOUND
 from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN, filterable
+from curation.decisions.masking import OVERLAYS
 from curation.decisions.rules import Rule, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
 from curation.scorers.built_in import SCORERS
@@ -162,6 +163,8 @@ class Spec(_Section):
         """What is off that would measure a score or column; None when the job measures it."""
         if score == FOUND.name:
             return "sets of clips are made of a dataset that is there"
+        if score == OVERLAYS:
+            return self.why_off("crop_area")
         if score == COPIES:
             return self.why_off("fingerprint") or self.why_off("near_duplicate")
         if score == "near_duplicate":

@@ -15,7 +15,8 @@ from pydantic import (
 
 from curation.dataset.as_written import number, shown
 from curation.decisions import presets
-from curation.decisions.rules import DECISION_NAME
+from curation.decisions.masking import OVERLAYS
+from curation.decisions.rules import DECISION_NAME, parse_rules
 from pipelines.job.spec.units import Bytes, Seconds
 
 
@@ -213,9 +214,24 @@ class Decision(_Section):
     preset: Annotated[str, Off, AfterValidator(_checked_preset)] = Field(default="off", json_schema_extra=_PRESETS)
     """Ready-made rules, such as `clean`. A rule in `rules` replaces the preset's on the same score."""
     rules: dict[str, dict[str, Any]] = Field(default_factory=dict)
-    """Filters, by score or column; see `clipmill decide --help`. Nothing is dropped without a rule."""
+    """Filters, by score or column; see `clipmill decide --help`. Nothing is dropped without a rule.
+    `overlays: mask`, here or beside `crop`, keeps clips whose overlays cannot be cropped, with a loss mask."""
     crop: Annotated[Literal["off", "auto"] | None, Off] = None
     """`auto`: filter and export without bars, logos, subtitles and repeated frames. `off` unless a preset sets it."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _overlays_as_rule(cls, data: Any) -> Any:
+        """Take `overlays: mask` beside the rules or among them, as a rules file does."""
+        if not isinstance(data, dict) or not isinstance(rules := data.get("rules", {}), dict):
+            return data
+        if OVERLAYS not in data and OVERLAYS not in rules:
+            return data
+        data, rules = dict(data), dict(rules)
+        asked = data.pop(OVERLAYS, rules.pop(OVERLAYS, None))
+        if rule := parse_rules({OVERLAYS: asked, "crop": data.get("crop")}).as_data()["rules"].get(OVERLAYS):
+            data["crop"], rules[OVERLAYS] = "auto", {"mask": rule["mask"]}
+        return data | {"rules": rules}
 
 
 class Shards(_Section):

@@ -285,6 +285,16 @@ def test_text_area_is_per_frame_and_also_measured_inside_the_crop() -> None:
     assert clip.row["text_area_cropped"] == [0, 0, 0]
 
 
+def test_text_area_is_also_measured_outside_the_mask_of_each_frame() -> None:
+    frames = np.stack([cv2.resize(rgb("bigbuckbunny.mp4", 30), (512, 288))] * 3)
+    write(frames, "THE END OF IT", 100, 270, 1.4)
+    row = {"picture_area": 1, "crop_left": 0, "crop_top": 0, "crop_right": 1, "crop_bottom": 1}
+    box = {"left": 0, "top": 0.75, "right": 1, "bottom": 1, "start_s": 0.5, "end_s": 2, "probability": 0.9}
+    clip = FinishedClip(row | {"overlay_boxes": [box], "duration_s": 2, "frames": 50}, b"", b"", list(frames))
+    TextStage(FastTextArea()).apply([clip])
+    assert clip.row["text_area_masked"] == [pytest.approx(0.07, abs=0.025), 0, 0]
+
+
 @pytest.mark.parametrize("pixels", ["yuv420p", "yuv420p10le"])
 def test_a_source_and_its_stored_clips_get_the_rectangle_and_the_rate(tmp_path: Path, pixels: str) -> None:
     flaws = "trim=start_frame=76:end_frame=137,setpts=PTS-STARTPTS,drawbox=590:10:30:24:white:4,pad=640:360:0:44,fps=30"

@@ -19,6 +19,7 @@ from tests.pipelines.catalog.copied import copied_dataset
 from tests.pipelines.catalog.topics import topic_dataset
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, serving_app, watched
 from tests.pipelines.export.cropping import flawed_dataset
+from tests.pipelines.export.masked import masked_dataset
 from tests.pipelines.many_files import huge_dataset
 from tests.synthetic import make_dataset
 
@@ -81,11 +82,13 @@ def server(root: Path, others: Path) -> Iterator[str]:
     decide(str(rescored), {"motion.coarse": {"drop_lowest": "50%"}}, "default")
     make_dataset(rescored, clips=12, change=lambda i, row: row.update(motion_coarse=float(i % 5)))
     decide(str(copied_dataset(others / "copied")), {"height": {"min": 1}}, "default")
+    masked_dataset(others / "masked")
     names = ("copied", "empty", "single", "bare", "fresh", "older", "failing", "nan", "torn", "grown", "rescored")
     roots = [
         root,
         *(others / name for name in names),
         flawed_dataset(others / "flawed"),
+        others / "masked",
         topic_dataset(others / "topics"),
         huge_dataset(others / "huge"),
     ]
