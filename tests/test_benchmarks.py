@@ -58,6 +58,8 @@ SMOKE_RUNS = {
     "long_video HD work --seconds 20": "the datasets are the same",
     "many_clips clips --clips 100": "100 clips",
     "many_sources --sources 20000": "parquet, resumed: 2000 of 20000 pending",
+    "mask_coverage DATASET --sheet sheet.png": "masks rescue",
+    "mask_training VIDEOS -o work --base-steps 2 --steps 2 --seeds 2": "masks help",
     "middlebury_flow MIDDLEBURY": "| rife |",
     "motion_resolution --every 100": "full resolution",
     "msra_text MSRA": "craft",
@@ -171,7 +173,7 @@ def inputs(tmp_path_factory):
 def test_a_benchmark_runs(command, inputs, tmp_path):
     name, *arguments = shlex.split(command)
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
-    if "VIDEOS" in arguments:
+    if {"VIDEOS", "DATASET"}.intersection(arguments):
         environment["CLIPMILL_BENCHMARK_LISTS"] = str(inputs.root)
     program = [sys.executable, "-m", f"tests.benchmarks.{name}", *map(inputs.path, arguments)]
     done = subprocess.run(program, cwd=tmp_path, env=environment, capture_output=True, text=True)
