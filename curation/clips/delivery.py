@@ -218,7 +218,7 @@ class Delivery:
         boxes = []
         for box in self.overlays:
             if sides := self._shown_sides(box):
-                boxes.append(MaskBox(*sides, box.start_s - shift_s, box.end_s + shift_s))
+                boxes.append(MaskBox._make((*sides, box.start_s - shift_s, box.end_s + shift_s)))
         return mask_between(tuple(boxes), 0.0, self.duration_s)
 
     def _shown_sides(self, box: MaskBox) -> list[float] | None:
