@@ -373,8 +373,11 @@ def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
         "rules": rules,
     }
     if any(bound.crop for bound in bounds):
-        counts = {kind: len(of) for kind, of in repaired(scores, judged.kept, bounds).items()}
-        record |= {"crop": "auto", "repaired": counts}
+        kinds = repaired(scores, judged.kept, bounds)
+        record |= {"crop": "auto", "repaired": {kind: len(of) for kind, of in kinds.items()}}
+        if trimmed := kinds["trimmed"]:
+            lost_ms = scores.map(_trimmed_ms, trimmed, step="counting repairs", only=trimmed)
+            record["trimmed_s"] = sum(lost_ms) / 1000
     return record
 
 
@@ -401,6 +404,12 @@ def repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound] = ()) -> dic
 @reusable
 def _repair_bits(part: PartScores) -> dict[str, np.ndarray]:
     return {kind: np.packbits(where) for kind, where in repairs(part).items()}
+
+
+def _trimmed_ms(part: PartScores, clips: ClipSet) -> int:
+    """What these clips lose by `crop: auto`. Whole milliseconds add up to the same in any parts."""
+    whole, left = (part.column(part.score(name).name)[clips.where] for name in ("duration_s", "duration_s.cropped"))
+    return int(np.round(1000 * (whole - left)).astype(np.int64).sum())
 
 
 def digest(scores: Scores, bounds: Sequence[Bound]) -> str:

@@ -125,7 +125,8 @@ def repair_words(decision: dict[str, Any]) -> str:
     """What `crop: auto` does to the kept clips; nothing for a decision without it."""
     if not (done := decision.get("repaired")):
         return ""
-    trimmed = f"{clip_count(done['trimmed'])} trimmed, " if done.get("trimmed") else ""
+    lost = f" by {clock(decision['trimmed_s'])} in all" if "trimmed_s" in decision else ""
+    trimmed = f"{clip_count(done['trimmed'])} trimmed{lost}, " if done.get("trimmed") else ""
     masked = f"{clip_count(done['masked'])} masked, " if "masked" in done else ""
     retimed = f"{clip_count(done['retimed'])} with repeated frames removed"
     return f"{clip_count(done['cropped'])} cropped, {trimmed}{masked}{retimed}"

@@ -78,6 +78,8 @@ def _score(dataset: Dataset, name: str, given: concept.Definition, address: str 
     if needs_models:
         with running() as show:
             concept.run_models(dataset, name, given.decision, address, show)
+    if given.text or given.images:
+        click.echo(f"loading the model, to embed the {'images' if given.images else 'words'}", err=True)
     with in_parts(address):
         decisions = concept.apply(dataset, name)
         likely, scored = _counted(dataset, name)

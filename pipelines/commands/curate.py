@@ -190,7 +190,9 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     candidates = decided["clips"]["candidates"], decided["seconds"]["candidates"]
     sources = source_totals(dataset)
     failed = failed_scores(dataset)
-    for table in summary(sources, kept, candidates) + [failed_table(failed)] * bool(failed):
+    for table in summary(sources, kept, candidates, decided.get("trimmed_s", 0.0)) + [failed_table(failed)] * bool(
+        failed
+    ):
         console.print(table)
         console.print()
     for lines in filter(None, (no_clip_lines(dataset), dropped_lines(dataset, spec.decision.name))):

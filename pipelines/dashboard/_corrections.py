@@ -37,7 +37,7 @@ def footage_of(browser: Browser, clip_id: str) -> dict[str, Any]:
         "origin_s": row["start_s"] - times[footage.start if footage else 0],
         "start": span.start,
         "end": span.start + span.frames,
-        "is_trim_automatic": delivery.trim is not None,
+        "trimmed_for": delivery.trim and (row["clean_reason"] or "a flaw"),
         "size": (row["width"], row["height"]),
         "box": delivery.box,
         "mask": [

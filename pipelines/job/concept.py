@@ -104,7 +104,9 @@ def define(dataset: Dataset, name: str, given: Definition) -> None:
             raise DatasetError(f"{name} is a question, which takes no examples; those are for a concept with a text")
         if not (concept.text or concept.ask or _has_yes(dataset, name, given)):
             if not earlier:
-                raise DatasetError(f"{dataset} has no concept {name}; give it a text, a question or an example of it")
+                others = f" (it has {', '.join(before.concepts)})" if before.concepts else ""
+                way_out = "give it a text, a question or an example of it"
+                raise DatasetError(f"{dataset} has no concept {name}{others}; {way_out}")
             way_out = "give it a text or another example, or delete it with `clipmill concept --delete`"
             raise DatasetError(f"{name} would have neither words nor an example of it; {way_out}")
         _check_examples(dataset, given)

@@ -20,7 +20,7 @@ from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
 
-_TITLE_CARD = 0.7  # the probability from which a frame is one
+_TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
 _FRAMES, _CHECKED_FRAMES, _FACE_FRAMES = 16, 3, 4
 _MARGIN_PX = 6
 _CROPS = 2  # a crop that still shows a certain overlay is made once more

@@ -17,6 +17,7 @@ from curation.weights.versions import with_hashes
 if TYPE_CHECKING:
     from curation.scorers.evidence import Evidence
     from curation.scorers.overlays._repair import Overlay, Timeline
+    from curation.scorers.overlays.overlays import Findings
 
 
 def _edges(prefix: str, of: str) -> tuple[pa.Field, ...]:
@@ -31,6 +32,7 @@ _RANGE = (
     field("clean_end_frame", pa.int32(), "the frame after the last one that it delivers"),
     field("clean_start_s", pa.float64(), "time of clean_start_frame in the clip", "s"),
     field("clean_end_s", pa.float64(), "time of clean_end_frame in the clip", "s"),
+    field("clean_reason", pa.string(), "what is trimmed off, such as `an overlay` or `black frames`"),
     field("clean_continuity", pa.float32(), "continuity between these frames", "0 to 1"),
     field("clean_black", pa.float32(), "black frames between these frames", "fraction of the frames"),
 )
@@ -171,7 +173,7 @@ class Overlays(BuiltIn):
         if found.faces:
             edges = zip(Box._fields, found.faces, (width, height) * 2, strict=True)
             columns |= {f"face_{name}": at / side for name, at, side in edges}
-        columns |= _range_columns(clip, seen, timeline, found.frames)
+        columns |= _range_columns(clip, seen, timeline, found)
         columns["overlay_boxes"] = _stored_boxes(found.possible, timeline, (width, height))
         return columns | {"overlay_area": seen.picture.of(covered).mean(), "overlay_left": found.left}
 
@@ -193,20 +195,35 @@ def _timeline(clip: ClipInput, seen: "Evidence") -> "Timeline":
     return timeline._replace(flawed=tuple(flawed), min_s=max(_SHORTEST_S, clip.source.get("min_s", 0.0)))
 
 
-def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", frames: range) -> dict[str, Any]:
+def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", found: "Findings") -> dict[str, Any]:
     from curation.cuts.continuity import continuity
     from curation.scorers.flaws.measures import is_black
 
     columns: dict[str, Any] = {each.name: None for each in _RANGE}
+    frames = found.frames
     if frames == timeline.whole:
         return columns
     start_s, end_s = timeline.edges_s[[frames.start, frames.stop]].round(6).tolist()
     columns |= range_columns(CleanRange(frames.start, frames.stop, start_s, end_s))
+    columns["clean_reason"] = _trim_reason(clip, timeline, found)
     if "candidates" in clip.source:
         columns["clean_continuity"] = continuity(clip.source["candidates"], frames.start, frames.stop)
     if len(seen.run) == len(timeline.whole):
         columns["clean_black"] = float(is_black(seen.run[frames.start : frames.stop]).mean())
     return columns
+
+
+def _trim_reason(clip: ClipInput, timeline: "Timeline", found: "Findings") -> str:
+    """Name the flaw at an edge of the kept frames."""
+
+    def is_at_edge(start: int, stop: int) -> bool:
+        return stop == found.frames.start > 0 or start == found.frames.stop < timeline.whole.stop
+
+    if any(is_at_edge(each.start, each.stop) for overlay in found.possible for each in overlay.during):
+        return "an overlay"
+    if any(is_at_edge(each.start_frame, each.end_frame) for each in clip.source.get("candidates", ())):
+        return "a possible cut"
+    return "black frames" if any(is_at_edge(each.start, each.stop) for each in timeline.flawed) else "a title card"
 
 
 def _stored_boxes(overlays: Sequence["Overlay"], timeline: "Timeline", size: tuple[int, int]) -> list[dict[str, float]]:

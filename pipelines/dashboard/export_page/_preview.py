@@ -69,6 +69,12 @@ class Preview:
     """Clips that the decision does not keep."""
     has_splits: bool
 
+    @property
+    def repairs(self) -> str:
+        """What the decision's `crop: auto` does to its clips, in words; empty if it trims none."""
+        record = read_decision(self.dataset, self.order.decision)
+        return formatting.repair_words(record) if record.get("trimmed_s") else ""
+
     @classmethod
     def of(cls, dataset: Dataset, order: Order, folder: Path) -> "Preview":
         """Raises DatasetError if the order cannot be met."""

@@ -171,6 +171,7 @@ def summary(
     sources: pa.Table,
     kept_by_decision: tuple[str, int, float] | None = None,
     candidates: tuple[int, float] | None = None,
+    trimmed_s: float = 0.0,
 ) -> list[Table]:
     """The final tables: sources by status and reason, yield in seconds, processor time by stage.
 
@@ -178,6 +179,7 @@ def summary(
         sources: `Dataset.sources()` or `source_totals`.
         kept_by_decision: (name, clips, seconds) that the default decision keeps.
         candidates: the clips and seconds that it chose from, which are the stored ones with the manual corrections.
+        trimmed_s: what `crop: auto` trims off the kept clips.
     """
     outcome = Table("sources", "number", "reason", title_justify="left", box=None)
     for status, reason, number in sorted(_outcomes(sources), key=lambda row: (row[0] != "ok", row)):
@@ -201,6 +203,8 @@ def summary(
     if kept_by_decision is not None:
         name, number, seconds = kept_by_decision
         add(f"kept by decision {name}: {number} clips", seconds)
+        if trimmed_s:
+            add("  delivered, without their flawed ends", seconds - trimmed_s)
 
     cost = Table("stage", "CPU s", "x real time", box=None)
     for numeric in cost.columns[1:]:

@@ -284,12 +284,12 @@ def test_an_automatic_trim_is_shown_and_can_be_changed(laptop: Page, address: st
     (path,) = out.glob("clips/*.parquet")
     table = pq.read_table(path)
     rows = [row | whole | dict.fromkeys(trim) | {"picture_area": 1.0, "crop_area": 1.0} for row in table.to_pylist()]
-    rows[1] |= trim
+    rows[1] |= trim | {"clean_reason": "an overlay"}
     pq.write_table(pa.Table.from_pylist(rows, table.schema), path)
     clipmill.open(out).filter({"crop": "auto"}).save("default")
     laptop.goto(f"{address}/d/{out.name}/browse")
     laptop.locator(".frame").nth(1).click()
-    expect(laptop.locator("#range-words")).to_have_text("in 5, out 19 · 15 of 20 frames · automatic")
+    expect(laptop.locator("#range-words")).to_have_text("in 5, out 19 · 15 of 20 frames · without an overlay")
     laptop.keyboard.press("[")
     assert on_screen(laptop) == 25
     assert exports(out) == [(0, 19), (25, 39), (40, 59)]

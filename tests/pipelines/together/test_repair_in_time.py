@@ -21,7 +21,7 @@ from curation.decisions.stale import stale_scores
 from curation.scoring.finished_clip import FinishedClip
 from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decide import read_decision
-from pipelines.catalog.formatting import clock
+from pipelines.catalog.formatting import clock, repair_words
 from pipelines.export.trainers.drop import drop_piece
 from pipelines.export.trainers.run import Order, preview
 from tests.media.packaged import rgb
@@ -82,7 +82,9 @@ def test_the_shards_hold_the_frames_after_the_title_and_say_which_they_are(curat
     assert not shows_title(frames).any()
     assert (about["start_frame"], about["start_s"], about["width"]) == (start, pytest.approx(start / FPS), 512)
     assert about["duration_s"] == pytest.approx((FRAMES - start) / FPS)
-    assert read_decision(kept(curated).dataset, "default")["repaired"]["trimmed"] == 1
+    record = read_decision(kept(curated).dataset, "default")
+    assert f"1 clip trimmed by {start / FPS:.1f} s in all" in repair_words(record)
+    assert clip.clean_reason == "an overlay"
     assert "trimmed to" in (curated / "report.html").read_text()
 
 
