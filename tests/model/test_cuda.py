@@ -60,7 +60,15 @@ def test_sampling_and_the_loss_mix_no_devices(task, offload):
     model.offloaded = offload
     frames = np.zeros((3, 32, 48, 3), np.uint8)
     clip = SimpleNamespace(
-        ordinal=0, frames=frames, mean=None, ends=None, fps=7.0, motion=0.5, caption="a dog", elevation_deg=10.0
+        ordinal=0,
+        frames=frames,
+        mean=None,
+        ends=None,
+        fps=7.0,
+        motion=0.5,
+        caption="a dog",
+        elevation_deg=10.0,
+        mask=None,
     )
     with on_fake_gpu(model), torch.no_grad():
         model.unet.prepare_for_sampling()

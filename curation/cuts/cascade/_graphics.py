@@ -62,6 +62,8 @@ class _Image:
 
 def without_graphics(thumbs: np.ndarray) -> np.ndarray:
     """Thumbs (N, THUMB_BYTES) without the graphics that stay at most of their cuts, or else in all of them."""
+    if len(thumbs) < 2 * verify.SHOT_FRAMES:  # in so few, the background of a moving object stays as graphics do
+        return thumbs
     spans = np.ptp(luma(thumbs), axis=0)
     band = np.ones((_TICKER_PX + 1, _TICKER_PX + 1), np.uint8)
     guesses = [cv2.morphologyEx((spans > _STEADY).astype(np.uint8), cv2.MORPH_OPEN, band, borderValue=0)]

@@ -43,6 +43,8 @@ def selections(tmp_path_factory):
     def fill(_, row):
         row.update({field.name: any_value(field, rng) for field in CLIPS if field.name not in IDENTITY})
         row.update(duration_s=2.0, clean_left=0, clean_top=0, clean_right=rng.choice([0.5, 1]), clean_bottom=0.75)
+        box = {"left": 0.1, "top": 0.1, "right": 0.3, "bottom": 0.2, "start_s": 0.0, "end_s": 2.0}
+        row.update(overlay_boxes=[box | {"probability": rng.choice([0.5, 0.9])}])
 
     root = make_dataset(tmp_path_factory.mktemp("any"), clips=60, media=False, change=fill)
     assert len(pq.read_table(root / "clips")) == 60
