@@ -123,7 +123,8 @@ def has_overlays(clip: Delivered, video: Labels) -> bool:
 
 def is_usable(label: Labels, video: Labels) -> bool:
     """Whether all of a labelled clip is clean, or would be after a crop that keeps faces, subject and 60 % of it."""
-    return _is_clean(label, video, *label["span_s"])
+    start_s, end_s = label["span_s"]
+    return end_s - start_s >= MIN_CLIP_S - _ROUNDING_S and _is_clean(label, video, start_s, end_s)
 
 
 def usable_span(label: Labels, video: Labels) -> Sequence[float] | None:
