@@ -114,7 +114,7 @@ class Captioners:
 
     def _frames(self, clip: ClipInput, count: int, short_side_px: int) -> list[NDArray[np.uint8]] | CannotScore:
         try:
-            rate = count / max(clip.row["duration_s"], 1e-3)
+            rate = count / max(clip.trim.duration_s if clip.trim else clip.row["duration_s"], 1e-3)
             return list(clip.sample(Frames(rate, short_side_px), self._threads)[0])
         except CannotDecode as error:
             return CannotScore(error.reason, str(error))

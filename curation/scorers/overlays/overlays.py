@@ -88,9 +88,8 @@ class OverlaySearch:
         timeline = timeline._replace(flawed=(*timeline.flawed, *timeline.around(is_card)))
 
         certain = _certain(found)
-        faces = self._faces(
-            evenly(frames, _FACE_FRAMES) if certain else frames[None, len(frames) // 2], picture, certain
-        )
+        with_faces = evenly(frames, _FACE_FRAMES) if certain else frames[None, len(frames) // 2]
+        faces = self._faces(with_faces, picture, certain)
         subject = subject_weights(frames, picture, certain) if certain else np.ones((0, 0), np.float32)
         inset = None
         # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
@@ -111,10 +110,8 @@ class OverlaySearch:
         kinds = _kinds(seen.kinds[is_kept] if is_kept.any() else seen.kinds)
         kinds["inset"] = kinds["inset"] if inset is None else inset
         left = [each.probability for each in found if each.shows_in(repair.frames) and each.is_inside(repair.rectangle)]
-        overlays = _certain(found)
-        return Findings(
-            overlays, repair.rectangle, max(left, default=0.0), kinds, _around_main(faces), repair.frames, found
-        )
+        rectangle, kept = repair
+        return Findings(_certain(found), rectangle, max(left, default=0.0), kinds, _around_main(faces), kept, found)
 
     def look(
         self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]

@@ -14,10 +14,12 @@ import pyarrow.parquet as pq
 import pytest
 
 import clipmill
-from curation.clips.clean_range import CleanRange, range_columns
+from curation.clips.clean_range import CleanRange, clean_range, range_columns
 from curation.clips.clip import Stretch
 from curation.clips.correction import correction_of
 from curation.decisions.stale import stale_scores
+from curation.scoring.clip_input import clip_input
+from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip
 from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decide import read_decision
@@ -170,3 +172,13 @@ def test_the_thumbnail_is_not_of_the_frames_that_are_trimmed_off(curated):
     _move_thumbnail_into_range(late)
     image = cv2.imdecode(np.frombuffer(late.thumbnail, np.uint8), cv2.IMREAD_COLOR_RGB)
     assert shows_title(image[None]).all()
+
+
+def test_a_scorer_that_decodes_the_clip_itself_sees_the_trimmed_one(curated):
+    (clip,) = clipmill.open(curated)
+    given = FinishedClip(dict(clip), clip.read_bytes(), b"")
+    given.cropped = cropped_frames(given, clip.delivery.box, key_frames=True, trim=clean_range(clip))
+    for wanted, count in ((clipmill.Frames(), 3), (clipmill.Frames(fps=5), 5 * (5 - clip.clean_start_s))):
+        frames = clip_input(given, wanted).frames
+        assert len(frames) == pytest.approx(count, abs=1)
+        assert not shows_title(frames).any()
