@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Literal
 
+from curation.clips.clean_range import CleanRange
 from curation.clips.clip import Stretch
 from curation.clips.correction import correction_of
 from curation.clips.correction import stored_parts as stored_parts
@@ -48,8 +49,10 @@ def frame_times(dataset: Dataset, *rows: Mapping[str, Any]) -> list[float]:
     return frame_edges([data for row in rows for data in stored_media(dataset, row)])
 
 
-def clip_thumbnail(dataset: Dataset, row: Mapping[str, Any], which: KeyFrame = "middle") -> bytes:
-    """A JPEG of a whole frame of a clip as it is corrected; empty if it has none. Raises CannotDecode."""
+def clip_thumbnail(
+    dataset: Dataset, row: Mapping[str, Any], which: KeyFrame = "middle", trim: CleanRange | None = None
+) -> bytes:
+    """A JPEG of a whole frame of a clip as it is corrected and trimmed; empty if it has none. Raises CannotDecode."""
     correction = correction_of(row)
     footage = correction.footage if correction else None
     if footage is None and (which == "middle" or row["media_file"] == PRUNED):
@@ -62,8 +65,8 @@ def clip_thumbnail(dataset: Dataset, row: Mapping[str, Any], which: KeyFrame = "
     from curation.source import THUMBNAIL_SHORT_SIDE_PX
     from curation.video.frames import jpeg
 
-    frames = footage.frames if footage else row["frames"]
-    stored_id, frame = row["clip_id"], {"first": 0, "middle": frames // 2, "last": frames - 1}[which]
+    start, end = (trim.start, trim.end) if trim else (0, footage.frames if footage else row["frames"])
+    stored_id, frame = row["clip_id"], {"first": start, "middle": (start + end) // 2, "last": end - 1}[which]
     if footage:
         stored_id, frame, _ = next(footage._replace(start=footage.start + frame).ranges())
     part = next(each for each in stored_parts(row) if each["clip_id"] == stored_id)

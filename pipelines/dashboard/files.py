@@ -130,7 +130,7 @@ def routes(registry: Registry) -> APIRouter:
             return piece(request, name, clip_id, place, "thumbnail", "image/jpeg")
         where, found, plan = planned(name, clip_id, place, crop_limit, part if delivery else "stored")
         try:
-            stored = clip_thumbnail(where.dataset, found, frame)
+            stored = clip_thumbnail(where.dataset, found, frame, plan.trim)
         except CannotDecode as error:
             raise HTTPException(404, str(error)) from None
         if not stored:

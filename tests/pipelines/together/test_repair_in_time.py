@@ -24,6 +24,7 @@ from curation.scoring.finished_clip import FinishedClip
 from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decide import read_decision
 from pipelines.catalog.formatting import clock, repair_words
+from pipelines.catalog.media import clip_thumbnail
 from pipelines.export.trainers.drop import drop_piece
 from pipelines.export.trainers.run import Order, preview
 from tests.media.packaged import rgb
@@ -172,6 +173,8 @@ def test_the_thumbnail_is_not_of_the_frames_that_are_trimmed_off(curated):
     _move_thumbnail_into_range(late)
     image = cv2.imdecode(np.frombuffer(late.thumbnail, np.uint8), cv2.IMREAD_COLOR_RGB)
     assert shows_title(image[None]).all()
+    first = clip_thumbnail(kept(curated).dataset, clip, "first", clean_range(clip))
+    assert not shows_title(cv2.imdecode(np.frombuffer(first, np.uint8), cv2.IMREAD_COLOR_RGB)[None]).any()
 
 
 def test_a_scorer_that_decodes_the_clip_itself_sees_the_trimmed_one(curated):
