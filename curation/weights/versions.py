@@ -1,5 +1,6 @@
 """The versions of scores and detectors whose weights come with this package."""
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from curation.weights.packaged import file_sha256
@@ -8,6 +9,8 @@ HASH_DIGITS = 8
 
 _WITHOUT_HASH = {"camera_network": "camera_network+0194e005"}
 """Versions that a release stored without a hash, and the weights that it had. Their scores are still valid."""
+_KEEP_THEIR_SCALE = ("continuity", "crop_area")
+"""Scorers whose later versions are more accurate, and mean the same by each value."""
 
 
 def with_hashes(name: str, *weights: Path) -> str:
@@ -18,6 +21,12 @@ def with_hashes(name: str, *weights: Path) -> str:
 def full_version(stored: str) -> str:
     """A value of a `_model` column as it would be written today."""
     return _WITHOUT_HASH.get(stored, stored)
+
+
+def have_one_scale(versions: Iterable[str]) -> bool:
+    """Whether a threshold means the same for the scores of all these versions."""
+    names = {version.partition("@")[0] for version in versions}
+    return len(names) == 1 and names.issubset(_KEEP_THEIR_SCALE)
 
 
 def stored_versions(version: str) -> list[str]:

@@ -21,6 +21,7 @@ from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
+from curation.weights.versions import have_one_scale
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
 from pipelines.catalog.examples import copy_files
@@ -281,11 +282,13 @@ def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, ma
     def named(numbers: set[int]) -> str:
         return some_of(members[number] for number in sorted(numbers))
 
-    mixed, lacking = [], dict[str, list[str]]()
+    mixed, outdated, lacking = [], [], dict[str, list[str]]()
     for column, models in staged.scored.items():
         if column in spec.embedded_concepts():  # the merge scores them anew
             continue
-        if len(models) > 1:
+        if len(models) > 1 and have_one_scale(models):
+            outdated.append(column)
+        elif len(models) > 1:
             origins = (f"{model} for {named(numbers)}" for model, numbers in sorted(models.items()))
             mixed.append(f"{column} is from {' and from '.join(origins)}")
         if column != CAPTION and (without := staged.giving.difference(*models.values())):
@@ -301,6 +304,8 @@ def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, ma
         "`clipmill score` adds scores"
         for names, columns in lacking.items()
     ]
+    if outdated:
+        warnings.append(f"some clips have {some_of(outdated)} from an earlier version; `clipmill score` updates them")
     return [said, *warnings] if mixed else warnings
 
 
