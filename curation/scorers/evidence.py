@@ -41,8 +41,8 @@ def evidence_of(clip: ClipInput) -> Evidence:
     if min(clip.row["width"], clip.row["height"]) < _MIN_SIDE_PX:
         raise CannotScore("too_small", f"below {_MIN_SIDE_PX} px a side")
     (frames, run), layout = clip.luma, clip.source.get("layout")
-    if clip.row.get("picture_area"):  # the bars have been found
-        return Evidence(frames, run, layout, _box(clip.row, "crop", *frames.shape[1:]))
+    if picture := picture_box(clip.row, *frames.shape[1:]):  # the bars have been found
+        return Evidence(frames, run, layout, picture)
     return Evidence(frames, run, layout, inside_bars(frames, layout.picture if layout else None))
 
 
