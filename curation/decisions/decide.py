@@ -46,6 +46,7 @@ from curation.decisions.rules import Rule, Rules, RulesError
 from curation.decisions.sampling_rules import COPIES
 from curation.decisions.score_columns import Ranked, over_blocks
 from curation.decisions.score_table import ScoreTable, high_column, low_column
+from curation.decisions.trims import trimmed_ms
 
 TABLE: pa.Schema = pa.schema(
     [
@@ -240,25 +241,42 @@ def outcome(scores: ScoreTable, bounds: Sequence[Bound]) -> Outcome:
 
 def outcome_of(scores: PartScores, found: Sequence[Reason], made: np.ndarray) -> Outcome:
     """The outcome of reasons whose masks are known."""
+    return _counted(found, made, scores.columns.us)
+
+
+def outcome_with_trims(scores: ScoreTable, bounds: Sequence[Bound]) -> tuple[Outcome, Outcome | None]:
+    """Return `outcome`, and with `crop: auto` that of the trimmed clips, whose seconds are those that they lose."""
+    found = reasons(scores, bounds)
+    made = masks(scores, found)
+    result = outcome_of(scores, found, made)
+    if not any(bound.crop for bound in bounds):
+        return result, None
+    lost_ms = trimmed_ms(scores)
+    places = scores.once("trimmed places", lambda: np.flatnonzero(lost_ms))  # a slider then reads only these clips
+    return result, _counted(found, made[places], 1000.0 * lost_ms[places])
+
+
+def _counted(found: Sequence[Reason], made: np.ndarray, clip_us: np.ndarray) -> Outcome:
+    """Add up the clips, and their microseconds, by mask."""
     if len(found) <= _DENSE_BITS:
         places = 1 << len(found)
 
         def count(block: slice) -> tuple[np.ndarray, np.ndarray]:
             return (
                 np.bincount(made[block], minlength=places),
-                np.bincount(made[block], weights=scores.columns.us[block], minlength=places),
+                np.bincount(made[block], weights=clip_us[block], minlength=places),
             )
 
         clips, us = np.zeros(places, np.int64), np.zeros(places, np.int64)
-        for some, took in over_blocks(scores.clips, count):
+        for some, took in over_blocks(len(made), count):
             clips += some
             us += took.astype(np.int64)
         there = np.flatnonzero(clips)
         return Outcome(tuple(found), there.astype(np.uint64), clips[there], us[there])
     if made.dtype.hasobject:
         there, which = np.unique(made, return_inverse=True)
-        return Outcome(tuple(found), there, np.bincount(which), np.bincount(which, scores.columns.us).astype(np.int64))
-    grouped = pa.table({"mask": made, "us": scores.columns.us}).group_by("mask", use_threads=False)
+        return Outcome(tuple(found), there, np.bincount(which), np.bincount(which, clip_us).astype(np.int64))
+    grouped = pa.table({"mask": made, "us": clip_us}).group_by("mask", use_threads=False)
     rows = grouped.aggregate([([], "count_all"), ("us", "sum")]).sort_by("mask")
     there, clips, us = (rows[name].to_numpy() for name in ("mask", "count_all", "us_sum"))
     return Outcome(tuple(found), there.astype(np.uint64), clips, us.astype(np.int64))
@@ -407,9 +425,8 @@ def _repair_bits(part: PartScores) -> dict[str, np.ndarray]:
 
 
 def _trimmed_ms(part: PartScores, clips: ClipSet) -> int:
-    """What these clips lose by `crop: auto`. Whole milliseconds add up to the same in any parts."""
-    whole, left = (part.column(part.score(name).name)[clips.where] for name in ("duration_s", "duration_s.cropped"))
-    return int(np.round(1000 * (whole - left)).astype(np.int64).sum())
+    """What these clips lose by `crop: auto`."""
+    return int(trimmed_ms(part)[clips.where].sum())
 
 
 def digest(scores: Scores, bounds: Sequence[Bound]) -> str:

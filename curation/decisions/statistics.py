@@ -185,11 +185,12 @@ def _is_of_videos(part: PartScores, source_ids: list[str]) -> np.ndarray:
     return np.asarray(pc.is_in(part.stored(["source_id"])["source_id"], pa.array(source_ids)), bool)
 
 
-def funnel(taken_in: Sequence[dict[str, Any]], result: Outcome) -> dict[str, Any]:
+def funnel(taken_in: Sequence[dict[str, Any]], result: Outcome, trims: Outcome | None = None) -> dict[str, Any]:
     """Seconds in, then each loss in order, down to what is kept.
 
     `steps` are levels (`sources`, `candidates`, `kept`) with what is left, and losses between them with what they took.
     Where a person has chosen clips to keep, the level `kept_by_hand` says how much of `kept` they are.
+    With the `trims` of `outcome_with_trims`, the loss `auto_trimmed` comes last, and `kept` is the delivered time.
     """
     steps = list(taken_in)
     seconds_in = steps[0]["seconds"]
@@ -203,11 +204,17 @@ def funnel(taken_in: Sequence[dict[str, Any]], result: Outcome) -> dict[str, Any
         kind = "gate" if step[0].startswith("gate:") else "unscored" if step[1] else "filter"
         kind = "by_hand" if step[0] == schema.BY_HAND.name else kind
         steps.append({"step": step[0], "kind": kind, "clips": took_clips, "seconds": took_s})
+    trimmed_s = trims.kept[1] if trims else 0.0
+    if trimmed_s:
+        doc = "flawed starts and ends that `crop: auto` trims off the kept clips"
+        steps.append({"step": "auto_trimmed", "kind": "loss", "clips": None, "seconds": trimmed_s, "doc": doc})
     for reason in result.reasons:
         if reason.text == KEPT_BY_HAND:
             clips, seconds = result.total(result.has([reason]))
+            seconds -= trims.total(trims.has([reason]))[1] if trims else 0.0
             steps.append({"step": "kept_by_hand", "kind": "level", "clips": clips, "seconds": seconds})
     kept_clips, kept_s = result.kept
+    kept_s -= trimmed_s
     steps.append({"step": "kept", "kind": "level", "clips": kept_clips, "seconds": kept_s})
     taken = sum(step["seconds"] for step in steps if step["kind"] != "level")
     return {"steps": steps, "unaccounted_s": round(seconds_in - taken - kept_s, 6)}

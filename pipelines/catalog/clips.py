@@ -21,6 +21,7 @@ from curation.decisions.decide import resolve
 from curation.decisions.masking import OVERLAYS
 from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rules
+from curation.decisions.trims import delivered_s
 from pipelines.catalog import _columns, _saving, correcting, editing, formatting, listing, selection
 from pipelines.catalog.cache import Catalog, open_catalog
 from pipelines.catalog.clip import Clip
@@ -146,7 +147,7 @@ class Clips:
     def __repr__(self) -> str:
         with self.current() as (snapshot, selected):
             scores, places = snapshot.scores, selected.places
-        seconds = scores.columns.us[places].sum() / 1e6
+            seconds = delivered_s(scores, places, _crop_limit(snapshot, selected))
         return f"<Clips of {self.path}: {len(places)} of {scores.clips}, {formatting.clock(seconds)}>"
 
     # --- reading ---

@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 import numpy as np
 
+from curation.clips.clean_range import clean_range
 from curation.clips.correction import correction_of, stored_parts
 from curation.clips.delivery import Box, Delivery, OutputFormat, plan_delivery
 
@@ -14,6 +15,14 @@ _PLAYER_PX = 720  # shorter side: somebody waits while it is encoded
 
 Part = Literal["delivered", "uncropped", "stored"]
 """What a video or thumbnail shows: the exported clip, its frames without the crop, or all that is stored."""
+
+
+def delivered_time(row: Mapping[str, Any], crop_limit: float | None) -> dict[str, float]:
+    """Return `start_s` in the source and `duration_s` of a clip, without what `crop: auto` trims off."""
+    trim = None if crop_limit is None else clean_range(row)
+    if trim is None:
+        return {"start_s": row["start_s"], "duration_s": row["duration_s"]}
+    return {"start_s": row["start_s"] + trim.start_s, "duration_s": round(trim.duration_s, 6)}
 
 
 def shown_as_delivered(row: Mapping[str, Any], crop_limit: float | None, masks: bool = False) -> dict[str, Any]:
@@ -33,8 +42,8 @@ def shown_as_delivered(row: Mapping[str, Any], crop_limit: float | None, masks: 
 def shown_with_outline(
     row: Mapping[str, Any], crop_limit: float | None, *, exported: bool = True, masks: bool = False
 ) -> dict[str, Any]:
-    """For the templates: `_repair` in words, `_box`, the rectangle to draw on the stored frame, or None, `_mask`, and
-    `_uncropped`, the end of the URLs of the whole frames.
+    """For the templates: `_repair` in words, `_box`, the rectangle to draw on the stored frame, or None, `_mask`,
+    `_uncropped`, the end of the URLs of the whole frames, and `_time`, as `delivered_time`.
 
     A clip that is not exported shows its clean rectangle however small that is, as that may be the reason.
     """
@@ -44,7 +53,8 @@ def shown_with_outline(
         uncropped += f"&crop_limit={crop_limit!r}"
     box = delivery.box if delivery.is_cropped else None
     mask = drawn_mask(mask_rectangles(delivery), Box(0, 0, delivery.stored.width, delivery.stored.height))
-    return {"_box": box, "_mask": mask, "_repair": delivery.words(), "_uncropped": uncropped}
+    time = delivered_time(row, crop_limit)
+    return {"_box": box, "_mask": mask, "_repair": delivery.words(), "_uncropped": uncropped, "_time": time}
 
 
 def mask_rectangles(delivery: Delivery) -> list[Box]:

@@ -8,15 +8,18 @@ from typing import Any, NamedTuple
 import click
 import numpy as np
 
+from curation.clips import clean_range
 from curation.dataset.schema import CAPTIONS, clip_caption, scores_of
-from curation.decisions.reasons import Bound, choices, reasons, why
+from curation.decisions.reasons import Bound, choices, crop_limit, reasons, why
 from curation.decisions.score_table import ScoreTable
+from curation.decisions.trims import delivered_s
 from curation.fetch.member import file_name
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog import editing, listing
 from pipelines.catalog.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError, bounds_of, read_decision
+from pipelines.catalog.display import delivered_time
 from pipelines.catalog.edits import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
 from pipelines.catalog.find import finder_of, read_columns
 from pipelines.catalog.formatting import clock, score
@@ -111,11 +114,13 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
     numbers, text = listing.sort_values(scores, chosen.found, sort)
     shown, manual, tests = places[: most or None].tolist(), choices(chosen.bounds), reasons(scores, chosen.bounds)
     known = scores_of(scores.clip_schema)
+    limit = crop_limit(chosen.bounds)
     for start in range(0, len(shown), 4096):
         some = shown[start : start + 4096]
-        rows = chosen.edits.overlay(read_columns(scores, some, [*_SHOWN, *text, *_TEXTS]))
+        rows = chosen.edits.overlay(read_columns(scores, some, [*_SHOWN, *clean_range.COLUMNS, *text, *_TEXTS]))
         for row, dropped in zip(rows, why(scores, tests, some), strict=True):
-            clip = {key: row[key] for key in _SHOWN} | {"keep": not dropped, "reasons": dropped, "tags": row[TAGS]}
+            clip = {key: row[key] for key in _SHOWN} | delivered_time(row, limit)
+            clip |= {"keep": not dropped, "reasons": dropped, "tags": row[TAGS]}
             clip |= {"caption": clip_caption(row), "edited": bool(row["caption_edited"])}
             if (spoken := clip_transcript(row)) is not None:
                 clip |= {"transcript": spoken, "edited": clip["edited"] or row["transcript_edited"] is not None}
@@ -126,7 +131,7 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
             verdict = reasons_words(dropped, known) or ("kept by hand" if row["clip_id"] in manual else "kept")
             click.echo(json.dumps(clip, allow_nan=False) if as_json else lead + _line(clip, verdict))
     more = f"; the first {len(shown)} are shown (-n 0 shows all)" * (len(shown) < len(places))
-    click.echo(f"{counted(len(places))}, {clock(scores.columns.us[places].sum() / 1e6)}{more}", err=True)
+    click.echo(f"{counted(len(places))}, {clock(delivered_s(scores, places, limit))}{more}", err=True)
 
 
 def _plain(number: np.floating) -> float | None:

@@ -20,6 +20,7 @@ from curation.decisions.columns import Column, suggested
 from curation.decisions.decide import outcome
 from curation.decisions.reasons import Bound, choices, crop_limit, has_masks
 from curation.decisions.score_table import ScoreTable, high_column
+from curation.decisions.trims import delivered_s
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog import display, formatting, listing
 from pipelines.catalog.decide import DatasetError
@@ -134,7 +135,7 @@ class Browser:
         planned = () if is_stored and not details else COLUMNS
         rows = self.rows(result.places[offset : offset + PAGE].tolist(), [*text, *planned, *_DETAILS * details])
         rows = self.edits.overlay(rows)
-        tiles = self._judged(rows)
+        tiles = self._judged([row | display.delivered_time(row, limit) for row in rows])
         for row, tile in zip(rows, tiles, strict=True):
             value = row[text[0]] if text else None if numbers is None else float(numbers[row["place"]])
             tile |= {"source": row["source_id"], "uri": row["source_uri"], "image": display.has_thumbnail(row)}
@@ -188,7 +189,7 @@ class Browser:
             "all": self.scores.clips,
             "order": _sources.default_order(self.scores),
             "sample": self.data.sample_words(),
-            "duration": formatting.clock(self.scores.columns.us[result.places].sum() / 1e6),
+            "duration": formatting.clock(delivered_s(self.scores, result.places, crop_limit(self.bounds))),
             "notes": result.notes,
             "cutoff": result.cutoff,
             "decision": self.view.saved,

@@ -76,6 +76,8 @@ def state(browser: Browser, key: str, name: str) -> dict[str, Any]:
     unanswered = result.places[~np.isin(result.places, list(answered.values()))]
     asked = unanswered[least_sure(result.similarity[unanswered])[:_ASKED]].astype(int)
     limit = crop_limit(browser.bounds)
+    rows = browser.rows(asked.tolist(), COLUMNS)
+    times = [display.delivered_time(row, limit) for row in rows]
     return {
         "name": name,
         "text": text_of(browser.data, name),
@@ -84,9 +86,9 @@ def state(browser: Browser, key: str, name: str) -> dict[str, Any]:
         "is_filter": browser.view.rule(name) is not None,
         "unapplied": _unapplied(browser, name, {answered[each]: answers[each] for each in answered}),
         "asked": [
-            {"id": row["clip_id"], "place": row["place"], "uri": row["source_uri"], "start": row["start_s"]}
-            | {"duration": row["duration_s"], "media": display.shown_as_delivered(row, limit)["_media"]}
-            for row in browser.rows(asked.tolist(), COLUMNS)
+            {"id": row["clip_id"], "place": row["place"], "uri": row["source_uri"], "start": time["start_s"]}
+            | {"duration": time["duration_s"], "media": display.shown_as_delivered(row, limit)["_media"]}
+            for row, time in zip(rows, times, strict=True)
         ],
     }
 

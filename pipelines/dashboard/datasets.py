@@ -146,11 +146,11 @@ class OpenDataset:
         """What these rules would do, or a recorded decision does. Raises RulesError."""
         with self.lock:
             bounds = self.bounds(rules, recorded)
-            result = decisions.outcome(self.scores, bounds)
+            result, trims = decisions.outcome_with_trims(self.scores, bounds)
             shares = {bound.rule.score: self._shares(bound) for bound in bounds}
             old = recorded is not None and self._is_outdated(bounds, recorded)
             intake = self._intake(self.snapshot)
-        found = statistics.funnel(intake, result)
+        found = statistics.funnel(intake, result, trims)
         filters, joint = statistics.filters(result, bounds), statistics.joint(result)
         return WhatIf(bounds, result, found, filters, joint, old, shares)
 

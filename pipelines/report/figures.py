@@ -39,6 +39,7 @@ WORDS = {
     "lost_transition": "Transitions",
     "lost_short": "Short shots",
     "trimmed": "Trimmed manually",
+    "auto_trimmed": "Flawed ends",
     "lost_keyframe": "Snapped to keyframes",
     "lost_error": "Errors",
 }

@@ -12,11 +12,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from click.testing import CliRunner
 
 import clipmill
 from curation.clips.clean_range import CleanRange, clean_range, range_columns
 from curation.clips.clip import Stretch
 from curation.clips.correction import correction_of
+from curation.decisions.rules import parse_rules
 from curation.decisions.stale import stale_scores
 from curation.scoring.clip_input import clip_input
 from curation.scoring.cropping import cropped_frames
@@ -24,7 +26,12 @@ from curation.scoring.finished_clip import FinishedClip
 from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decide import read_decision
 from pipelines.catalog.formatting import clock, repair_words
+from pipelines.catalog.listing import Query
 from pipelines.catalog.media import clip_thumbnail
+from pipelines.commands.main import main
+from pipelines.dashboard._browser import Browser
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.view import read_view
 from pipelines.export.trainers.drop import drop_piece
 from pipelines.export.trainers.run import Order, preview
 from tests.media.packaged import rgb
@@ -107,6 +114,44 @@ def test_scores_and_rules_see_the_trimmed_clip(curated):
     assert len(clips.filter({"duration_s": {"min": 4.5}})) == 1
     assert not clips.filter({"crop": "auto", "duration_s": {"min": 4.5}})
     assert not clips.filter({"trim_loss": {"max": 0.1}})
+
+
+def test_decide_counts_the_delivered_time(curated):
+    data, (clip,) = OpenDataset("out", kept(curated).dataset), clipmill.open(curated)
+    delivered_s = shard_sample(curated)[1]["duration_s"]
+
+    def seconds(rules):
+        funnel = data.what_if(parse_rules(rules)).funnel
+        assert funnel["unaccounted_s"] == pytest.approx(0, abs=1e-3)
+        return {step["step"]: step["seconds"] for step in funnel["steps"]}
+
+    trimmed = seconds({"crop": "auto"})
+    assert (trimmed["auto_trimmed"], trimmed["kept"]) == pytest.approx((5 - delivered_s, delivered_s))
+    assert seconds({})["kept"] == 5
+    too_short = {"crop": "auto", "duration_s": {"min": 4.5}}
+    assert "auto_trimmed" not in seconds(too_short)
+    manual = seconds(too_short | {"by_hand": {"keep": [clip.clip_id]}})
+    assert manual["kept_by_hand"] == manual["kept"] == pytest.approx(delivered_s)
+
+
+@pytest.mark.parametrize("is_trimmed", [True, False])
+def test_browse_shows_the_delivered_time(out, is_trimmed):
+    about = shard_sample(out)[1]
+    start_s, duration_s = (about["start_s"], about["duration_s"]) if is_trimmed else (0, 5)
+    clips = clipmill.open(out).filter({"crop": "auto"} if is_trimmed else {"height": {"min": 1}}).save("shown")
+    assert clock(duration_s) in repr(clips)
+
+    data = OpenDataset("out", clips.dataset)
+    browser = Browser(data, read_view(data, {"decision": "shown"}))
+    key = browser.start(Query())
+    (tile,) = browser.tiles(key, 0, "", details=False)
+    assert (tile["start"], tile["duration"]) == pytest.approx((start_s, duration_s))
+    assert browser.summary(key)["duration"] == clock(duration_s)
+    assert browser.timeline("a.mp4")["clips"][0]["duration"] == 5
+
+    printed = CliRunner().invoke(main, ["browse", str(out), "--decision", "shown"])
+    assert f"{clock(start_s)} + {clock(duration_s)}" in printed.stdout
+    assert f"1 clip, {clock(duration_s)}" in printed.stderr
 
 
 def test_an_export_quotes_only_the_words_that_it_holds(out):
