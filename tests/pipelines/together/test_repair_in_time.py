@@ -212,6 +212,26 @@ def test_scoring_again_finds_the_range_in_a_corrected_clip(out):
     assert again.delivery.span == Stretch(clip.clean_start_frame, first["frames"] - clip.clean_start_frame)
 
 
+def test_a_merge_and_the_removal_of_another_video_keep_the_trim(out, tmp_path):
+    (clip,), (frames, _) = kept(out), shard_sample(out)
+    other, merged = tmp_path / "b.mp4", tmp_path / "merged"
+    command = "ffmpeg -v error -f lavfi -i color=gray:s=128x72:d=3 -pix_fmt yuv420p"
+    subprocess.run([*command.split(), other], check=True)
+
+    def check_delivery():
+        assert [each.delivery for each in kept(merged)] == [clip.delivery]
+        assert np.array_equal(shard_sample(merged)[0], frames)
+        assert read_decision(kept(merged).dataset, "default")["trimmed_s"] == pytest.approx(clip.clean_start_s)
+
+    with in_process():
+        clipmill.curate(other, tmp_path / "other", preset="clean", progress=False)
+        assert len(clipmill.merge([tmp_path / "other", out], merged, copy=True, shards=True, progress=False)) == 2
+        check_delivery()
+        clipmill.remove(merged, other)
+    assert len(clipmill.open(merged)) == 1
+    check_delivery()
+
+
 def test_the_thumbnail_is_not_of_the_frames_that_are_trimmed_off(curated):
     (clip,) = clipmill.open(curated)
     late = FinishedClip(dict(clip) | range_columns(CleanRange(0, 25, 0.0, 1.0)), clip.read_bytes(), b"")
