@@ -2,7 +2,7 @@
 
 import functools
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -31,19 +31,26 @@ class Overlay(NamedTuple):
         return 2 * self.box.within(rectangle).area > self.box.area
 
 
+class Flaw(NamedTuple):
+    """Frames that no crop can repair, and their `clean_reason`. An empty range stands for a cut before its frame."""
+
+    frames: range
+    reason: str
+
+
 class Timeline(NamedTuple):
     """The frames of a clip in time.
 
     Attributes:
         numbers: of the frames that the search gets, among all of the clip.
         edges_s: when each frame of the clip starts, and the last one ends.
-        flawed: the frames that no crop can repair. An empty range stands for a cut before its frame.
+        flawed: what only a trim removes.
         min_s: the shortest clip that is worth delivering.
     """
 
     numbers: NDArray[np.int64]
     edges_s: NDArray[np.float64]
-    flawed: tuple[range, ...] = ()
+    flawed: tuple[Flaw, ...] = ()
     min_s: float = np.inf
 
     @property
@@ -58,6 +65,10 @@ class Timeline(NamedTuple):
         beside = np.concatenate([[-1], self.numbers, [len(self.whole)]])
         runs = runs_of(is_shown)
         return tuple(range(int(beside[run.start]) + 1, int(beside[run.stop + 1])) for run in runs)
+
+    def with_flaws(self, ranges: Iterable[range], reason: str) -> "Timeline":
+        """Return this timeline with more flawed frames."""
+        return self._replace(flawed=(*self.flawed, *(Flaw(frames, reason) for frames in ranges)))
 
 
 class Repair(NamedTuple):
@@ -99,13 +110,23 @@ def best_repair(
     return max(filter(is_clean, repairs), key=kept, default=None) or repair_of(timeline.whole)
 
 
+def trim_reason(kept: range, flaws: Sequence[Flaw], overlays: Sequence[Overlay]) -> str:
+    """Name the longest flaw that a clip loses when `best_repair` trims it to these frames."""
+    shown = (frames for each in overlays if each.probability >= LIKELY for frames in each.during)
+    # An overlay that does not border on the kept frames has not decided the range: a crop might have removed it.
+    bordering = (frames for frames in shown if frames.stop == kept.start or frames.start == kept.stop)
+    lost = (*flaws, *(Flaw(frames, "an overlay") for frames in bordering))
+    return max(lost, key=lambda flaw: len(flaw.frames)).reason
+
+
 def _unflawed_ranges(overlays: Sequence[Overlay], timeline: Timeline) -> Iterator[range]:
     """Yield the ranges without a flaw that start and end with the clip, at a flaw or at an overlay."""
-    bounds = [*timeline.flawed, *(each for overlay in overlays for each in overlay.during)]
+    flawed = [flaw.frames for flaw in timeline.flawed]
+    bounds = [*flawed, *(each for overlay in overlays for each in overlay.during)]
     starts = sorted({0, *(each.stop for each in bounds)})
     stops = sorted({timeline.whole.stop, *(each.start for each in bounds)})
     for frames in itertools.starmap(range, itertools.product(starts, stops)):
         is_long = frames == timeline.whole or timeline.duration_s(frames) >= timeline.min_s
-        is_flawed = any(frames.start < flaw.stop and flaw.start < frames.stop for flaw in timeline.flawed)
+        is_flawed = any(frames.start < flaw.stop and flaw.start < frames.stop for flaw in flawed)
         if frames and is_long and not is_flawed:
             yield frames

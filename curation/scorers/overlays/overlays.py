@@ -15,7 +15,7 @@ from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
-from curation.scorers.overlays._repair import CERTAIN, Overlay, Timeline, best_repair
+from curation.scorers.overlays._repair import CERTAIN, Flaw, Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
@@ -57,6 +57,7 @@ class Findings:
         faces: the box around the main faces; None without any.
         frames: the ones to keep.
         possible: all overlays, also the uncertain ones.
+        flawed: the timeline's flaws, and the title cards.
     """
 
     overlays: list[Box]
@@ -66,6 +67,7 @@ class Findings:
     faces: Box | None = None
     frames: range = range(0)
     possible: Sequence[Overlay] = ()
+    flawed: Sequence[Flaw] = ()
 
 
 class OverlaySearch:
@@ -85,7 +87,7 @@ class OverlaySearch:
         seen, regions = self.look(frames, shared, picture, range(len(frames)))
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
-        timeline = timeline._replace(flawed=(*timeline.flawed, *timeline.around(is_card)))
+        timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
 
         certain = _certain(found)
         with_faces = evenly(frames, _FACE_FRAMES) if certain else frames[None, len(frames) // 2]
@@ -111,7 +113,9 @@ class OverlaySearch:
         kinds["inset"] = kinds["inset"] if inset is None else inset
         left = [each.probability for each in found if each.shows_in(repair.frames) and each.is_inside(repair.rectangle)]
         rectangle, kept = repair
-        return Findings(_certain(found), rectangle, max(left, default=0.0), kinds, _around_main(faces), kept, found)
+        return Findings(
+            _certain(found), rectangle, max(left, default=0.0), kinds, _around_main(faces), kept, found, timeline.flawed
+        )
 
     def look(
         self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]

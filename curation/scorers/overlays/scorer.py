@@ -189,15 +189,16 @@ def _timeline(clip: ClipInput, seen: "Evidence") -> "Timeline":
     if clip.row.get(MANUAL_CROP[0]) is not None:  # a manual crop replaces the automatic repair
         return timeline
     cuts = (each for each in clip.source.get("candidates", ()) if each.confidence > _POSSIBLE_CUT)
-    flawed = [range(each.start_frame, each.end_frame) for each in cuts]
+    timeline = timeline.with_flaws((range(each.start_frame, each.end_frame) for each in cuts), "a possible cut")
     if len(seen.run) == len(timeline.whole):
-        flawed += dark_ranges(seen.run)
-    return timeline._replace(flawed=tuple(flawed), min_s=max(_SHORTEST_S, clip.source.get("min_s", 0.0)))
+        timeline = timeline.with_flaws(dark_ranges(seen.run), "black frames")
+    return timeline._replace(min_s=max(_SHORTEST_S, clip.source.get("min_s", 0.0)))
 
 
 def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", found: "Findings") -> dict[str, Any]:
     from curation.cuts.continuity import continuity
     from curation.scorers.flaws.measures import is_black
+    from curation.scorers.overlays._repair import trim_reason
 
     columns: dict[str, Any] = {each.name: None for each in _RANGE}
     frames = found.frames
@@ -205,25 +206,12 @@ def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", foun
         return columns
     start_s, end_s = timeline.edges_s[[frames.start, frames.stop]].round(6).tolist()
     columns |= range_columns(CleanRange(frames.start, frames.stop, start_s, end_s))
-    columns["clean_reason"] = _trim_reason(clip, timeline, found)
+    columns["clean_reason"] = trim_reason(frames, found.flawed, found.possible)
     if "candidates" in clip.source:
         columns["clean_continuity"] = continuity(clip.source["candidates"], frames.start, frames.stop)
     if len(seen.run) == len(timeline.whole):
         columns["clean_black"] = float(is_black(seen.run[frames.start : frames.stop]).mean())
     return columns
-
-
-def _trim_reason(clip: ClipInput, timeline: "Timeline", found: "Findings") -> str:
-    """Name the flaw at an edge of the kept frames."""
-
-    def is_at_edge(start: int, stop: int) -> bool:
-        return stop == found.frames.start > 0 or start == found.frames.stop < timeline.whole.stop
-
-    if any(is_at_edge(each.start, each.stop) for overlay in found.possible for each in overlay.during):
-        return "an overlay"
-    if any(is_at_edge(each.start_frame, each.end_frame) for each in clip.source.get("candidates", ())):
-        return "a possible cut"
-    return "black frames" if any(is_at_edge(each.start, each.stop) for each in timeline.flawed) else "a title card"
 
 
 def _stored_boxes(overlays: Sequence["Overlay"], timeline: "Timeline", size: tuple[int, int]) -> list[dict[str, float]]:

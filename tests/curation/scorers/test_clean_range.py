@@ -5,7 +5,7 @@ import pytest
 
 from curation.scorers.overlays._crop import best_rectangle
 from curation.scorers.overlays._fades import dark_ranges
-from curation.scorers.overlays._repair import Overlay, Timeline, best_repair
+from curation.scorers.overlays._repair import Flaw, Overlay, Timeline, best_repair, trim_reason
 from curation.scorers.overlays.bars import Box
 from curation.video.repeats import stutter
 from tests.curation.scorers.test_quality import SHOTS, luma
@@ -19,7 +19,7 @@ def repair(overlays, *flawed):
     def crop(boxes):
         return best_rectangle(FRAME, boxes, [], np.ones((288, 512), np.float32))
 
-    return best_repair(FRAME, [Overlay(*each) for each in overlays], TEN_SECONDS._replace(flawed=flawed), crop)
+    return best_repair(FRAME, [Overlay(*each) for each in overlays], TEN_SECONDS.with_flaws(flawed, "a flaw"), crop)
 
 
 @pytest.mark.parametrize(
@@ -45,6 +45,21 @@ def test_a_range_that_is_too_short_is_no_repair():
 
 def test_the_longer_side_of_a_possible_cut_is_kept():
     assert repair([], range(30, 30)) == (FRAME, range(30, 100))
+
+
+@pytest.mark.parametrize(
+    ("flaws", "overlay", "expected"),
+    [
+        ({"black frames": range(25, 30), "a title card": range(28)}, (0.9, ()), "a title card"),
+        ({"black frames": range(27), "a title card": range(25, 30)}, (0.9, ()), "black frames"),
+        ({"black frames": range(5)}, (0.9, (range(5, 30),)), "an overlay"),
+        ({"a title card": range(20, 30)}, (0.3, (range(30),)), "a title card"),
+        ({"a possible cut": range(30, 30)}, (0.9, (range(10), range(100))), "a possible cut"),
+    ],
+)
+def test_a_trim_is_named_after_its_longest_flaw(flaws, overlay, expected):
+    flawed = [Flaw(frames, reason) for reason, frames in flaws.items()]
+    assert trim_reason(range(30, 100), flawed, [Overlay(TITLE, *overlay)]) == expected
 
 
 def test_an_overlay_may_show_up_to_the_next_frames_without_it():
