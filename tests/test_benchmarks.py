@@ -41,6 +41,7 @@ SMOKE_RUNS = {
     "delivery VIDEOS work": "PSNR",
     "device_models --device cpu --size tiny --clips 1": "clips/s",
     "duplicates work make search check --clips 2000": "of the exact search",
+    "encoders VIDEOS/a.mp4": "stored edges",
     "even_motion VIDEOS/a.mp4": "median video",
     "export_sync DATASET EXPORT": "a.mp4, 25.00",
     "false_captions": "became true",

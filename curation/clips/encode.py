@@ -1,10 +1,10 @@
 """Re-encoding of a run of frames so that the result can stand beside copied packets of the same film.
 It is the only encoder of clips: `render` uses it for what is exported.
 
-Settings were chosen for fidelity first, then speed (`python -m tests.benchmarks.clips --presets`): x264 ultrafast with
-B-frames and small blocks is 1.5 to 1.8 times as fast as superfast, for 15 to 80 % more bytes at the same PSNR (the
-plain ultrafast: three times the bytes), and edges are few. x265's ultrafast is 1.8 times as fast as its superfast, at
-0.3 to 1 dB less for the same bytes. One thread per encoder, so that the bytes do not depend on the machine.
+Settings were chosen for fidelity first, then speed (`python -m tests.benchmarks.encoders`). x264 has a constant
+quantizer: a rate factor costs a second motion search, and gives the fastest scenes the worst quality.
+x265's ultrafast is 1.8 times as fast as its superfast, at 0.3 to 1 dB less for the same bytes. One thread per encoder,
+so that the bytes do not depend on the machine.
 
 H.264 and HEVC share one colour sample between two columns, and mostly two rows, so their pictures have even sides. A
 film of another codec may have odd ones: then its last column or row is left out, and no other pixel is touched.
@@ -33,11 +33,11 @@ from curation.video.probe import VideoInfo
 # without one replacing the other. Encoders in use count from 0.
 OUR_SPS_ID = 31
 
-# Small blocks where nothing moved in time to predict from, and B-frames: what ultrafast lacks most for its bytes.
+# B-frames are what ultrafast lacks most for its bytes. The option `crf` takes precedence over `qp`.
 # mbtree=0: with AVX-512, x264's macroblock tree reads memory that nobody wrote when the width is no multiple of 256,
 # and the bytes differ from run to run (found with MALLOC_PERTURB_).
-X264_OPTIONS = {"preset": "ultrafast", "crf": "18", "bf": "3"}
-X264_PARAMS = "mbtree=0:b-adapt=0:partitions=i4x4,i8x8:8x8dct=1"
+X264_OPTIONS = {"preset": "ultrafast", "qp": "18", "bf": "3"}
+X264_PARAMS = "mbtree=0:b-adapt=0:8x8dct=1"
 
 # By bit depth and chroma sampling (VP9 bitstream specification, section 7.2).
 _VP9_PROFILES = {"yuv420p": 0, "yuv422p": 1, "yuv444p": 1, "yuv420p10le": 2, "yuv422p10le": 3, "yuv444p10le": 3}

@@ -31,8 +31,9 @@ from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo, open_video, probe
 
 # g: loaders seek into clips. With subq=1, ultrafast gives about the bytes and the PSNR of veryfast in less time.
-_X264 = {"bf": "0", "g": "60", "subq": "1"}
-_CRF_AT_MODEL_RATE = "12"  # almost without loss, because a trainer learns what an encoder leaves behind
+_X264 = {"qp": "17", "bf": "0", "g": "60", "subq": "1"}
+# Almost without loss, because a trainer learns what an encoder leaves behind.
+_AT_MODEL_RATE = {"crf": "12", "partitions": "i4x4,i8x8"}
 _SILENCE_HZ = 48000
 
 
@@ -102,7 +103,7 @@ def _encoded_pieces(info: VideoInfo, delivery: Delivery) -> Iterator[bytes]:
     else:
         timing, frames = at_rate(info, Fraction(fps), places[-1][-1] + 1), _resampled(source, places, delivery)
     edges = np.append(timing.pts, timing.end_pts) - timing.pts[0]
-    options = _X264 | ({"crf": _CRF_AT_MODEL_RATE} if fps else {})
+    options = _X264 | (_AT_MODEL_RATE if fps else {})
     # The frames are upright already, and carry their own color tags.
     timing = replace(timing, sample_aspect_ratio=Fraction(1), interlaced=False, color=None)
     with open_video(info.path)[0] as container:

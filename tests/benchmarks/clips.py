@@ -1,24 +1,18 @@
 """What clips cost and keep: each mode's yield and speed, beside one ffmpeg re-encode per clip.
 
     python -m tests.benchmarks.clips [--seconds 40] [--films FOLDER]
-    python -m tests.benchmarks.clips --presets
 
 One core: the decoder and the encoders run one thread each, ffmpeg too; processor seconds are the measure, as neighbours
 on the machine do not change them much. The cuts are the true ones of the made films, so detection costs nothing here.
 """
 
-import io
 import subprocess
 import tempfile
-from collections.abc import Callable
-from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
-import av
 import click
 import numpy as np
-from av.video.frame import PictureType
 
 from curation.clips import MODES, Clip, Plan, cut_clips, plan
 from curation.clips.encode import X264_OPTIONS, X264_PARAMS
@@ -104,53 +98,17 @@ def yields_and_speed(folder: Path, seconds: int) -> None:
             print(_row(mode, info, planned, cost, peer, copied, size))
 
 
-def presets(folder: Path) -> None:
-    """Speed, size and fidelity of x264's presets, and of what we made of one, on one 720p shot."""
-    make_film(folder / "shot.mp4", [Shot("bunny", 75)], [], size=(1280, 720))
-    with av.open(str(folder / "shot.mp4")) as container:
-        frames = list(container.decode(video=0))
-    plain = [(name, {"preset": name}, "mbtree=0") for name in ("ultrafast", "superfast", "veryfast")]
-    print("preset       crf   fps of one core      MB   PSNR least   mean")
-    for name, options, params in [*plain, ("ours", X264_OPTIONS, X264_PARAMS)]:
-        for crf in (16, 17, 18, 20):
-            context: Any = av.CodecContext.create("libx264", "w")
-            context.width, context.height, context.pix_fmt = 1280, 720, "yuv420p"
-            context.time_base, context.framerate, context.thread_count = Fraction(1, 25), 25, 1
-            context.options = {**options, "crf": str(crf), "x264-params": params}
-            with timed() as cost:
-                packets = []
-                for number, frame in enumerate(frames):
-                    frame.pts, frame.time_base, frame.pict_type = number, Fraction(1, 25), PictureType.NONE
-                    packets += context.encode(frame)
-                packets += context.encode(None)
-            stream = io.BytesIO(b"".join(bytes(packet) for packet in packets))
-            with av.open(stream, format="h264") as coded:
-                fidelity = [
-                    _psnr(a.to_ndarray(), b.to_ndarray()) for a, b in zip(frames, coded.decode(video=0), strict=True)
-                ]
-            print(
-                f"{name:<12} {crf:>3} {len(frames) / cost.cpu_s:>13.1f} {len(stream.getvalue()) / 1e6:>11.2f} "
-                f"{min(fidelity):>12.1f} {np.mean(fidelity):>6.1f}"
-            )
-
-
-def _psnr(a: np.ndarray, b: np.ndarray) -> float:
-    return 10 * float(np.log10(255**2 / np.mean((a.astype(np.float32) - b.astype(np.float32)) ** 2)))
-
-
 @click.command()
 @click.option("--seconds", default=40, show_default=True, help="Length of each film.")
 @click.option("--films", type=click.Path(file_okay=False, path_type=Path), help="Where to keep the films.")
-@click.option("--presets", "only_presets", is_flag=True, help="Compare x264's presets instead.")
-def main(seconds: int, films: Path | None, only_presets: bool) -> None:
+def main(seconds: int, films: Path | None) -> None:
     """Print the tables."""
-    work: Callable[[Path], None] = presets if only_presets else lambda folder: yields_and_speed(folder, seconds)
     if films is not None:
         films.mkdir(parents=True, exist_ok=True)
-        work(films)
+        yields_and_speed(films, seconds)
         return
     with tempfile.TemporaryDirectory() as folder:
-        work(Path(folder))
+        yields_and_speed(Path(folder), seconds)
 
 
 if __name__ == "__main__":
