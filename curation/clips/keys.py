@@ -13,7 +13,7 @@ import numpy as np
 from av.video.stream import VideoStream
 
 from curation.video import bitstream
-from curation.video.probe import VideoInfo, open_video, packets_of
+from curation.video.probe import VideoInfo, open_again, packets_of
 
 # Codecs whose packets mp4 takes, and of these the ones whose packets may follow re-encoded ones.
 COPIED_CODECS = ("h264", "hevc", "vp9", "av1", "mpeg4")
@@ -44,7 +44,7 @@ def lacks_presentation_times(info: VideoInfo, stream: VideoStream) -> bool:
 def _idr_frames(info: VideoInfo) -> np.ndarray:
     number_of = {int(info.pts[key]): int(key) for key in np.flatnonzero(info.keyframe)}
     found: list[int] = []
-    container, stream = open_video(info.path, index=info.stream)
+    container, stream = open_again(info)
     with container:
         try:
             size = bitstream.length_size("h264", stream.codec_context.extradata)

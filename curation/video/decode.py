@@ -21,7 +21,7 @@ from curation.errors import CannotDecode
 from curation.video._format import DECODER_LIMIT
 from curation.video.color import interpreted
 from curation.video.crop import Cropper
-from curation.video.probe import VideoInfo, open_video, packets_of
+from curation.video.probe import VideoInfo, open_again, packets_of
 from curation.video.vp9 import without_loop_filter
 
 Skip = Literal["nothing", "nonref", "bidir", "nonkey"]
@@ -101,8 +101,7 @@ def decode(
     ranges = decode_ranges(info, numbers)
     if not ranges:
         return
-    header_suffices = info.container.startswith("mov") and info.corrected_times is None  # else it hides B-frames
-    container, stream = open_video(info.path, known=header_suffices, index=info.stream)
+    container, stream = open_again(info)
     with container:
         if stream.codec_context is None:
             raise CannotDecode("unknown_codec", f"{info.path}: no decoder for its video stream")

@@ -331,6 +331,12 @@ def first_audio_stream(container: av.container.InputContainer) -> AudioStream | 
     return min(usable, key=lambda each: not each.disposition & av.stream.Disposition.default, default=None)
 
 
+def open_again(info: VideoInfo) -> tuple[av.container.InputContainer, VideoStream]:
+    """`open_video` for the packets of a probed video. It decodes no frame where the header is enough to read them."""
+    header_suffices = info.container.startswith("mov") and info.corrected_times is None  # else it hides B-frames
+    return open_video(info.path, known=header_suffices, index=info.stream)
+
+
 def open_with_audio(info: VideoInfo) -> tuple[av.container.InputContainer, VideoStream, AudioStream | None]:
     """`open_video`, and the audio stream that `probe` has chosen."""
     audio = info.audio

@@ -8,7 +8,7 @@ from av.video.stream import VideoStream
 
 from curation.errors import CannotDecode
 from curation.video.not_flat import refuse_projection
-from curation.video.probe import VideoInfo, film_streams, open_video, packets_of
+from curation.video.probe import VideoInfo, film_streams, open_again, packets_of
 from curation.video.stereo import refuse_stereo
 
 _SUFFIXES = {
@@ -38,7 +38,7 @@ def remark(info: VideoInfo) -> tuple[str | None, str | None]:
     refuse_stereo(info.path, info.stereo)
     if info.restarts:  # the header's duration means nothing
         return info.discontinuity
-    container, stream = open_video(info.path, index=info.stream)
+    container, stream = open_again(info)
     with container:
         videos, chosen = [each.index for each in film_streams(container)], stream.index  # streams end with the file
         stated_s, end_s = 0.0, info.duration_s
