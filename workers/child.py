@@ -4,6 +4,7 @@ The parent sends a class with its arguments, then one input after another. The c
 with why it cannot be created; and each input with what the object yields for it, followed by None.
 """
 
+import importlib
 import os
 import queue
 import signal
@@ -11,13 +12,14 @@ import subprocess
 import sys
 import tempfile
 import threading
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Any
 
-from curation.dataset.arrow_alone import leave_pandas_out
 from curation.dataset.structured_log import VARIABLE as LOG
+from workers.garbage import collect_rarely
 
 _LAST_LINES, _LAST_BYTES = 5, 1000
 
@@ -31,28 +33,78 @@ def why_not_started(error: Exception) -> str:
     return str(error) if isinstance(error, CannotStart) else " ".join(f"{type(error).__name__}: {error}".split())
 
 
-class Child:
-    """The parent's end. Answers are read from `connection`, which ends when the child does."""
+class _Process:
+    """A Python process that imports these modules, and then waits for its class."""
 
-    def __init__(self, kind: type, arguments: tuple[Any, ...], threads: int | None = None) -> None:
+    def __init__(self, threads: int | None = None, modules: Sequence[str] = ()) -> None:
         self.connection, theirs = Pipe()
         # With our search path: nothing else than what this process has imported may be found under the same names.
-        start = f"import sys; sys.path[:] = {list(map(str, sys.path))!r}; from workers.child import main; main()"
-        self._stderr = tempfile.TemporaryFile()  # noqa: SIM115  # `end` closes it
-        self.last_words = ""
-        """After `end`: the last lines that it wrote to standard error while its object was created."""
+        self.search_path = list(map(str, sys.path))
+        start = f"import sys; sys.path[:] = {self.search_path!r}; from workers.child import main; main()"
+        self.stderr = tempfile.TemporaryFile()  # noqa: SIM115  # `Child.end` closes it
         # OpenMP's threads otherwise spin while they wait, which on a busy machine costs more than their work.
         environment = {"OMP_WAIT_POLICY": "PASSIVE", **os.environ}
         with theirs:
-            self._process = subprocess.Popen(
-                [sys.executable, "-c", start, str(theirs.fileno())],
+            self.popen = subprocess.Popen(
+                [sys.executable, "-c", start, str(theirs.fileno()), *modules],
                 pass_fds=[theirs.fileno()],
                 env=environment | {"OMP_NUM_THREADS": str(threads or os.environ.get("OMP_NUM_THREADS", 1))},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
-                stderr=None if LOG in os.environ else self._stderr,
+                stderr=None if LOG in os.environ else self.stderr,
             )
-        self.pid = self._process.pid
+
+    def kill(self) -> int:
+        """Return its exit code."""
+        self.popen.kill()
+        self.connection.close()
+        return self.popen.wait()
+
+
+_started_ahead: list[_Process] = []
+
+
+@contextmanager
+def started_ahead(modules: Sequence[str]) -> Iterator[None]:
+    """Start the process of the next `Child` now, so that it imports these modules while this one imports its own.
+
+    It gets the environment variables as they are now. If no `Child` has taken it, it ends with the block.
+    """
+    _started_ahead.append(_Process(modules=modules))
+    try:
+        yield
+    finally:
+        if unused := _take_started():
+            unused.kill()
+            unused.stderr.close()
+
+
+def _take_started() -> _Process | None:
+    try:
+        return _started_ahead.pop()
+    except IndexError:  # threads of an export may ask at once
+        return None
+
+
+def _process_with(threads: int | None) -> _Process:
+    """Return the process that was started ahead if it fits, or a new one."""
+    started = _take_started()
+    if started is None:
+        return _Process(threads)
+    if threads is None and started.search_path == list(map(str, sys.path)):
+        return started
+    _started_ahead.append(started)
+    return _Process(threads)
+
+
+class Child:
+    """The parent's end. Answers are read from `connection`, which ends when the child does."""
+
+    def __init__(self, kind: type, arguments: tuple[Any, ...], threads: int | None = None) -> None:
+        self._process = _process_with(threads)
+        self.connection, self.pid = self._process.connection, self._process.popen.pid
+        self.last_words = ""
+        """After `end`: the last lines that it wrote to standard error while its object was created."""
         self.send((kind, arguments))
 
     def send(self, what: Any) -> None:
@@ -61,11 +113,9 @@ class Child:
 
     def end(self) -> int:
         """End it, if it has not ended by itself. Returns its exit code."""
-        self._process.kill()
-        self.connection.close()
-        code = self._process.wait()
-        if not self._stderr.closed:
-            with self._stderr as file:
+        code = self._process.kill()
+        if not self._process.stderr.closed:
+            with self._process.stderr as file:
                 file.seek(max(0, file.seek(0, os.SEEK_END) - _LAST_BYTES))
                 lines = [line.strip() for line in file.read().decode(errors="replace").splitlines() if line.strip()]
             self.last_words = " / ".join(lines[-_LAST_LINES:])
@@ -75,10 +125,15 @@ class Child:
 def main() -> None:
     """The child's end: work as long as the parent lives."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the driver's to answer
+    collect_rarely()
+    from curation.dataset.arrow_alone import leave_pandas_out  # the parent does not wait for Arrow to start a child
+
     leave_pandas_out()
     parent: Connection[Any, Any] = Connection(int(sys.argv[1]))
     told: queue.SimpleQueue[Any] = queue.SimpleQueue()
     try:
+        for module in sys.argv[2:]:
+            importlib.import_module(module)
         kind, arguments = parent.recv()
         threading.Thread(target=_listen, args=(parent, told), daemon=True).start()
         work = kind(*arguments)

@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from curation import machine
-from pipelines.job.execution.cluster import KEPT
+from pipelines.job.execution.cluster import KEPT, is_chosen
 
 _COMMANDS_BY_TASK: dict[str, dict[str, tuple[str, str]]] = {
     # heading: {name: (module:attribute, one line of help)}
@@ -78,6 +78,20 @@ def again() -> str:
     return shlex.join(["clipmill", *sys.argv[1:]])
 
 
+def _prepare_job(ctx: click.Context) -> None:
+    """Shorten the start of `curate`, which is most of a job of one short video."""
+    from workers.child import started_ahead
+    from workers.garbage import collect_rarely
+
+    collect_rarely()
+    has_address = is_chosen(None) or any(argument.startswith("--address") for argument in sys.argv)
+    if not has_address and machine.cpu_count() > 1:
+        ctx.with_resource(started_ahead(["workers.preload"]))
+    from curation.dataset.arrow_alone import leave_pandas_out
+
+    leave_pandas_out()
+
+
 class _LazyGroup(click.Group):
     """A click group whose subcommands are imported on first use. Ctrl-C ends each of them in the same way."""
 
@@ -102,6 +116,8 @@ class _LazyGroup(click.Group):
             # Read when numpy is imported. OpenBLAS's threads would spin for a third of a second in each process, and
             # no matrix of the curation is large enough for them.
             os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
+        if cmd_name == "curate" and sys.argv[1:2] == [cmd_name]:  # not where another program calls the command
+            _prepare_job(ctx)
         command: click.Command = getattr(importlib.import_module(module), attribute)
         return command
 

@@ -1,10 +1,12 @@
-"""The threads of a worker process sleep while they wait, unless the user says otherwise."""
+"""The process of a child: its threads sleep while they wait, and it may have been started ahead."""
 
 import os
+import sys
 
+import psutil
 import pytest
 
-from workers.child import CannotStart, Child
+from workers.child import CannotStart, Child, started_ahead
 
 
 class TellsItsPolicy:
@@ -22,3 +24,33 @@ def test_openmp_threads_do_not_spin(monkeypatch, chosen):
         assert child.connection.recv() == (chosen or "PASSIVE")
     finally:
         child.end()
+
+
+class TellsIfPreloaded:
+    def __init__(self):
+        raise CannotStart(str("this" in sys.modules))
+
+
+def _was_preloaded(threads=None):
+    child = Child(TellsIfPreloaded, (), threads)
+    try:
+        return child.connection.recv() == "True"
+    finally:
+        child.end()
+
+
+def test_only_one_child_gets_the_process_that_was_started_ahead():
+    with started_ahead(["this"]):
+        assert not _was_preloaded(threads=2)  # its threads were set when it started
+        assert _was_preloaded()
+        assert not _was_preloaded()
+
+
+def test_a_process_with_another_search_path_is_not_taken_and_ends_with_its_block(monkeypatch, tmp_path):
+    before = set(psutil.Process().children())
+    with started_ahead(["this"]):
+        (started,) = set(psutil.Process().children()) - before
+        monkeypatch.syspath_prepend(tmp_path)
+        assert not _was_preloaded()
+        assert started.is_running()
+    assert not started.is_running()
