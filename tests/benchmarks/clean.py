@@ -124,7 +124,7 @@ def main() -> None:
     videos = labels.find_videos(options.folder, options.part)
     videos = {path: video for path, video in videos.items() if video["kind"] in (options.kind or labels.KINDS)}
     if options.data_juicer:
-        exported = clean_peer.exported_clips(options.data_juicer, list(videos), options.work.resolve() / "data-juicer")
+        exported = clean_peer.exported_clips(options.data_juicer, videos, options.work.resolve() / "data-juicer")
         print_results(exported, videos, {path: {} for path in videos}, each=options.each)
         return
     checkout = options.checkout.resolve()

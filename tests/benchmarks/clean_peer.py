@@ -7,57 +7,76 @@ It needs an environment of its own, and EasyOCR's `craft_mlt_25k.pth` in `$EASYO
         aiohttp ray
 
 A sample of Data-Juicer keeps or drops all clips of a video together, so each clip becomes a sample of its own here.
-Its operators have their defaults, but for the limits of 2 s and of 7 % text, and two more. Motion is measured at
-256 px, which is much faster. Clips are plain MP4 files, as its text filter drops all of its default, fragmented ones.
-Its deduplicator is left out, as it finds only exact copies.
+Its operators have their defaults, but for the limits of 2 s and of 7 % text, and three more. To save time, motion is
+measured at 256 px, and text in one frame instead of three. Clips are plain MP4 files, as its text filter drops all of
+its default, fragmented ones. Its deduplicator is left out, as it finds only exact copies.
+
+A clip passes a filter that fails on it, or takes more than a minute of CPU time. Clips that start after the end of a
+video's labels are not filtered, and not delivered.
 """
 
 import json
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from tests.benchmarks import clean_run
-from tests.benchmarks.clean_labels import MIN_CLIP_S
+from tests.benchmarks.clean_labels import MIN_CLIP_S, Labels
 
 _JOB = f"""
-import json, os, sys
+import json, signal, sys
 from pathlib import Path
+import av
 from data_juicer.ops import filter, mapper
 from data_juicer.utils.constant import Fields
-
-def cpu_s():
-    return sum(os.times()[:4])
 
 work = Path(sys.argv[1])
 split = mapper.VideoSplitBySceneMapper(save_dir=str(work / "clips"), ffmpeg_extra_args="-preset veryfast -crf 18")
 filters = [
     filter.VideoDurationFilter(min_duration={MIN_CLIP_S}),
     filter.VideoMotionScoreFilter(size=256),
-    filter.VideoOcrAreaRatioFilter(max_area_ratio=0.07, languages_to_detect="en"),
+    filter.VideoOcrAreaRatioFilter(max_area_ratio=0.07, frame_sample_num=1, languages_to_detect="en"),
 ]
 
-def is_kept(clip):
-    sample = {{"videos": [clip], Fields.stats: {{}}}}
-    return all(each.process_single(each.compute_stats_single(sample)) for each in filters)
+def give_up(*_):
+    raise TimeoutError("a minute of CPU time")
 
-for number, path in enumerate(sys.argv[2:], 1):
+def passes(clip, operator):
+    signal.setitimer(signal.ITIMER_PROF, 60)
+    try:
+        return operator.process_single(operator.compute_stats_single({{"videos": [clip], Fields.stats: {{}}}}))
+    except Exception as error:
+        print(f"{{type(operator).__name__}} failed on {{clip}}: {{error!r}}", file=sys.stderr)
+        return True
+    finally:
+        signal.setitimer(signal.ITIMER_PROF, 0)
+
+def labelled(clips, until_s):
+    start_s = 0
+    for clip in clips:
+        if until_s is None or start_s < until_s:
+            yield clip
+        with av.open(clip) as file:
+            start_s += (file.duration or 0) / av.time_base
+
+signal.signal(signal.SIGPROF, give_up)
+videos = json.load(sys.stdin)
+for number, (path, until_s) in enumerate(videos.items(), 1):
     result = work / f"{{Path(path).name}}.json"
     if not result.exists():
-        print(f"{{number}} of {{len(sys.argv) - 2}} videos", file=sys.stderr, flush=True)
-        before_s = cpu_s()
+        print(f"{{number}} of {{len(videos)}} videos", file=sys.stderr, flush=True)
         clips = split.process_single({{"videos": [path], "text": ""}})["videos"]
-        kept = [clip for clip in clips if is_kept(clip)]
-        result.write_text(json.dumps({{"clips": kept, "cpu_s": cpu_s() - before_s}}))
+        kept = [clip for clip in labelled(clips, until_s) if all(passes(clip, each) for each in filters)]
+        result.write_text(json.dumps(kept))
 """
 
 
-def exported_clips(python: str, paths: Sequence[str], work: Path) -> dict[str, list[dict[str, Any]]]:
-    """As `clean_run.exported_clips`. A second call goes on with the videos that the first did not finish."""
+def exported_clips(python: str, videos: Mapping[str, Labels], work: Path) -> dict[str, list[dict[str, Any]]]:
+    """As `clean_run.exported_clips`. A second call resumes with the videos that the first did not finish."""
     work.mkdir(parents=True, exist_ok=True)
-    subprocess.run([python, "-c", _JOB, work, *paths], check=True)
-    results = {path: json.loads((work / f"{Path(path).name}.json").read_text()) for path in paths}
-    print(f"Data-Juicer: {sum(each['cpu_s'] for each in results.values()):.0f} s of CPU time, without its start")
-    files = {path: [Path(clip).read_bytes() for clip in each["clips"]] for path, each in results.items()}
+    until_s = {path: video.get("until_s") for path, video in videos.items()}
+    subprocess.run([python, "-c", _JOB, work], input=json.dumps(until_s), text=True, check=True)
+    results = {path: json.loads((work / f"{Path(path).name}.json").read_text()) for path in videos}
+    files = {path: [Path(clip).read_bytes() for clip in clips] for path, clips in results.items()}
     return clean_run.located(files, work)
