@@ -19,7 +19,8 @@ FOLDERS = {
         "scoring scorers dataset decisions source stored_clip"
     ),
     # The other actors come after these.
-    "workers": "threads watchdog wire _blocks child tasks rendering _isolated _source_files scoring",
+    "workers": "garbage threads watchdog wire _blocks child tasks rendering _isolated _source_files scoring source "
+    "writer process preload preload_text",
     "pipelines": "catalog export report ablation job api dashboard service commands",
     "model": "network conditioning diffusion data video_io tasks training evaluation commands",
     "clipmill": "",

@@ -84,9 +84,9 @@ def _prepare_job(ctx: click.Context) -> None:
     from workers.garbage import collect_rarely
 
     collect_rarely()
-    has_address = is_chosen(None) or any(argument.startswith("--address") for argument in sys.argv)
-    if not has_address and machine.cpu_count() > 1:
-        ctx.with_resource(started_ahead(["workers.preload"]))
+    options = {argument.partition("=")[0] for argument in sys.argv}
+    if "--address" not in options and not is_chosen(None) and machine.cpu_count() > 1:
+        ctx.with_resource(started_ahead(["workers.preload_text" if "--preset" in options else "workers.preload"]))
     from curation.dataset.arrow_alone import leave_pandas_out
 
     leave_pandas_out()

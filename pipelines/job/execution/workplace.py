@@ -149,7 +149,8 @@ class Workplace(ExitStack):
                 expected = max(number, int(size) // _RANGE_BYTES if math.isfinite(size) else 0)
                 processes = 1 if large else max(1, min(self._cpus, expected))
                 spare = work.stages(spec, pools, 1), 0 if large else self._cpus - processes  # for a long video's ranges
-                return LocalExecutor(work.stages(spec, pools, self._cpus // processes), processes, spare)
+                threads = self._cpus // processes if large or any(map(_has_slow_model, tasks)) else 1
+                return LocalExecutor(work.stages(spec, pools, threads), processes, spare)
         metrics = self._connect()
         from pipelines.job.execution.on_ray import RayExecutor
 
@@ -214,6 +215,11 @@ def local_suffices(pools: Pools, size: float, large_models: bool, cpus: float = 
 
 def _loads_large_model(task: Task) -> bool:
     return getattr(task.scorer, "loads_model", bool(task.choices) and task.stage != "text")
+
+
+def _has_slow_model(task: Task) -> bool:
+    """Whether threads would pay. With one, the fast text detector shares its network with the search for overlays."""
+    return any(choice.implementation.name != "fast" for choice in task.choices.values())
 
 
 def _has_gpus(pools: Pools) -> bool:

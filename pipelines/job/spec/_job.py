@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import cache
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import pyarrow as pa
@@ -24,7 +25,7 @@ from curation.decisions.sampling_rules import COPIES
 from curation.scorers.built_in import SCORERS
 from curation.scorers.concepts.column import concept_column
 from curation.scorers.concepts.scorer import ROLE, Question
-from curation.scoring.column import all_fields
+from curation.scoring.column import Column, all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import Task, given_by, plan, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer, follows_crop
@@ -170,8 +171,7 @@ class Spec(_Section):
         if score == "near_duplicate":
             compared = self.why_off("embedding") and self.why_off("fingerprint")
             return compared if self.models.near_duplicates else "models.near_duplicates is off"
-        known, name = columns_of(SCORERS), score.replace(".", "_")
-        column = next((each for each in known.values() if name in (field.name for field in all_fields(each))), None)
+        known, column = columns_of(SCORERS), _column_by_field().get(score.replace(".", "_"))
         if column is None or column.column in (on := given_by(self.scoring_tasks())):
             return None
         if column.role is None and not column.made_of:  # of the source stage, where overlays need OCR
@@ -267,3 +267,10 @@ class Spec(_Section):
         data = self.model_dump(mode="json")
         text = yaml.safe_dump(data, sort_keys=False, allow_unicode=True)
         return text if "\x85" not in text else yaml.safe_dump(data, sort_keys=False)  # PyYAML reads it as a space
+
+
+@cache
+def _column_by_field() -> dict[str, Column]:
+    """Return the first built-in column that writes each field."""
+    columns = reversed(columns_of(SCORERS).values())
+    return {field.name: column for column in columns for field in all_fields(column)}
