@@ -21,13 +21,25 @@ import os
 import subprocess
 import tarfile
 import tempfile
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import av
 
-from pipelines.catalog.dataset import Dataset
-from tests.benchmarks.harness import Cost, new_parser, of_command, of_decoding, timed
+from tests.benchmarks.harness import Cost, new_parser, of_command, of_decoding, print_table, timed
+from tests.media import Shot, make_film
+
+_HOUR_S = 3600
+_HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "delivered, s", "clock s an hour delivered, no start"]
+
+
+class Run(NamedTuple):
+    """The cost of a job, and the seconds of video in its shards."""
+
+    cost: Cost
+    delivered_s: float
 
 
 def main() -> None:
@@ -35,37 +47,41 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--python", help="of the environment that holds video2dataset")
     options = parser.parse_args()
-    videos = sorted(options.folder.absolute().iterdir())
-    decode = of_decoding(videos)
-
-    def show(name: str, cost: Cost, more: str) -> None:
-        ratio = f"{cost.cpu_s / decode.cpu_s:.2f} times the decode's"
-        print(f"{name:34} {cost.wall_s:6.1f} s wall {cost.cpu_s:6.1f} s CPU, {ratio}; {more}", flush=True)
-
-    show("one single-threaded decode", decode, f"{len(videos)} videos")
-    ours = []
-    for preset in ((), ("--preset", "clean")):
-        with tempfile.TemporaryDirectory() as folder:
-            ours.append(of_command("curate", options.folder, "-o", folder, *preset))
-            sources = Dataset(folder).sources().to_pandas()
-        kept = f"{sources.kept_s.sum():.0f} of {sources.duration_s.sum():.0f} s in clips"
-        show(" ".join(["clipmill curate", *preset]), ours[-1], kept)
-        stages = sources[["probe_s", "cuts_s", "clips_s", "scores_s", "text_s"]].sum()
-        print("  CPU seconds in stages:", stages.round(1).to_dict())
+    jobs: dict[str, Callable[[Path], Run]] = {
+        "clipmill curate": _ours,
+        "clipmill curate --preset clean": partial(_ours, options=("--preset", "clean")),
+    }
     for precision in ("keyframe_adjusted", "exact") if options.python else ():
-        theirs, kept_s = _peer(options.python, videos, precision)
-        ratios = " and ".join(f"{theirs.wall_s / each.wall_s:.2f}" for each in ours)
-        show(f"video2dataset, {precision}", theirs, f"{kept_s:.0f} s in clips; {ratios} times our wall time")
+        jobs[f"video2dataset, {precision}"] = partial(_peer, python=options.python, precision=precision)
+    folder = options.folder.absolute()
+    decode = of_decoding(sorted(folder.iterdir()))
+    print(f"one single-threaded decode: {decode.wall_s:.1f} s by the clock, {decode.cpu_s:.1f} s of CPU time")
+    with tempfile.TemporaryDirectory() as tiny:
+        make_film(Path(tiny) / "tiny.mp4", [Shot("bunny", 75)], [], size=(128, 72), gop=12)
+        print_table(_HEADER, (_row(name, job(Path(tiny)).cost, job(folder), decode) for name, job in jobs.items()))
 
 
-def _peer(python: str, videos: list[Path], precision: str) -> tuple[Cost, float]:
-    """Its cost, and the seconds in its clips."""
+def _row(name: str, start: Cost, run: Run, decode: Cost) -> list[str]:
+    """`start` is the cost of the same job on one tiny video."""
+    working_s = run.cost.wall_s - start.wall_s
+    an_hour = f"{_HOUR_S * working_s / run.delivered_s:.0f}" if run.delivered_s else "-"
+    decodes = f"{run.cost.cpu_s / decode.cpu_s:.1f}"
+    return [name, f"{run.cost.wall_s:.1f}", f"{start.wall_s:.1f}", decodes, f"{run.delivered_s:.0f}", an_hour]
+
+
+def _ours(videos: Path, options: Sequence[str] = ()) -> Run:
+    with tempfile.TemporaryDirectory() as folder:
+        cost = of_command("curate", videos, "-o", folder, *options)
+        return Run(cost, sum(map(_tar_s, Path(folder).glob("shards/default/*.tar"))))
+
+
+def _peer(videos: Path, python: str, precision: str) -> Run:
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
-        (root / "films.csv").write_text("videoLoc\n" + "".join(f'"{path}"\n' for path in videos))
+        (root / "films.csv").write_text("videoLoc\n" + "".join(f'"{path}"\n' for path in sorted(videos.iterdir())))
         with timed() as cost:
             _video2dataset(python, root, precision)
-        return cost, sum(_tar_s(path) for path in (root / "v2d").glob("*.tar"))
+        return Run(cost, sum(map(_tar_s, (root / "v2d").glob("*.tar"))))
 
 
 def _video2dataset(python: str, root: Path, precision: str) -> None:
@@ -116,7 +132,7 @@ def _run_peer(python: str, root: Path, config: dict[str, Any], arguments: dict[s
 
 
 def _tar_s(path: Path) -> float:
-    """Seconds of the clips in one of video2dataset's shards."""
+    """Seconds of the clips in a shard."""
     seconds = 0.0
     with tarfile.open(path) as tar:
         for member in tar:
