@@ -34,10 +34,20 @@ FRAME_AT = """async (video, seconds) => {
     while (video.readyState < 2) await new Promise((resolve) => setTimeout(resolve, 20));
     const wasPlaying = !video.paused;
     video.pause();
-    await new Promise((resolve) => { video.onseeked = resolve; video.currentTime = seconds; });
+    video.currentTime = seconds;
+    // The event "seeked" may be that of the loop, and may come before the new frame.
+    let frame;
+    for (let tries = 0; tries < 500; tries++) {
+        await new Promise((resolve) => setTimeout(resolve, 20));
+        if (video.seeking) continue;
+        frame?.close();
+        frame = new VideoFrame(video);
+        if (Math.abs(frame.timestamp / 1e6 - seconds) < 1 / 16) break;
+    }
     const canvas = document.createElement("canvas");
     [canvas.width, canvas.height] = [video.videoWidth, video.videoHeight];
-    canvas.getContext("2d").drawImage(video, 0, 0);
+    canvas.getContext("2d").drawImage(frame, 0, 0);
+    frame.close();
     return [canvas.toDataURL().split(",")[1], video.duration, wasPlaying];
 }"""
 
