@@ -36,8 +36,9 @@ split = mapper.VideoSplitBySceneMapper(save_dir=str(work / "clips"), ffmpeg_extr
 filters = [
     filter.VideoDurationFilter(min_duration={MIN_CLIP_S}),
     filter.VideoMotionScoreFilter(size=256),
-    filter.VideoOcrAreaRatioFilter(max_area_ratio=0.07, frame_sample_num=1, languages_to_detect="en"),
 ]
+if "--text" in sys.argv:
+    filters.append(filter.VideoOcrAreaRatioFilter(max_area_ratio=0.07, frame_sample_num=1, languages_to_detect="en"))
 
 def give_up(*_):
     raise TimeoutError("a minute of CPU time")
@@ -72,11 +73,17 @@ for number, (path, until_s) in enumerate(videos.items(), 1):
 """
 
 
-def exported_clips(python: str, videos: Mapping[str, Labels], work: Path) -> dict[str, list[dict[str, Any]]]:
-    """As `clean_run.exported_clips`. A second call resumes with the videos that the first did not finish."""
+def kept_files(python: str, until_s: Mapping[str, float | None], work: Path, *, text: bool) -> dict[str, list[Path]]:
+    """The clips that Data-Juicer keeps of each video. A second call resumes with the videos that are left."""
     work.mkdir(parents=True, exist_ok=True)
+    command = [python, "-c", _JOB, str(work), *(["--text"] if text else [])]
+    subprocess.run(command, input=json.dumps(until_s), text=True, check=True)
+    results = {path: json.loads((work / f"{Path(path).name}.json").read_text()) for path in until_s}
+    return {path: [Path(clip) for clip in clips] for path, clips in results.items()}
+
+
+def exported_clips(python: str, videos: Mapping[str, Labels], work: Path) -> dict[str, list[dict[str, Any]]]:
+    """As `clean_run.exported_clips`."""
     until_s = {path: video.get("until_s") for path, video in videos.items()}
-    subprocess.run([python, "-c", _JOB, work], input=json.dumps(until_s), text=True, check=True)
-    results = {path: json.loads((work / f"{Path(path).name}.json").read_text()) for path in videos}
-    files = {path: [Path(clip).read_bytes() for clip in clips] for path, clips in results.items()}
-    return clean_run.located(files, work)
+    kept = kept_files(python, until_s, work, text=True)
+    return clean_run.located({path: [clip.read_bytes() for clip in clips] for path, clips in kept.items()}, work)

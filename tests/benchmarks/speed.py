@@ -1,9 +1,12 @@
-r"""The whole job, by default and with `--preset clean`, against a bare decode and video2dataset, on real videos.
+r"""The whole job, by default and with `--preset clean`, against a bare decode and two peers, on real videos.
 
-    python -m tests.benchmarks.speed FOLDER [--python /path/to/v2d/bin/python]
+    python -m tests.benchmarks.speed FOLDER [--python /path/to/v2d/bin/python] [--data-juicer /path/to/bin/python]
 
-It needs ffmpeg, and video2dataset 1.3.0 in an environment of its own, for it pins a torch of 2023 with CUDA. It
-runs with the CPU build of today's torch (Python 3.11):
+Data-Juicer cuts and measures motion as in `clean_peer`, which says how to install it, with one process for each CPU.
+Its text filter is left out, as it takes most of its time on a CPU.
+
+The benchmark needs ffmpeg, and video2dataset 1.3.0 in an environment of its own, for it pins a torch of 2023 with
+CUDA. It runs with the CPU build of today's torch (Python 3.11):
 
     uv venv v2d && . v2d/bin/activate
     uv pip install 'fire<0.6' requests ffmpeg-python yt-dlp fsspec webdataset webvtt-py wandb tqdm timeout-decorator \
@@ -17,21 +20,25 @@ runs with the CPU build of today's torch (Python 3.11):
 
 import io
 import json
+import math
 import os
 import subprocess
 import tarfile
 import tempfile
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import av
 
+from tests.benchmarks import clean_peer
 from tests.benchmarks.harness import Cost, new_parser, of_command, of_decoding, print_table, timed
 from tests.media import Shot, make_film
 
 _HOUR_S = 3600
+_SHARDS_A_PROCESS = 4  # video2dataset starts a new process after five, which would hide more starts in its time
 _HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "delivered, s", "clock s an hour delivered, no start"]
 
 
@@ -46,6 +53,7 @@ def main() -> None:
     parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--python", help="of the environment that holds video2dataset")
+    parser.add_argument("--data-juicer", metavar="PYTHON", help="of the environment that holds Data-Juicer")
     options = parser.parse_args()
     jobs: dict[str, Callable[[Path], Run]] = {
         "clipmill curate": _ours,
@@ -53,20 +61,26 @@ def main() -> None:
     }
     for precision in ("keyframe_adjusted", "exact") if options.python else ():
         jobs[f"video2dataset, {precision}"] = partial(_peer, python=options.python, precision=precision)
+    if options.data_juicer:
+        jobs["Data-Juicer"] = partial(_data_juicer, python=options.data_juicer)
     folder = options.folder.absolute()
     decode = of_decoding(sorted(folder.iterdir()))
     print(f"one single-threaded decode: {decode.wall_s:.1f} s by the clock, {decode.cpu_s:.1f} s of CPU time")
     with tempfile.TemporaryDirectory() as tiny:
         make_film(Path(tiny) / "tiny.mp4", [Shot("bunny", 75)], [], size=(128, 72), gop=12)
-        print_table(_HEADER, (_row(name, job(Path(tiny)).cost, job(folder), decode) for name, job in jobs.items()))
+        print_table(_HEADER, (_row(name, _start_s(job, Path(tiny)), job(folder), decode) for name, job in jobs.items()))
 
 
-def _row(name: str, start: Cost, run: Run, decode: Cost) -> list[str]:
-    """`start` is the cost of the same job on one tiny video."""
-    working_s = run.cost.wall_s - start.wall_s
+def _start_s(job: Callable[[Path], Run], tiny: Path) -> float:
+    """The time of a job on one tiny video. The first of two runs fills the file cache."""
+    return min(job(tiny).cost.wall_s for _ in range(2))
+
+
+def _row(name: str, start_s: float, run: Run, decode: Cost) -> list[str]:
+    working_s = run.cost.wall_s - start_s
     an_hour = f"{_HOUR_S * working_s / run.delivered_s:.0f}" if run.delivered_s else "-"
     decodes = f"{run.cost.cpu_s / decode.cpu_s:.1f}"
-    return [name, f"{run.cost.wall_s:.1f}", f"{start.wall_s:.1f}", decodes, f"{run.delivered_s:.0f}", an_hour]
+    return [name, f"{run.cost.wall_s:.1f}", f"{start_s:.1f}", decodes, f"{run.delivered_s:.0f}", an_hour]
 
 
 def _ours(videos: Path, options: Sequence[str] = ()) -> Run:
@@ -78,16 +92,29 @@ def _ours(videos: Path, options: Sequence[str] = ()) -> Run:
 def _peer(videos: Path, python: str, precision: str) -> Run:
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
-        (root / "films.csv").write_text("videoLoc\n" + "".join(f'"{path}"\n' for path in sorted(videos.iterdir())))
+        paths = sorted(videos.iterdir())
+        (root / "films.csv").write_text("videoLoc\n" + "".join(f'"{path}"\n' for path in paths))
         with timed() as cost:
-            _video2dataset(python, root, precision)
+            _video2dataset(python, root, precision, len(paths))
         return Run(cost, sum(map(_tar_s, (root / "v2d").glob("*.tar"))))
 
 
-def _video2dataset(python: str, root: Path, precision: str) -> None:
+def _data_juicer(videos: Path, python: str) -> Run:
+    paths = [str(path) for path in sorted(videos.iterdir())]
+    cpus = len(os.sched_getaffinity(0))
+    shares = [dict.fromkeys(paths[first::cpus]) for first in range(cpus)]
+    with tempfile.TemporaryDirectory() as folder:
+        with timed() as cost, ThreadPoolExecutor(cpus) as pool:
+            kept = list(pool.map(lambda share: clean_peer.kept_files(python, share, Path(folder), text=False), shares))
+        files = [file for share in kept for clips in share.values() for file in clips]
+        return Run(cost, sum(_video_s(file.read_bytes()) for file in files))
+
+
+def _video2dataset(python: str, root: Path, precision: str, videos: int) -> None:
     """Both of its passes: cut and clip, then flow on the clips. Twice its process per CPU is not faster."""
     cpus = len(os.sched_getaffinity(0))
-    storage = {"number_sample_per_shard": 3, "oom_shard_count": 5, "captions_are_subtitles": False}
+    shard_videos = math.ceil(videos / (_SHARDS_A_PROCESS * cpus))
+    storage = {"number_sample_per_shard": shard_videos, "oom_shard_count": 5, "captions_are_subtitles": False}
     distribution = {"processes_count": cpus, "thread_count": 4, "subjob_size": 1000, "distributor": "multiprocessing"}
     common = {"storage": storage, "distribution": distribution}
     detection = {"cut_detection_mode": "all", "framerates": None, "threshold": 27, "min_scene_len": 15}
@@ -137,10 +164,17 @@ def _tar_s(path: Path) -> float:
     with tarfile.open(path) as tar:
         for member in tar:
             if member.name.endswith(".mp4") and (file := tar.extractfile(member)):
-                with av.open(io.BytesIO(file.read())) as clip:
-                    stream = clip.streams.video[0]
-                    seconds += float(stream.frames / (stream.average_rate or 1))
+                seconds += _video_s(file.read())
     return seconds
+
+
+def _video_s(data: bytes) -> float:
+    """Seconds of a file's video stream, or of the file where the container has no length for a stream."""
+    with av.open(io.BytesIO(data)) as clip:
+        stream = clip.streams.video[0] if clip.streams.video else None
+        if stream and stream.duration and stream.time_base:
+            return float(stream.duration * stream.time_base)
+        return (clip.duration or 0) / av.time_base if stream else 0.0
 
 
 if __name__ == "__main__":
