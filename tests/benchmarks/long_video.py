@@ -58,11 +58,11 @@ def ffmpeg(*arguments: object) -> None:
 
 
 def usable_s(path: Path) -> float:
-    """How much to take of a video; 0 unless it is 720p or 1080p with audio."""
+    """How much to take of a video; 0 unless it is HD with audio."""
     try:
         with av.open(str(path)) as container:
             video = container.streams.video[0]
-            fits = (video.width, video.height) in ((1280, 720), (1920, 1080)) and container.streams.audio
+            fits = min(video.width, video.height) >= 720 and container.streams.audio
             return min(_PIECE_S, (container.duration or 0) // av.time_base) if fits else 0
     except (av.error.FFmpegError, IndexError):
         return 0
@@ -77,7 +77,7 @@ def join(folder: Path, target: Path, seconds: float) -> None:
                 ffmpeg("-i", path, "-t", length, "-threads", 1, *_ENCODING.split(), pieces[-1])
                 total += length
         if total < seconds:
-            sys.exit(f"{folder}: has only {total:.0f} s of 720p or 1080p video with audio")
+            sys.exit(f"{folder}: has only {total:.0f} s of HD video with audio")
         listing, whole = Path(name) / "list.txt", Path(name) / "whole.mp4"
         listing.write_text("".join(f"file '{each.name}'\n" for each in pieces))
         ffmpeg("-f", "concat", "-i", listing, "-t", seconds, "-c", "copy", "-bsf:v", f"h264_metadata={_TAGS}", whole)
