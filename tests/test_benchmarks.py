@@ -21,7 +21,7 @@ from tests.references import ROOT
 
 SMOKE_RUNS = {
     # name and arguments: a part of what it prints. Folders in capitals are made by `Inputs`.
-    "ablation --clips 120 --seeds 2": "recommended",
+    "ablation --clips 120 --seeds 2 --steps 2 --held-out 4": "recommended",
     "ablation_footage VIDEOS -o work --autoencoder-steps 2 --image-steps 2 --steps 40 --samples 2 --seeds 2": "curated",
     "audio levels SPEECH": "against ebur128",
     "audio pauses SPEECH --max-s 4": "splits are quiet",

@@ -21,7 +21,9 @@ from typing import Any
 
 import cv2
 import numpy as np
+import yaml
 
+from model.evaluation.trial import TINY
 from tests.benchmarks.harness import new_parser
 from tests.model.training.training_shards import encode, moving_square
 from tests.synthetic import make_dataset
@@ -75,12 +77,25 @@ def planted(root: Path, kind: str, share: float, clips: int) -> Path:
     return make_dataset(root, clips=clips, sources=clips, films=films, change=describe)
 
 
+def training_options(folder: Path, steps: int | None) -> list[str]:
+    """Options of `clipmill ablate` for the tiny model. Another number of steps needs a run file, written here."""
+    if steps is None:
+        return ["--tiny"]
+    config = yaml.safe_load(TINY)
+    config["stages"][0]["steps"] = steps
+    run_file = folder / "run.yaml"
+    run_file.write_text(yaml.safe_dump(config))
+    return ["--train", str(run_file)]
+
+
 def main() -> None:
     parser = new_parser(__doc__)
     parser.add_argument("--useless", choices=AXES, default="text")
     parser.add_argument("--share", type=float, default=0.5, help="of the clips that is useless")
     parser.add_argument("--clips", type=int, default=600)
     parser.add_argument("--seeds", type=int, default=3)
+    parser.add_argument("--steps", type=int, help="training steps of each model, instead of those of --tiny")
+    parser.add_argument("--held-out", type=int, default=24, help="clips that each model is evaluated on")
     parser.add_argument("--folder", type=Path)
     asked = parser.parse_args()
     with tempfile.TemporaryDirectory() as made:
@@ -89,8 +104,9 @@ def main() -> None:
         if not dataset.exists():
             planted(dataset, asked.useless, asked.share, asked.clips)
         began = time.monotonic()
-        command = [sys.executable, "-m", "pipelines.commands.main", "ablate", str(dataset), "--tiny"]
-        command += ["--axis", f"{axis},{CONTROL}", "-o", str(study), "--seeds", str(asked.seeds), "--held-out", "24"]
+        command = [sys.executable, "-m", "pipelines.commands.main", "ablate", str(dataset), "-o", str(study)]
+        command += ["--axis", f"{axis},{CONTROL}", "--seeds", str(asked.seeds), "--held-out", str(asked.held_out)]
+        command += training_options(folder, asked.steps)
         subprocess.run(command, check=True)
         results = {
             each["comparison"]["name"]: each["best"] for each in json.loads((study / "results.json").read_text())
