@@ -1,5 +1,7 @@
 """Columns that name another clip, such as `nearest_clip`, followed across parts. Memory grows with the links only."""
 
+from collections.abc import Iterator
+
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,13 +18,20 @@ def links(scores: Scores, naming: ClipSet, column: str) -> np.ndarray:
         return np.empty((2, 0), np.int64)
     named = pa.concat_tables(stored_rows(scores, naming, [column]))
     wanted = np.unique(id_numbers(named[column]))
-    numbers = zip(scores.part_starts, scores.map(clip_numbers, step="finding duplicates"), strict=False)
-    likely = ClipSet.at(scores.clips, (start + np.flatnonzero(_is_in(some, wanted)) for start, some in numbers))
+    likely = ClipSet.at(scores.clips, _matching_places(scores, wanted))
     if not likely:
         return np.empty((2, 0), np.int64)
     found = pa.concat_tables(stored_rows(scores, likely, ["clip_id"]))  # two ids can have the same number
     targets = found["place"].take(pc.index_in(named[column], found["clip_id"]))
     return np.array([named["place"].filter(targets.is_valid()), targets.drop_null()], np.int64)
+
+
+def _matching_places(scores: Scores, wanted: np.ndarray) -> Iterator[np.ndarray]:
+    """Yield, for each part, the places in the dataset of the clips whose id number is in the sorted `wanted`."""
+    numbers_by_part = scores.map(clip_numbers, step="finding duplicates")
+    for part_start, numbers in zip(scores.part_starts, numbers_by_part, strict=False):
+        rows = np.flatnonzero(_is_in(numbers, wanted))
+        yield part_start + rows
 
 
 def _is_in(numbers: np.ndarray, ascending: np.ndarray) -> np.ndarray:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import duckdb
 
@@ -16,9 +16,19 @@ Totals = tuple[int, int, float]
 """Clips, source videos and seconds."""
 
 
+class _PartTotals(NamedTuple):
+    """A row of `_TOTALS`."""
+
+    clips: int
+    sources: int
+    duration_us: float | None
+    first_source: str
+    last_source: str
+
+
 @dataclass(frozen=True)
 class Contents:
-    """Of some clips; plain data, so that it can be stored as JSON.
+    """The totals, licenses and models of some clips, as plain data that can be stored as JSON.
 
     Attributes:
         total: the columns of `_TOTALS`.
@@ -32,7 +42,7 @@ class Contents:
 
     @classmethod
     def of(cls, con: duckdb.DuckDBPyConnection, condition: str = "true", *, trims: bool = False) -> Contents:
-        """Of the rows of the relation `clips` that satisfy a condition in SQL. `trims`: with `crop: auto`."""
+        """Summarize the rows of the relation `clips` that satisfy a condition in SQL. `trims`: with `crop: auto`."""
         columns, rows = con.table("clips").columns, f"FROM clips WHERE {condition}"
         licensed = "nullif(trim(license::VARCHAR), '')" if "license" in columns else "NULL"
         sums = _TOTALS.format(_TRIMMED_S if trims else "duration_s")
@@ -50,7 +60,7 @@ def totals(parts: Iterable[Contents]) -> Totals:
 
 
 def by_license(parts: Iterable[Contents]) -> list[tuple[str | None, *Totals]]:
-    """The most frequent first."""
+    """The totals of each license, the most frequent first."""
     rows: dict[str | None, list[Sequence[Any]]] = {}
     for each in parts:
         for name, *row in each.licenses:
@@ -66,7 +76,11 @@ def by_model(parts: Iterable[Contents], columns: Sequence[str]) -> dict[str, lis
 
 
 def _added(rows: Sequence[Sequence[Any]]) -> Totals:
-    """A video can be in several parts only as their first or their last one."""
-    edges = [source for *_, first, last in rows for source in {first, last}]
-    sources = sum(row[1] for row in rows) - (len(edges) - len(set(edges)))
-    return sum(row[0] for row in rows), sources, sum(row[2] or 0 for row in rows) / 1e6
+    """Add rows of `_TOTALS` up. A video counts once; it can be in several parts only as their first or last one."""
+    parts = [_PartTotals(*row) for row in rows]
+    edge_sources = [source for part in parts for source in {part.first_source, part.last_source}]
+    repeats = len(edge_sources) - len(set(edge_sources))
+    clips = sum(part.clips for part in parts)
+    sources = sum(part.sources for part in parts) - repeats
+    duration_us = sum(part.duration_us or 0 for part in parts)
+    return clips, sources, duration_us / 1e6
