@@ -9,7 +9,7 @@ from rich.table import Table
 
 from pipelines.catalog.formatting import count, size
 from pipelines.commands.curate import refuse
-from pipelines.job.plan import HOURS_PER_YEAR, Node, Plan, PlanError, make_plan, measured
+from pipelines.job.plan import HOURS_PER_YEAR, CorpusPlan, Node, PlanError, make_plan, measured
 from pipelines.job.spec import SpecError, read_spec
 from pipelines.job.spec.presets import with_own_preset
 
@@ -77,7 +77,7 @@ def plan_command(
         )
 
 
-def show(plan: Plan, video_s: float, decision: str | None = None) -> None:
+def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
     """Print a plan."""
     console = Console(highlight=False)
     table = Table("actors of", "stages", "CPU h", "fraction", "actors", "alone", "balanced", box=None)
@@ -131,6 +131,6 @@ def _span(hours: float) -> str:
     return f"{hours / 24:.1f} days" if hours >= 48 else f"{hours:.1f} h"
 
 
-def _price(plan: Plan) -> str:
+def _price(plan: CorpusPlan) -> str:
     gpus = f", {plan.gpus:g} GPUs" if plan.gpus else ""
     return gpus + ("" if plan.cost is None else f", costs {count(plan.cost)}")

@@ -13,7 +13,7 @@ from pipelines.catalog.formatting import clock, count, percent
 from pipelines.export.trainers.all import TRAINERS
 
 if TYPE_CHECKING:
-    from pipelines.export.trainers.plan import Plan
+    from pipelines.export.trainers.plan import ExportPlan
     from pipelines.export.trainers.write import Written
 
 _OPTIONS = {
@@ -141,7 +141,7 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         sys.exit(1)
 
 
-def as_table(plan: "Plan") -> str:
+def as_table(plan: "ExportPlan") -> str:
     """The buckets of an export for a terminal, what is lost, and what other lengths would keep."""
     lines = [f"{'size x frames':<18} {'clips':>8} {'video':>9}"]
     for bucket, (clips, seconds) in plan.buckets().items():

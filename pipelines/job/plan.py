@@ -100,8 +100,8 @@ class Group:
 
 
 @dataclass(frozen=True)
-class Plan:
-    """The estimate.
+class CorpusPlan:
+    """The estimated time, nodes and cost of curating a corpus.
 
     Attributes:
         hours: wall hours with the spec as it is; `bottleneck` is the group that they come from.
@@ -133,6 +133,9 @@ class Plan:
     total_cost: float | None = None
     driver_hours: float = 0.0
     partitions: int = 1
+
+
+Plan = CorpusPlan  # its released name
 
 
 _SOURCES = ("probe", "cuts", "clips", "scores")
@@ -216,7 +219,7 @@ def _asked_for(scores: Iterable[str]) -> set[str]:
 
 def make_plan(
     spec: Spec, rates: Rates, video_hours: float, node: Node, *, nodes: int | None = None, within_h: float | None = None
-) -> Plan:
+) -> CorpusPlan:
     """Plan `video_hours` of video on machines like `node`.
 
     Args:
@@ -271,7 +274,7 @@ def make_plan(
     partitions = partitions_for(3600 * video_hours * rates.sources)
     driver_hours = video_hours * rates.sources * DRIVER_S_PER_SOURCE / partitions
     total_hours = max(balanced_hours, driver_hours) + sum(hours for _, hours in timed)
-    return Plan(
+    return CorpusPlan(
         video_hours=video_hours,
         groups=tuple(sorted(groups, key=lambda group: -group.cpu_hours)),
         cpu_hours=cpu_hours,

@@ -11,7 +11,7 @@ from typing import Literal
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decide import DatasetError
-from pipelines.export.trainers.plan import Plan
+from pipelines.export.trainers.plan import ExportPlan
 from pipelines.export.trainers.run import Order, export_for, place, preview
 from pipelines.service.jobs import JobError, Jobs
 
@@ -23,7 +23,7 @@ class Export:
     """An export, planned or written."""
 
     order: Order
-    plan: Plan
+    plan: ExportPlan
     folder: str
     state: Literal["planned", "running", "succeeded", "failed"] = "planned"
     done: int = 0

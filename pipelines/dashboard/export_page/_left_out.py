@@ -11,8 +11,8 @@ from pipelines.export.trainers.plan import (
     TOO_SHORT,
     TOO_SMALL,
     TRIMMED,
+    ExportPlan,
     LeftOut,
-    Plan,
 )
 
 _EXAMPLES = 6
@@ -37,7 +37,7 @@ class Group(NamedTuple):
     fix: Fix
 
 
-def groups(plan: Plan) -> list[Group]:
+def groups(plan: ExportPlan) -> list[Group]:
     """The most footage first. What is only trimmed off the ends of exported clips is no group."""
     by_reason: dict[str, list[LeftOut]] = {}
     for each in plan.left_out:
@@ -50,7 +50,7 @@ def groups(plan: Plan) -> list[Group]:
     return sorted(found, key=lambda group: -group.seconds)
 
 
-def trimmed_s(plan: Plan) -> float:
+def trimmed_s(plan: ExportPlan) -> float:
     return _seconds([each for each in plan.left_out if each.reason == TRIMMED])
 
 
@@ -58,7 +58,7 @@ def _seconds(clips: list[LeftOut]) -> float:
     return sum(each.seconds for each in clips)
 
 
-def _fix(plan: Plan, reason: str, clips: list[LeftOut]) -> Fix:
+def _fix(plan: ExportPlan, reason: str, clips: list[LeftOut]) -> Fix:
     if reason == NO_CAPTION:
         return Fix("Click a clip to type its caption.")
     if reason == MASKED:
@@ -75,7 +75,7 @@ def _fix(plan: Plan, reason: str, clips: list[LeftOut]) -> Fix:
     return Fix("Choose that split to export it, into a folder of its own.")
 
 
-def _shorter_length(plan: Plan, clips: list[LeftOut]) -> Fix:
+def _shorter_length(plan: ExportPlan, clips: list[LeftOut]) -> Fix:
     """The length that takes all of these clips that last a second."""
     model = plan.model
     assert model is not None

@@ -15,7 +15,7 @@ from pipelines.catalog.display import drawn_mask, for_player
 from pipelines.catalog.media import clip_media
 from pipelines.catalog.splits import splits_of
 from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.plan import Plan, Planned
+from pipelines.export.trainers.plan import ExportPlan, Planned
 from pipelines.export.trainers.run import Order, preview
 from pipelines.export.trainers.target import Bucket
 from pipelines.export.trainers.write import FinalCaption, final_captions
@@ -62,7 +62,7 @@ class Preview:
     dataset: Dataset
     order: Order
     folder: Path
-    plan: Plan
+    plan: ExportPlan
     files: dict[str, File]
     kept: int
     dropped: int

@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 
 from curation.scorers.transcript.words import clip_transcript
-from pipelines.export.trainers.plan import Plan, Planned
+from pipelines.export.trainers.plan import ExportPlan, Planned
 from pipelines.export.trainers.target import Trainer
 
 
-def notes(plan: Plan, trainer: Trainer) -> list[str]:
+def notes(plan: ExportPlan, trainer: Trainer) -> list[str]:
     """One sentence each on judder, audio, captions, masks and repeated clips, where there is something to say."""
     if plan.model is None:
         return []
@@ -46,7 +46,7 @@ def notes(plan: Plan, trainer: Trainer) -> list[str]:
     return found
 
 
-def _audio_notes(plan: Plan, trainer: Trainer, files: int) -> list[str]:
+def _audio_notes(plan: ExportPlan, trainer: Trainer, files: int) -> list[str]:
     found, audible = [], [clip for clip in plan.clips if clip.row["has_audio"] and not clip.mute]
     if plan.model and not plan.model.learns_silence and (without := files - _files(audible)):
         found.append(f"{without} of {files} files have no audio or only silence; they get no audio track")
@@ -69,7 +69,7 @@ def _audio_notes(plan: Plan, trainer: Trainer, files: int) -> list[str]:
     return found
 
 
-def _caption_notes(plan: Plan, files: int) -> list[str]:
+def _caption_notes(plan: ExportPlan, files: int) -> list[str]:
     if plan.template is None:
         return []
     found = []

@@ -16,7 +16,7 @@ from curation.weights.registry import Choice, check, load
 from pipelines.catalog.decide import DatasetError
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._template import Piece
-from pipelines.export.trainers.plan import Plan, Planned
+from pipelines.export.trainers.plan import ExportPlan, Planned
 
 Files = Mapping[str, dict[str, str]]
 """`Record.files`, which keeps what the captioner wrote."""
@@ -35,7 +35,7 @@ def roles_for(kind: str, choices: Mapping[str, Choice]) -> list[str]:
 class PieceCaptions:
     """`missing` names the pieces that the captioner has yet to describe."""
 
-    def __init__(self, plan: Plan, files: Files) -> None:
+    def __init__(self, plan: ExportPlan, files: Files) -> None:
         self._plan = plan
         self._anew = {
             name: (clip, piece)

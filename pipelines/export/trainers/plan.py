@@ -134,7 +134,7 @@ class LeftOut(NamedTuple):
 
 
 @dataclass
-class Plan:
+class ExportPlan:
     """What is written, and what is not."""
 
     model: Model | None
@@ -197,6 +197,9 @@ class Plan:
         return self.used_s + sum(each.seconds for each in self.left_out)
 
 
+Plan = ExportPlan  # its released name
+
+
 def plan(
     dataset: Dataset,
     decision: str,
@@ -211,7 +214,7 @@ def plan(
     template: Template | None = None,
     known_lengths: Lengths = (),
     reads_masks: bool = False,
-) -> Plan:
+) -> ExportPlan:
     """Plan the export of a decision's clips for a model; for none, as they were cut.
 
     Args:
@@ -232,7 +235,7 @@ def plan(
     spoken = (*words.COLUMNS, words.EDITED) if model and model.makes_audio else ()
     columns = [name for name in (*_OPTIONAL_COLUMNS, *spoken) if name in stored]
     rows = _rows(exported, split, [*columns, *(template.columns(stored) if template else ())])
-    found = Plan(model, notes=exported.warnings(), template=template, at_pauses=bool(known_lengths) or not known)
+    found = ExportPlan(model, notes=exported.warnings(), template=template, at_pauses=bool(known_lengths) or not known)
     captioned = []
     for row in rows:
         text = caption(row)
@@ -294,13 +297,15 @@ def _frames(row: Mapping[str, Any], model: Model) -> int:
     return int(row["duration_s"] * model.rate_fps + _ENOUGH)
 
 
-def _speech(found: Plan, row: Mapping[str, Any], model: Model) -> Speech | None:
+def _speech(found: ExportPlan, row: Mapping[str, Any], model: Model) -> Speech | None:
     """None if the clip is cut without regard to its sentences."""
     is_heard = model.makes_audio or (found.template is not None and found.template.has_speech)
     return Speech.of(row, _frames(row, model), model.rate_fps) if is_heard and found.at_pauses else None
 
 
-def _new_lengths(found: Plan, clips: list[tuple[dict[str, Any], str]], counts: Counter[int], model: Model) -> Lengths:
+def _new_lengths(
+    found: ExportPlan, clips: list[tuple[dict[str, Any], str]], counts: Counter[int], model: Model
+) -> Lengths:
     """For a new folder. Dialogue gets more of them, unless the buckets are to be few."""
     lengths, sizing = choose(counts, model), found.sizing
     if sizing is None or sizing.full_buckets or sizing.most:
@@ -310,7 +315,7 @@ def _new_lengths(found: Plan, clips: list[tuple[dict[str, Any], str]], counts: C
 
 
 def _cut(
-    found: Plan,
+    found: ExportPlan,
     clips: list[tuple[dict[str, Any], str]],
     model: Model,
     lengths: Lengths,
@@ -377,7 +382,7 @@ def _own_sizes(clips: Clips, size: Size, model: Model, known: Collection[Bucket]
     return {name: chosen.get(shape.size, too_small) for name, (shape, _) in clips.items()}
 
 
-def _add(found: Plan, model: Model, clip: Planned, pieces: list[int], frames: int) -> None:
+def _add(found: ExportPlan, model: Model, clip: Planned, pieces: list[int], frames: int) -> None:
     """Add a clip of so many frames, cut to these lengths."""
     row = clip.row
     if found.sizing is not None:

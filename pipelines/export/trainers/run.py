@@ -19,7 +19,7 @@ from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.captions import captioner, generated_kind
 from pipelines.export.trainers.lengths import Lengths
 from pipelines.export.trainers.locations import remember
-from pipelines.export.trainers.plan import NothingKept, Plan, plan
+from pipelines.export.trainers.plan import ExportPlan, NothingKept, plan
 from pipelines.export.trainers.sizes import Size
 from pipelines.export.trainers.target import MODELS, Model, Trainer
 from pipelines.export.trainers.write import Record, Written, open_folder, write
@@ -57,7 +57,7 @@ class Order:
     """The number of sizes, for fuller buckets. Clips may then lose up to 45 % of their image in place of 10 %."""
 
 
-def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> Plan:
+def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> ExportPlan:
     """What the export would hold; nothing is written. In a folder with an earlier export it keeps to the lengths and
     sizes that are there, unless others are asked for.
 
@@ -105,14 +105,14 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
 
 def export_for(
     dataset: Dataset, order: Order, folder: Path | str, show: Callable[[int, int], None] = lambda *_: None
-) -> tuple[Plan, Written]:
+) -> tuple[ExportPlan, Written]:
     """Write the export into a folder or URL. Raises what `preview` and `write` raise."""
     planned = preview(dataset, order, folder)
     return planned, export_plan(dataset, order, planned, folder, show)
 
 
 def export_plan(
-    dataset: Dataset, order: Order, planned: Plan, folder: Path | str, show: Callable[[int, int], None]
+    dataset: Dataset, order: Order, planned: ExportPlan, folder: Path | str, show: Callable[[int, int], None]
 ) -> Written:
     """Write what `preview` has planned for this order and folder. Raises what `write` raises."""
     remember(dataset, folder)
@@ -167,7 +167,7 @@ def _template(order: Order, model: Model | None) -> Template | None:
     return Template(text, model, order.trigger, needs_content=not (order.caption == "none" and order.trigger.strip()))
 
 
-def _plan_piece_captions(found: Plan, dataset: Dataset, order: Order) -> None:
+def _plan_piece_captions(found: ExportPlan, dataset: Dataset, order: Order) -> None:
     """Mark the clips with a generated caption and a piece that it may not fit, if the job has the model for it."""
     kinds = {
         place: kind

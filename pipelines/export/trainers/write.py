@@ -35,7 +35,7 @@ from pipelines.export.trainers._masks import mask_name, write_masks
 from pipelines.export.trainers._owners import Owner, clip_id_of
 from pipelines.export.trainers._piece_captions import PieceCaptions
 from pipelines.export.trainers._shared_sizes import Sizing
-from pipelines.export.trainers.plan import LeftOut, Plan, Planned
+from pipelines.export.trainers.plan import ExportPlan, LeftOut, Planned
 from pipelines.export.trainers.sizes import Size
 from pipelines.export.trainers.target import AS_CUT, Bucket, Trainer
 from workers.rendering import rendered
@@ -132,7 +132,7 @@ def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Reco
 
 
 def write(
-    plan: Plan,
+    plan: ExportPlan,
     dataset: Dataset,
     trainer: Trainer,
     folder: Path | str,
@@ -152,7 +152,12 @@ def write(
 
 
 def _write(
-    plan: Plan, dataset: Dataset, trainer: Trainer, out: Destination, record: Record, show: Callable[[int, int], None]
+    plan: ExportPlan,
+    dataset: Dataset,
+    trainer: Trainer,
+    out: Destination,
+    record: Record,
+    show: Callable[[int, int], None],
 ) -> Written:
     pieces = PieceCaptions(plan, record.files)
     pieces.load()  # so that an export without its captioner fails before it encodes anything
@@ -171,7 +176,7 @@ def _write(
     here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     missing = [clip for clip in plan.clips if any(f"{bucket.name}/{name}" not in here for name, bucket in clip.files)]
     show(len(plan.clips) - len(missing), len(plan.clips))
-    common = Plan(plan.model), dataset.storage.uri, trainer, out.storage.uri, rendering_limits(dataset)
+    common = ExportPlan(plan.model), dataset.storage.uri, trainer, out.storage.uri, rendering_limits(dataset)
     calls = ((clip, *common, here & {f"{bucket.name}/{name}" for name, bucket in clip.files}) for clip in missing)
     with closing(each(_write_task, calls, local_threads=threads())) as results:
         for number, failed in enumerate(results, len(plan.clips) - len(missing) + 1):
@@ -207,7 +212,7 @@ def _write(
     return done
 
 
-def final_captions(plan: Plan, trainer: Trainer, folder: Path | str) -> dict[str, FinalCaption]:
+def final_captions(plan: ExportPlan, trainer: Trainer, folder: Path | str) -> dict[str, FinalCaption]:
     """By the name of each planned file, the caption that `write` would leave it with. Raises as `open_folder`."""
     files, out = open_folder(folder, trainer, plan.model.name if plan.model else None).files, Destination(folder)
     pieces, changed = PieceCaptions(plan, files), _changed(out, files, plan)
@@ -225,7 +230,7 @@ def final_captions(plan: Plan, trainer: Trainer, folder: Path | str) -> dict[str
 
 
 def _write_task(
-    clip: Planned, plan: Plan, root: str, trainer: Trainer, folder: str, limits: Limits, here: set[str]
+    clip: Planned, plan: ExportPlan, root: str, trainer: Trainer, folder: str, limits: Limits, here: set[str]
 ) -> LeftOut | None:
     """`_write_clip` on any node of a cluster."""
     out = Destination(folder)
@@ -235,7 +240,13 @@ def _write_task(
 
 
 def _write_clip(
-    clip: Planned, plan: Plan, dataset: Dataset, trainer: Trainer, out: Destination, limits: Limits, here: set[str]
+    clip: Planned,
+    plan: ExportPlan,
+    dataset: Dataset,
+    trainer: Trainer,
+    out: Destination,
+    limits: Limits,
+    here: set[str],
 ) -> LeftOut | None:
     """Write the pieces of a clip that are not `here`. Returns why, if it cannot be had."""
     row = clip.row
@@ -252,13 +263,13 @@ def _write_clip(
     return None
 
 
-def _changed(out: Destination, files: Mapping[str, Mapping[str, str]], plan: Plan) -> dict[str, str]:
+def _changed(out: Destination, files: Mapping[str, Mapping[str, str]], plan: ExportPlan) -> dict[str, str]:
     """Captions that a person has changed, by `_footage`."""
     texts = out.captions([name for name, file in files.items() if "caption" in file])
     return {_footage(name, plan): text for name, text in texts.items() if _mark(text.strip()) != files[name]["caption"]}
 
 
-def _footage(name: str, plan: Plan) -> str:
+def _footage(name: str, plan: ExportPlan) -> str:
     """Equal for files that one edited caption fits: those of a clip, or with spoken words, those of one time range."""
     if plan.model is None or plan.template is None or not plan.template.has_speech:
         return clip_id_of(name)
@@ -292,7 +303,7 @@ def _remove(out: Destination, name: str, file: Mapping[str, str]) -> None:
         out.remove(f"{name}.txt")
 
 
-def _configure(out: Destination, record: Record, trainer: Trainer, plan: Plan, done: Written) -> None:
+def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportPlan, done: Written) -> None:
     """Write the trainer's own files, and the list of what is left out."""
     for name, text in trainer.configure(out.path if out.storage.is_local else out, record.buckets, plan.model).items():
         there = out.text(name)

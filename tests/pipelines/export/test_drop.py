@@ -8,18 +8,18 @@ from pipelines.catalog import correcting
 from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.trainers.drop import drop_piece, restore_piece
-from pipelines.export.trainers.plan import Plan, Planned
+from pipelines.export.trainers.plan import ExportPlan, Planned
 from pipelines.export.trainers.run import Order, preview
 from tests.pipelines.export.long_clips import long_dataset
 
 ORDER = Order("musubi-tuner", lengths=(33, 81))
 
 
-def longest(plan: Plan) -> Planned:
+def longest(plan: ExportPlan) -> Planned:
     return max(plan.clips, key=lambda clip: clip.row["duration_s"])
 
 
-def times(plan: Plan, source: str) -> list[tuple[float, int]]:
+def times(plan: ExportPlan, source: str) -> list[tuple[float, int]]:
     """Each piece's start in this video, and its frames."""
     clips = [clip for clip in plan.clips if clip.row["source_uri"] == source]
     return sorted((clip.row["start_s"] + each.start / 16, each.frames) for clip in clips for each in clip.stretches)
