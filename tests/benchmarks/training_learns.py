@@ -1,14 +1,16 @@
-"""It learns: three small experiments on the CPU, each with numbers, a verdict and a picture of what was sampled.
+"""It learns: four small experiments on the CPU, each with numbers, a verdict and a picture of what was sampled.
 
     python -m tests.benchmarks.training_learns overfit      image-to-video on ten of the demo's clips
     python -m tests.benchmarks.training_learns image-start  stage II from an image-pretrained start against from random
     python -m tests.benchmarks.training_learns pan          a camera LoRA trained on pans makes the model pan
+    python -m tests.benchmarks.training_learns sd-vae       text-to-video on Stable Diffusion's latents of two clips
 
 Run `make demo` first: the clips are those of its shards (--shards names others). Each experiment trains through
-`clipmill train`'s own code in one thread, ten minutes of one core (pan: 25); --folder keeps its files and sheet.png,
-and the same command goes on there after an interruption.
+`clipmill train`'s own code in one thread, ten minutes of one core (pan: 25, sd-vae: 14); --folder keeps its files and
+sheet.png, and the same command resumes there after an interruption.
 
 Latents are those of one Haar level, 12 channels: a network of 32 channels has to tell noise in each of them.
+`sd-vae` downloads `stabilityai/sd-vae-ft-mse` (335 MB) and uses its latents instead.
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ import av
 import cv2
 import numpy as np
 import torch
+from huggingface_hub import hf_hub_download
 from torch import Tensor
 
 from curation.scorers.motion.coarse_flow import CoarseMotion
@@ -40,7 +43,7 @@ from model.training.config_file import parse_config
 from model.training.precompute import precompute
 from model.training.run import run
 from model.training.stage_data import stage_data
-from model.training.validation import psnr
+from model.training.validation import psnr, sample_like
 from tests.benchmarks.harness import new_parser, timed
 from tests.model.training.training_shards import encode, write_shard
 
@@ -72,15 +75,16 @@ def losses(folder: Path) -> np.ndarray:
     return np.array([json.loads(line)["loss"] for line in (folder / "metrics.jsonl").read_text().splitlines()])
 
 
-def some_clips(shards: str, folder: Path, count: int) -> Path:
+def some_clips(shards: str, folder: Path, count: int, size: tuple[int, int] = (HEIGHT, WIDTH), video: str = "") -> Path:
     """The first clips of the demo's shards in one shard of their own, scaled down once, each with its number as
-    caption."""
+    caption. `size` is (height, width); `video` selects the clips of one source video by its file name."""
     samples = []
-    for i, (key, media, meta) in enumerate(members(shards)):
+    chosen = ((key, media, meta) for key, media, meta in members(shards) if meta.get("source_uri", "").endswith(video))
+    for i, (key, media, meta) in enumerate(chosen):
         if i < count:
             with av.open(io.BytesIO(media)) as container:
-                frames = np.stack([fit(f, (HEIGHT, WIDTH), (0.5, 0.5)) for f in container.decode(video=0)])
-            facts = meta | {"width": WIDTH, "height": HEIGHT, "rate_fps": float(round(meta["rate_fps"]))}
+                frames = np.stack([fit(f, size, (0.5, 0.5)) for f in container.decode(video=0)])
+            facts = meta | {"width": size[1], "height": size[0], "rate_fps": float(round(meta["rate_fps"]))}
             samples.append((key, encode(frames, round(meta["rate_fps"])), facts, f"clip {i}"))
     folder.mkdir(parents=True, exist_ok=True)
     return write_shard(folder / "000000.tar", samples)
@@ -99,10 +103,10 @@ def members(shards: str) -> Iterator[tuple[str, bytes, dict[str, Any]]]:
         yield key, media, json.loads(meta)
 
 
-def sheet(path: Path, rows: Sequence[np.ndarray]) -> None:
+def sheet(path: Path, rows: Sequence[np.ndarray], scale: int = SHEET_SCALE) -> None:
     """A picture with one strip of frames (T, H, W, 3) per row."""
     strips = [np.concatenate(list(frames), axis=1) for frames in rows]
-    picture = cv2.resize(np.concatenate(strips), None, fx=SHEET_SCALE, fy=SHEET_SCALE, interpolation=cv2.INTER_NEAREST)
+    picture = cv2.resize(np.concatenate(strips), None, fx=scale, fy=scale, interpolation=cv2.INTER_NEAREST)
     cv2.imwrite(str(path), picture[..., ::-1])
 
 
@@ -269,8 +273,64 @@ def pan(folder: Path, shards: str, steps: int) -> dict[str, float]:
     return found
 
 
+# ---- Stable Diffusion's autoencoder ---------------------------------------------------------------------------------
+
+VAE = "stabilityai/sd-vae-ft-mse"
+VAE_HEIGHT, VAE_WIDTH = 128, 160
+
+
+def sd_vae_config(folder: Path, shards: str, steps: int) -> TrainConfig:
+    """A text-to-video run on the demo's two clips of Big Buck Bunny, whose licence allows showing them."""
+    hf_hub_download(VAE, "config.json")
+    weights = Path(hf_hub_download(VAE, "diffusion_pytorch_model.safetensors"))
+    clips = some_clips(shards, folder / "clips", 2, (VAE_HEIGHT, VAE_WIDTH), "bigbuckbunny.mp4")
+    stage = {
+        "preset": "video-320", "name": "sd-vae", "steps": steps, "height": VAE_HEIGHT, "width": VAE_WIDTH,
+        "fps": [1.5, 2], "learning_rate": 2e-3, "beta2": 0.99,
+        "p_mean": 1.5, "p_std": 1.6,  # at high noise the input no longer shows the clip, so it has to be memorized
+    }  # fmt: skip
+    made = config(folder / "run", clips, stage, batch=2)
+    return replace(made, model=replace(made.model, autoencoder=str(weights.parent)))
+
+
+def sd_vae(folder: Path, shards: str, steps: int) -> dict[str, float]:
+    """Memorize two clips, then sample each from noise, given its caption, frame rate and motion bucket.
+
+    PSNR is against the real frames after the first. The sheet has real frames on the left and samples on the right.
+    """
+    made = sd_vae_config(folder, shards, steps)
+    (stage,) = made.stages
+    precompute(made, None, str(folder / "latents"))
+    on_latents = replace(made, data=replace(made.data, shards=(str(folder / "latents"),)))
+    model = VideoModel.load(run(on_latents))
+    data = stage_data(made.data, stage, seed=made.seed, size_multiple=model.size_multiple)
+    unguided = model.description.default_guider(1.0, 1.0)
+    sampled, copied, reconstructed, rows = [], [], [], []
+    for i in range(len(data.table)):
+        clip = data.dataset.read(data.dataset.sources[0], i, i)  # the frames that `precompute` took
+        truth = signed(clip.frames)
+        later = truth[1:]
+        frames = sample_like(model, stage, clip, model.options(steps=25, guider=unguided, seed=i))
+        sampled.append(psnr(frames[1:], later))
+        copied.append(psnr(truth[:1].expand_as(later), later))
+        reconstructed.append(psnr(model.autoencoder.decode(model.autoencoder.encode(later)), later))
+        rows.append(np.concatenate([clip.frames, pixels(frames)]))
+    sheet(folder / "sheet.png", rows, scale=1)
+    better = np.array(sampled) - copied
+    return {
+        "psnr_sampled": float(np.mean(sampled)), "psnr_first_frame_copied": float(np.mean(copied)),
+        "psnr_reconstructed": float(np.mean(reconstructed)), "least_gain_db": float(better.min()),
+        "it_learns": bool(better.min() > 0),
+    }  # fmt: skip
+
+
 def main() -> None:
-    experiments = {"overfit": (overfit, 1500), "image-start": (image_start, 200), "pan": (pan, 1600)}
+    experiments = {
+        "overfit": (overfit, 1500),
+        "image-start": (image_start, 200),
+        "pan": (pan, 1600),
+        "sd-vae": (sd_vae, 1200),
+    }
     parser = new_parser(__doc__)
     parser.add_argument("experiment", choices=experiments)
     parser.add_argument("--shards", default="demo-out/shards/default")
