@@ -1,5 +1,6 @@
 """The versions of scores and detectors whose weights come with this package."""
 
+import re
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -9,7 +10,7 @@ HASH_DIGITS = 8
 
 _WITHOUT_HASH = {"camera_network": "camera_network+0194e005"}
 """Versions that a release stored without a hash, and the weights that it had. Their scores are still valid."""
-_KEEP_THEIR_SCALE = ("continuity", "crop_area")
+_KEEP_THEIR_SCALE = ("camera_network", "continuity", "crop_area")
 """Scorers whose later versions are more accurate, and mean the same by each value."""
 
 
@@ -25,7 +26,7 @@ def full_version(stored: str) -> str:
 
 def have_one_scale(versions: Iterable[str]) -> bool:
     """Whether a threshold means the same for the scores of all these versions."""
-    names = {version.partition("@")[0] for version in versions}
+    names = {re.split("[@+]", version)[0] for version in versions}
     return len(names) == 1 and names.issubset(_KEEP_THEIR_SCALE)
 
 

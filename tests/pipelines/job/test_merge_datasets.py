@@ -141,6 +141,13 @@ def test_a_released_version_merges_with_the_same_weights_under_their_hash(parts:
     assert merged(parts)[1] == []
 
 
+def test_labels_of_a_retrained_camera_network_merge_with_a_warning(parts: tuple[Dataset, Dataset]) -> None:
+    rescore(parts[0], "camera_network")
+    rescore(parts[1], "camera_network+12345678")
+    (warning,) = merged(parts)[1]
+    assert "from an earlier version" in warning
+
+
 def test_scores_of_different_models_are_not_mixed_silently(parts: tuple[Dataset, Dataset], tmp_path: Path) -> None:
     a, b = parts
     rescore(a, "old")
