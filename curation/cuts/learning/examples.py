@@ -59,7 +59,7 @@ class Examples:
         global _maker
         _maker = self
         with multiprocessing.get_context("fork").Pool(os.cpu_count()) as pool:  # which shares the pictures
-            yield from pool.imap_unordered(_make, [(seed, number) for number in range(count)])
+            yield from pool.imap(_make, [(seed, number) for number in range(count)])
 
     def filmed(self) -> Iterator[Example]:
         """The films as they are, each frame twice."""

@@ -92,4 +92,5 @@ def _read(film: tuple[Path, dict[str, Any]]) -> Film:
         pictures.append(twice_a_thumb(frame))
     transitions = [(kind, start, end) for kind, start, end in known["transitions"]]
     doubtful = [(first, stop) for first, stop in known["doubtful"]]
-    return Film(path.stem, float(info.nominal_rate), np.stack(thumbs), np.stack(pictures), transitions, doubtful)
+    name = known["sha256"]  # the examples must not depend on what the file is called
+    return Film(name, float(info.nominal_rate), np.stack(thumbs), np.stack(pictures), transitions, doubtful)

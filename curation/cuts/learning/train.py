@@ -1,6 +1,6 @@
 """Teaches the networks that find cuts, and writes their weights.
 
-python -m curation.cuts.learning.train FILMS      # an hour on one core
+python -m curation.cuts.learning.train FILMS      # about 35 minutes on one core
 
 FILMS is a folder with the films that curation/cuts/learning/films.json lists, under whatever names.
 """
@@ -30,7 +30,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("films", type=Path, help="folder with the videos")
     parser.add_argument("-o", "--output", type=Path, default=judge.WEIGHTS.parent, help="folder for the weights")
-    parser.add_argument("--examples", type=int, default=9000, help="videos of 256 frames to compose (1 MB each)")
+    parser.add_argument("--examples", type=int, default=7000, help="videos of 256 frames to compose (1 MB each)")
     parser.add_argument("--epochs", type=int, default=8)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--calibrate", action="store_true", help="keep both networks; only learn how far to trust them")
@@ -41,6 +41,7 @@ def main() -> None:
         _tell(f"reading videos: {left} to go", left == 0)
     if not films:
         sys.exit(f"{options.films}: none of the videos that {FILMS} lists is in this folder")
+    torch.set_num_threads(1)  # sums, and so the weights, depend on the number of threads
     torch.manual_seed(options.seed)
     maker, examples = Examples(films), list[Example]()
     if options.calibrate:

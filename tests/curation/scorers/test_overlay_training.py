@@ -31,7 +31,7 @@ def fonts(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_whatever_is_composed_over_a_scene_is_labelled(fonts: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for scenery in ("_add_signs", "_add_panel", "_isolate"):
+    for scenery in ("_add_signs", "_add_panel", "_isolate", "add_bars"):
         monkeypatch.setattr(Scenes, scenery, lambda *_: None)
     grey = np.full((4, 288, 512), 90, np.uint8)
     composer, labelled = Composer([Shot(grey, grey, {1: FrameLabels([], [])}, None, True)], fonts, 0), 0
@@ -77,12 +77,17 @@ def test_training_resumes_and_scoring_computes_what_was_trained(
     monkeypatch.setattr(faces, "YuNet", lambda **_: with_two_faces())
     monkeypatch.setattr(train, "_WAITING", 2)
     monkeypatch.setattr(train, "_BATCH", 2)
+    monkeypatch.setattr(train, "_CHECKPOINT_STEPS", 1)
     weights, work = tmp_path / "weights.npz", tmp_path / "work"
     for name, steps in (("faces", 1), ("overlays", 1), ("overlays", 2)):
         options = [name, videos, work, "--yunet", "unused", "--fonts", fonts, "-o", weights, "--steps", steps]
         monkeypatch.setattr(sys, "argv", ["train", *map(str, options)])
         train.main()
         assert capsys.readouterr().out.startswith(f"step {steps} of {steps}")
+    resumed = weights.read_bytes()
+    (work / "overlays.pt").unlink()
+    train.main()
+    assert weights.read_bytes() == resumed
     trained = TorchNetwork(_network.LAYERS, head="masks").eval()
     trained.load_state_dict(torch.load(work / "overlays.pt")[1])
     planes = np.random.default_rng(0).integers(0, 256, (288, 512, 8), np.uint8)

@@ -58,7 +58,7 @@ def main() -> None:
     listed = (video for file in (options.labels, *LISTS.values()) for video in json.loads(file.read_text()))
     barred = {video["sha256"] for video in listed if not may_train_on(video)}
     shots, real = list[Shot](), list[Example]()
-    for path in sorted(path for path in options.videos.iterdir() if path.is_file()):
+    for path in sorted(filter(Path.is_file, options.videos.iterdir()), key=file_sha256):
         try:
             if file_sha256(path) in barred:
                 print(f"skipped: {path} has a non-commercial licence or no pinned address")

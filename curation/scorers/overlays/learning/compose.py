@@ -18,6 +18,7 @@ from curation.scorers.overlays.learning.sprites import Sprite, Sprites, scaled, 
 
 _VISIBLE_LEVELS = 9  # an overlay that changes its pixels by less teaches nothing
 _MARGIN_PX = 4  # around a box: neither inside nor outside
+_WITH_BARS = 0.06  # fraction of the scenes
 Placed = tuple[Sprite, float, float] | None
 """A sprite with its left and top."""
 
@@ -71,10 +72,13 @@ class Composer:
             if random.random() < 0.35:  # as in an edited video
                 shots = random.choices(self._clean, k=random.randint(3, 6))
                 scene.others = np.stack([cv2.resize(each.frames[0], scene.box[2:]) for each in shots])
+            if random.random() < _WITH_BARS:
+                self._scenes.add_bars(scene)
         if kind == "inset":
             self._inset(scene)
         adders = {self._logo: 32, self._subtitles: 18, self._title: 16, self._sticker: 10, self._banner: 13}
-        adders |= {self._watermark: 6, self._stamp: 5, self._handle: 8}
+        adders |= {self._watermark: 6, self._stamp: 5, self._handle: 10, self._signature: 14}
+        adders |= {self._written_text: 9, self._caption_box: 4}
         count = random.choice([0, 0, 0, 1] if kind == "labelled" else [0, 0, 1, 1, 2, 2, 3])
         for add in random.choices(list(adders), list(adders.values()), k=count):
             add(scene)
@@ -90,6 +94,29 @@ class Composer:
         jumps_at = random.randrange(len(scene.frames)) if random.random() < 0.08 else len(scene.frames)
         opacity = random.choice([1, 1, random.uniform(0.3, 0.9)])
         self._lay(scene, lambda k: (sprite, *places[k >= jumps_at]), opacity, whole_video=random.random() < 0.8)
+
+    def _signature(self, scene: Scene) -> None:
+        """Add an editor's name, which is small, often faint, and anywhere in the frame."""
+        random = self._random
+        sprite = self._sprites.text(self._size(6, 18), random.randint(1, 2))
+        centred = self._centred(scene, sprite, random.uniform(0.5, 0.98))
+        place = random.choice([centred, self._anywhere(scene, sprite), self._near_border(scene, sprite)])
+        self._lay(scene, lambda _: (sprite, *place), random.uniform(0.25, 0.9), whole_video=True)
+
+    def _written_text(self, scene: Scene) -> None:
+        """Add a line that appears from left to right, as if it were typed or written."""
+        random = self._random
+        sprite = self._sprites.text(self._size(12, 60), random.randint(1, 4))
+        sprite = turned(sprite, random.choice([0, 0, random.gauss(0, 10)]))
+        sprite = scaled(sprite, min(1, scene.box.width / sprite.shape[1]))
+        place = self._centred(scene, sprite, random.uniform(0.1, 0.9))
+        first = random.choice(list(scene.labels)) - random.randrange(3)
+        step_px = max(len(sprite), sprite.shape[1] // random.randint(2, 4))
+        self._lay(scene, lambda k: (sprite[:, : (k - first + 1) * step_px], *place) if k >= first else None)
+
+    def _caption_box(self, scene: Scene) -> None:
+        sprite = self._sprites.caption_box(self._size(9, 22), self._random.randint(2, 5))
+        self._animate(scene, sprite, self._anywhere(scene, sprite))
 
     def _handle(self, scene: Scene) -> None:
         """It jumps between the left and the right edge."""
@@ -139,7 +166,7 @@ class Composer:
 
     def _sticker(self, scene: Scene) -> None:
         draw = self._random.choice([self._sprites.sticker, self._sprites.emblem])
-        sprite = draw(self._size(20, 110))
+        sprite = draw(self._size(14, 110))
         sprite = turned(sprite, self._random.choice([0, self._random.gauss(0, 15)]))
         self._animate(scene, sprite, self._anywhere(scene, sprite))
 

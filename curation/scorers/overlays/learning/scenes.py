@@ -133,6 +133,18 @@ class Scenes:
         labels = {number: FrameLabels([], [scene.box]) for number in scene.labels}
         return Scene(frames, frames[:1].copy(), labels, {"screen_recording": 1})
 
+    def add_bars(self, scene: Scene) -> None:
+        """Cover two opposite sides. Bars that were not found, or only in part, make no inset."""
+        random = self._random
+        is_sideways = random.random() < (0.75 if scene.box.width > scene.box.height else 0.1)
+        fraction = random.uniform(0.02, 0.3)
+        other_fraction = random.choice([fraction, fraction, random.uniform(0, fraction)])
+        tone = random.choice([0, 0, 255, random.randrange(256)])
+        for frames in (scene.frames, scene.others):
+            lines = np.moveaxis(frames, 2 if is_sideways else 1, 0)
+            lines[: round(fraction * len(lines))] = tone
+            lines[round((1 - other_fraction) * len(lines)) :] = tone
+
     def _reframed(self, shot: Shot, frames: Luma, size: tuple[int, int], least: float, speed: float) -> Scene:
         """A window of at `least` this fraction of the largest one, which moves at `speed`, from 0 to about 1."""
         random = self._random

@@ -19,6 +19,7 @@ _EMOJI_PX = 109  # the only size of Noto's bitmaps
 _LATIN_FONTS = (
     *("DejaVu*", "Liberation*", "Roboto-*", "RobotoCondensed-*", "NotoSans-*", "NotoSerif-*"),
     *("ComicNeue-*", "LeagueSpartan*", "lobster*", "DancingScript*", "OpenSans-*", "BebasNeue-*", "KaushanScript*"),
+    *("Lato-B*", "Inter-*Bold*", "Quicksand-*", "Humor-Sans*", "LeckerliOne-*", "Kristi*", "CabinSketch-*", "Play-*"),
 )
 _SCRIPTS = (  # fonts, and the range of letters
     *[("Noto*CJK-*", 0x4E00, 0x7FFF)] * 3,
@@ -31,10 +32,12 @@ _SCRIPTS = (  # fonts, and the range of letters
     ("Noto*Hebrew-*", 0x5D0, 0x5EA),
     ("Noto*Bengali-*", 0x995, 0x9A8),
 )
-FONTS = {*_LATIN_FONTS, *(script[0] for script in _SCRIPTS), "NotoColorEmoji*", "FontAwesome*"}
+_ICONS = {"FontAwesome*": range(0xF000, 0xF1FF), "materialdesignicons*": range(0xF001, 0xF600)}
+FONTS = {*_LATIN_FONTS, *(script[0] for script in _SCRIPTS), "NotoColorEmoji*", *_ICONS}
+_BACKINGS = {"nothing": 38, "outline": 26, "shadow": 14, "plate": 14, "hollow": 4, "glow": 4}  # percent of the texts
+_TEXTURED = 0.15  # fraction of the texts
 _LETTERS = "eeeeeeetttttaaaaaoooooiiiinnnnsssshhhrrrrddlllccuummwffggyyppbvkjxqz"
 _EMOJI = (*range(0x1F600, 0x1F650), *range(0x1F330, 0x1F393), *range(0x1F400, 0x1F4FD), *[0x2764, 0x1F525] * 8)
-_ICONS = range(0xF000, 0xF1FF)
 
 
 class Sprites:
@@ -47,7 +50,7 @@ class Sprites:
             raise FileNotFoundError(f"{fonts} lacks the fonts {', '.join(missing)}; --help names their packages")
 
     def text(self, line_px: float, words: int, lines: int = 1, style: int | None = None) -> Sprite:
-        """Plain, outlined, shadowed or on a plate. Calls with the same `style` differ only in their words."""
+        """Draw text with a random fill and backing. Calls with the same `style` differ only in their words."""
         random = Random(self._random.random() if style is None else style)
         rows = [self._line(words, Random(seed)) for seed in [random.random()] * lines]
         width, centred = max(row.shape[1] for row in rows), random.random() < 0.7
@@ -57,8 +60,13 @@ class Sprites:
         light = random.choice([255, 255, 235, random.uniform(140, 255)])
         tone = random.choices([light, random.uniform(0, 255), random.uniform(0, 70)], [6, 1, 2])[0]
         opposite = random.uniform(0, 50) if tone > 110 else random.uniform(190, 255)
-        behind = random.choice(["nothing", "nothing", "nothing", "outline", "outline", "shadow", "plate"])
-        if behind == "outline":
+        behind = random.choices(list(_BACKINGS), list(_BACKINGS.values()))[0]
+        if behind == "hollow":
+            ink = cv2.morphologyEx(cv2.dilate(ink, np.ones((2, 2))), cv2.MORPH_GRADIENT, np.ones((2, 2)))
+            under = np.zeros_like(ink)
+        elif behind == "glow":
+            under, opposite = cv2.GaussianBlur(ink, (0, 0), random.uniform(2, 4)), tone
+        elif behind == "outline":
             under = cv2.dilate(ink, cv2.getStructuringElement(cv2.MORPH_ELLIPSE, [random.choice([3, 5, 7])] * 2))
         elif behind == "shadow":
             under = cv2.GaussianBlur(np.roll(ink, (2, 2), (0, 1)), (0, 0), random.uniform(0.5, 3))
@@ -67,7 +75,10 @@ class Sprites:
             under = _rounded(ink.shape[0], ink.shape[1], random.choice([0, 8, 18])) * random.choice([1, 1, 0.7, 0.5])
         else:
             under = np.zeros_like(ink)
-        sprite = over(_filled(under, opposite), _filled(ink, tone))
+        letters = _filled(ink, tone)
+        if random.random() < _TEXTURED:
+            letters[..., 0] *= _texture(*ink.shape, random)
+        sprite = over(_filled(under, opposite), letters)
         return scaled(sprite, line_px / _DRAWN_PX, stretch=random.uniform(0.75, 1.15))
 
     def digits(self, line_px: float) -> Sprite:
@@ -83,7 +94,7 @@ class Sprites:
         random = self._random
         tone = random.choice([255, 255, random.uniform(0, 255)])
         if random.random() < 0.5:
-            ink = _ink(chr(random.choice(_ICONS)), self._font("FontAwesome*", random))
+            ink = self._icon()
         else:
             ink = _ink(self._word(random.randint(1, 4)).upper(), self._font(random.choice(_LATIN_FONTS), random))
         sprite = _filled(ink, tone)
@@ -105,7 +116,7 @@ class Sprites:
     def handle(self, height_px: float) -> Sprite:
         """A short-video platform's mark: a white icon, its name, and the user's name in small letters."""
         random = self._random
-        icon = _ink(chr(random.choice(_ICONS)), self._font("FontAwesome*", random))
+        icon = self._icon()
         name = _ink(self._word(random.randint(4, 8)).title(), self._font("Roboto-*", random))
         user = _ink("@" + self._word(random.randint(5, 14)), self._font("OpenSans-*", random))
         upper = _joined(scaled(_filled(icon, 255), 1.3), _filled(np.pad(name, 4), 255), axis=random.randrange(2))
@@ -141,6 +152,20 @@ class Sprites:
             part = sprite[: len(emblem), : emblem.shape[1]]
             part[:] = over(part, emblem)
         return sprite
+
+    def caption_box(self, line_px: float, words: int) -> Sprite:
+        """Draw some lines of text in an opaque box, which has the outline of an inset and is none."""
+        random = self._random
+        text = self.text(line_px, words, random.randint(2, 5))
+        margin = round(line_px * random.uniform(0.3, 1.5))
+        text = np.pad(text, ((margin, margin), (margin, margin), (0, 0)))
+        is_light = text[..., 0].sum() > 128 * text[..., 1].sum()
+        tone = random.uniform(0, 90) if is_light else random.uniform(200, 255)
+        return over(_filled(_rounded(*text.shape[:2], random.choice([0, 0, 6])), tone), text)
+
+    def _icon(self) -> NDArray[np.float32]:
+        fonts, codes = self._random.choice(list(_ICONS.items()))
+        return _ink(chr(self._random.choice(codes)), self._font(fonts, self._random))
 
     def _line(self, words: int, style: Random) -> NDArray[np.float32]:
         lengths = [self._random.randint(2, 8) for _ in range(max(1, words - self._random.randrange(2)))]
@@ -193,6 +218,13 @@ def turned(sprite: Sprite, degrees: float) -> Sprite:
 
 def _filled(alpha: NDArray[np.float32], tone: float) -> Sprite:
     return cv2.merge([alpha * np.float32(tone), alpha])
+
+
+def _texture(height: int, width: int, random: Random) -> NDArray[np.float32]:
+    """Return factors for the tone of letters: a gradient, words of different colours, or a pattern."""
+    cells = random.choice([(3, 1), (1, 5), (height // 4 + 1, width // 4 + 1)])
+    factors = np.random.default_rng(random.getrandbits(32)).uniform(0.35, 1, cells)
+    return np.asarray(cv2.resize(factors, (width, height)), np.float32)
 
 
 def _rounded(height: int, width: int, radius: int) -> NDArray[np.float32]:

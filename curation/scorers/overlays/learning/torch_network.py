@@ -11,6 +11,7 @@ from torch.nn import functional
 from curation.scorers.overlays._network import INPUT_ZERO, Layer
 
 _MOMENTUM, _WEIGHT_DECAY = 0.9, 0.05
+_INPUT_DEVIATION = 32  # levels
 _NOTHING_THERE = -3  # log odds at the start, since most cells show nothing
 
 
@@ -28,7 +29,7 @@ class Convolution(nn.Module):
     def forward(self, x: torch.Tensor) -> torch.Tensor:
         """(N, C, H, W)"""
         layer = self._layer
-        x = functional.conv2d(x, self._kernel(), self.bias, layer.stride, layer.padding, layer.dilation)
+        x = functional.conv2d(x.float(), self._kernel(), self.bias, layer.stride, layer.padding, layer.dilation)
         x = self.norm(x) if self.norm else x
         return x.relu_() if layer.hidden else x
 
@@ -45,6 +46,23 @@ class Convolution(nn.Module):
         return self.weight.view(self._layer.outputs, self._layer.kernel, self._layer.kernel, -1).permute(0, 3, 1, 2)
 
 
+class Patches(Convolution):
+    """A first layer whose stride is its kernel. As a matrix product without normalization, it trains much faster."""
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        """Take (N, C, H, W) from `centred`."""
+        count, _, height, width = x.shape
+        side = self._layer.kernel
+        patches = x.permute(0, 2, 3, 1).reshape(count, height // side, side, width // side, -1).transpose(2, 3)
+        floats = patches.numpy().astype(np.float32, order="C")  # several times as fast as PyTorch's conversion
+        rows = torch.from_numpy(floats).view(-1, self.weight.shape[1])
+        features = functional.linear(rows, self.weight / _INPUT_DEVIATION, self.bias).relu_()
+        return features.view(count, height // side, width // side, -1).permute(0, 3, 1, 2)
+
+    def _kernel(self) -> torch.Tensor:
+        return super()._kernel() / _INPUT_DEVIATION
+
+
 class TorchNetwork(nn.Module):
     """`_network.Operations` in PyTorch. The first output of the layer `head` is a mask."""
 
@@ -53,7 +71,10 @@ class TorchNetwork(nn.Module):
         self._hidden = [f"layers.{name}.weight" for name, layer in layers.items() if layer.hidden]
         self.layers = nn.ModuleDict()
         for name, layer in layers.items():
-            self.layers[name] = Convolution(layer, normalized=layer.hidden and name != "whole")
+            if name == "patches":
+                self.layers[name] = Patches(layer, normalized=False)
+            else:
+                self.layers[name] = Convolution(layer, normalized=layer.hidden and name != "whole")
         nn.init.constant_(self.get_parameter(f"layers.{head}.bias")[:1], _NOTHING_THERE)
 
     def optimizers(self) -> list[torch.optim.Optimizer]:
@@ -86,8 +107,8 @@ class TorchNetwork(nn.Module):
 
 
 def centred(images: torch.Tensor) -> torch.Tensor:
-    """A network's input from (N, H, W, planes) uint8."""
-    return images.permute(0, 3, 1, 2).float().sub_(INPUT_ZERO)
+    """A network's input from (N, H, W, planes) uint8. It stays in 8 bits, which are faster to rearrange."""
+    return (images - INPUT_ZERO).view(torch.int8).permute(0, 3, 1, 2)
 
 
 class Muon(torch.optim.Optimizer):

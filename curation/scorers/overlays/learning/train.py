@@ -8,7 +8,9 @@ downloads them. WORK gets their decoded frames and a checkpoint, from which the 
 
 The fonts are those of Debian's fonts-noto-core, fonts-noto-cjk, fonts-noto-color-emoji,
 fonts-dejavu-core, fonts-liberation, fonts-roboto-unhinted, fonts-comic-neue, fonts-lobster, fonts-league-spartan,
-fonts-dancingscript, fonts-open-sans, fonts-bebas-neue, fonts-kaushanscript and fonts-font-awesome.
+fonts-dancingscript, fonts-open-sans, fonts-bebas-neue, fonts-kaushanscript, fonts-lato, fonts-inter, fonts-quicksand,
+fonts-humor-sans, fonts-leckerli-one, fonts-kristi, fonts-cabinsketch, fonts-play, fonts-font-awesome and
+fonts-materialdesignicons-webfont.
 """
 
 import argparse
@@ -33,22 +35,28 @@ from curation.scorers.overlays.learning.footage import VIDEOS, Shot, read_shots
 from curation.scorers.overlays.learning.torch_network import TorchNetwork, centred
 
 _BATCH, _MOSAICS = 8, 4
-_WAITING = 160  # examples of a size, so that a batch is from different scenes
+_WAITING = 100  # examples of a size, so that a batch is from different scenes
 _MOST_USES = 3  # an example that stays hard may have a wrong label
 _WORST_CELLS = 24
 _KINDS_WEIGHT = 1.2
 _RATE, _WARM_UP_STEPS, _DECAY_FRACTION = 4e-3, 40, 0.6
-_CHECKPOINT_STEPS = 200
+_CHECKPOINT_STEPS = 1000
 
 
 class Overlays:
     """The overlay network's task. Each example is used once, and again while it is among the harder ones."""
 
-    steps, weights = 22000, _network.WEIGHTS
+    steps, weights = 16000, _network.WEIGHTS
 
     def __init__(self, videos: Sequence[Sequence[Shot]], options: argparse.Namespace, seed: int) -> None:
         self.network = TorchNetwork(_network.LAYERS, head="masks")
-        self._composer = Composer([shot for shots in videos for shot in shots], options.fonts, seed)
+        self._shots = [shot for shots in videos for shot in shots]
+        self._fonts = options.fonts
+        self.reseed(seed)
+
+    def reseed(self, seed: int) -> None:
+        """Start a new stream of examples."""
+        self._composer = Composer(self._shots, self._fonts, seed)
         self._random = Random(seed)
         self._waiting: dict[tuple[int, ...], list[Example]] = defaultdict(list)
 
@@ -79,7 +87,12 @@ class Faces:
 
     def __init__(self, videos: Sequence[Sequence[Shot]], options: argparse.Namespace, seed: int) -> None:
         self.network = TorchNetwork(_face_network.LAYERS, head="faces")
-        self._mosaics = Mosaics(labelled_frames(videos, options.yunet, options.work / "faces.pickle"), seed)
+        self._frames = labelled_frames(videos, options.yunet, options.work / "faces.pickle")
+        self.reseed(seed)
+
+    def reseed(self, seed: int) -> None:
+        """Start a new stream of examples."""
+        self._mosaics = Mosaics(self._frames, seed)
 
     def loss(self) -> torch.Tensor:
         """Of the next batch."""
@@ -126,10 +139,27 @@ def _read_videos(folder: Path, cache: Path) -> list[list[Shot]]:
     return videos
 
 
+def _rate(step: int, steps: int) -> float:
+    return _RATE * min(1, step / _WARM_UP_STEPS, (steps + 1 - step) / (_DECAY_FRACTION * steps))
+
+
+def _train_step(task: Overlays | Faces, optimizers: Sequence[torch.optim.Optimizer], rate: float) -> float:
+    """Return the loss of the batch."""
+    loss = task.loss()
+    torch.autograd.backward(loss)
+    nn.utils.clip_grad_norm_(task.network.parameters(), 2)
+    for optimizer in optimizers:
+        optimizer.param_groups[0]["lr"] = rate
+        optimizer.step()
+        optimizer.zero_grad()
+    return loss.item()
+
+
 def train(options: argparse.Namespace) -> None:
     """Resumes from the checkpoint, if there is one."""
     checkpoint = options.work / f"{options.network}.pt"
     step, *states = torch.load(checkpoint) if checkpoint.exists() else [0]
+    torch.set_num_threads(1)  # sums, and so the weights, depend on the number of threads
     torch.manual_seed(0)
     videos = _read_videos(options.videos, options.work / "shots")
     task = (Faces if options.network == "faces" else Overlays)(videos, options, seed=step)
@@ -137,22 +167,15 @@ def train(options: argparse.Namespace) -> None:
     parts: list[nn.Module | torch.optim.Optimizer] = [task.network, *optimizers]
     for part, state in zip(parts, states, strict=False):
         part.load_state_dict(state)
-    deadline, recent = time.monotonic() + 60 * options.minutes, []
+    deadline = time.monotonic() + 60 * options.minutes
     while step < steps and time.monotonic() < deadline:
-        step += 1
-        rate = _RATE * min(1, step / _WARM_UP_STEPS, (steps + 1 - step) / (_DECAY_FRACTION * steps))
-        loss = task.loss()
-        torch.autograd.backward(loss)
-        nn.utils.clip_grad_norm_(task.network.parameters(), 2)
-        for optimizer in optimizers:
-            optimizer.param_groups[0]["lr"] = rate
-            optimizer.step()
-            optimizer.zero_grad()
-        recent.append(loss.item())
-        if step % _CHECKPOINT_STEPS == 0 or step == steps or time.monotonic() >= deadline:
-            torch.save([step, *(part.state_dict() for part in parts)], checkpoint.with_suffix(".part"))
-            checkpoint.with_suffix(".part").replace(checkpoint)
-            print(f"step {step} of {steps}, loss {np.mean(recent[-_CHECKPOINT_STEPS:]):.3f}", flush=True)
+        numbers = range(step + 1, min(step + _CHECKPOINT_STEPS, steps) + 1)
+        losses = [_train_step(task, optimizers, _rate(number, steps)) for number in numbers]
+        step = numbers[-1]
+        torch.save([step, *(part.state_dict() for part in parts)], checkpoint.with_suffix(".part"))
+        checkpoint.with_suffix(".part").replace(checkpoint)
+        print(f"step {step} of {steps}, loss {np.mean(losses):.3f}", flush=True)
+        task.reseed(step)  # as a run does that resumes here, so that both give the same weights
     task.network.save_weights(output)
     print(f"the weights of step {step} are in {output}")
 
@@ -167,7 +190,7 @@ def main() -> None:
     parser.add_argument("--fonts", type=Path, default=Path("/usr/share/fonts"))
     parser.add_argument("-o", "--output", type=Path, help="default: the weights in the package")
     parser.add_argument("--steps", type=int, help=f"default: {Overlays.steps} and {Faces.steps}")
-    parser.add_argument("--minutes", type=float, default=float("inf"), help="stop after so long, to resume later")
+    parser.add_argument("--minutes", type=float, default=float("inf"), help="then stop at the next checkpoint")
     options = parser.parse_args()
     if options.network == "faces" and not options.yunet:
         parser.error("faces needs --yunet")
