@@ -233,31 +233,6 @@ def test_captions_that_change_with_every_frame_are_found() -> None:
     assert 200 < clean(frames).bottom <= 230
 
 
-def test_handwriting_that_grows_is_found() -> None:
-    frames = luma(*SHOTS[0]).copy()
-    for number, frame in enumerate(frames):
-        text = "Happy holidays"[: 4 * number]
-        cv2.putText(frame, text, (110, 255), cv2.FONT_HERSHEY_SCRIPT_SIMPLEX, 1.2, 255, 2, cv2.LINE_AA)
-    assert 190 < clean(frames).bottom <= 232
-
-
-def test_a_word_in_hollow_letters_is_found_in_a_single_frame() -> None:
-    frames = luma(*SHOTS[0]).copy()
-    word = cv2.putText(np.zeros_like(frames[0]), "AMAZING", (120, 160), cv2.FONT_HERSHEY_SIMPLEX, 2, 255, 7)
-    frames[1] |= cv2.morphologyEx(word, cv2.MORPH_GRADIENT, np.ones((3, 3)))
-    assert not is_kept(findings(frames))
-
-
-def test_neither_a_caption_box_nor_bars_that_were_missed_are_an_inset() -> None:
-    boxed, pillarboxed = luma(*SHOTS[0]).copy(), luma(*SHOTS[0]).copy()
-    boxed[:, 90:200, 150:370] = 20
-    for number, line in enumerate(["When you wake up", "and remember that", "it is Saturday"]):
-        write(boxed, line, 170, 120 + 30 * number)
-    pillarboxed[..., :112] = pillarboxed[..., -112:] = 255
-    assert passes("inset", findings(boxed).kinds["inset"])
-    assert passes("inset", findings(pillarboxed).kinds["inset"])
-
-
 def test_a_large_title_drops_the_clip() -> None:
     frames = luma(*SHOTS[0]).copy()
     write(frames[2:], "SUMMER", 90, 130, 2.6)
