@@ -77,7 +77,7 @@ class Sprites:
             under = np.zeros_like(ink)
         letters = _filled(ink, tone)
         if random.random() < _TEXTURED:
-            letters[..., 0] *= _texture(*ink.shape, random)
+            letters[..., 0] *= _texture(ink.shape[0], ink.shape[1], random)
         sprite = over(_filled(under, opposite), letters)
         return scaled(sprite, line_px / _DRAWN_PX, stretch=random.uniform(0.75, 1.15))
 
@@ -161,7 +161,7 @@ class Sprites:
         text = np.pad(text, ((margin, margin), (margin, margin), (0, 0)))
         is_light = text[..., 0].sum() > 128 * text[..., 1].sum()
         tone = random.uniform(0, 90) if is_light else random.uniform(200, 255)
-        return over(_filled(_rounded(*text.shape[:2], random.choice([0, 0, 6])), tone), text)
+        return over(_filled(_rounded(text.shape[0], text.shape[1], random.choice([0, 0, 6])), tone), text)
 
     def _icon(self) -> NDArray[np.float32]:
         fonts, codes = self._random.choice(list(_ICONS.items()))
