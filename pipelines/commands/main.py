@@ -81,9 +81,10 @@ def again() -> str:
 def _prepare_job(ctx: click.Context) -> None:
     """Shorten the start of `curate`, which is most of a job of one short video."""
     from workers.child import started_ahead
-    from workers.garbage import collect_rarely
+    from workers.garbage import collect_rarely, skip_last_collection
 
     collect_rarely()
+    main.result_callback()(lambda _: skip_last_collection())
     options = {argument.partition("=")[0] for argument in sys.argv}
     if "--address" not in options and not is_chosen(None) and machine.cpu_count() > 1:
         ctx.with_resource(started_ahead(["workers.preload_text" if "--preset" in options else "workers.preload"]))

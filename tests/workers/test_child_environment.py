@@ -1,7 +1,9 @@
 """The process of a child: its threads sleep while they wait, and it may have been started ahead."""
 
 import os
+import subprocess
 import sys
+from pathlib import Path
 
 import psutil
 import pytest
@@ -54,3 +56,10 @@ def test_a_process_with_another_search_path_is_not_taken_and_ends_with_its_block
         assert not _was_preloaded()
         assert started.is_running()
     assert not started.is_running()
+
+
+def test_a_refused_job_prints_its_error_and_nothing_after_it(tmp_path):
+    command = [Path(sys.executable).with_name("clipmill"), "curate", "missing", "-o", "out", "--preset", "clean"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 2
+    assert "no such file or folder" in done.stderr.splitlines()[-1]
