@@ -1,5 +1,6 @@
 """The overlay network's examples are labelled where they were drawn, and its training is one command."""
 
+import argparse
 import hashlib
 import json
 import shutil
@@ -16,7 +17,7 @@ from curation.scorers.overlays.learning import faces, footage, sprites, train
 from curation.scorers.overlays.learning.compose import Composer
 from curation.scorers.overlays.learning.footage import FrameLabels, Shot
 from curation.scorers.overlays.learning.scenes import Scenes
-from curation.scorers.overlays.learning.torch_network import TorchNetwork, centred
+from curation.scorers.overlays.learning.torch_network import Convolution, TorchNetwork, centred
 from tests.curation.scorers.test_faces import with_two_faces
 from tests.media.packaged import film
 
@@ -63,6 +64,18 @@ def test_a_tile_is_labelled_where_its_face_is() -> None:
         tile = image[y // 64 * 64 :, x // 64 * 64 :][:64, :64]
         assert image[y, x] > tile.mean()
         assert 21 <= _face_network.USUAL_PX * np.exp(targets[4, row, column]) <= 53
+
+
+def test_a_checkpoint_with_a_normalized_first_layer_gives_the_same_weights(tmp_path, fonts, monkeypatch):
+    earlier = TorchNetwork(_network.LAYERS, head="masks")
+    earlier.layers["patches"] = Convolution(_network.LAYERS["patches"], normalized=True)
+    earlier.layer("patches", centred(torch.randint(256, (2, 32, 32, 8), dtype=torch.uint8)))  # moves the statistics
+    earlier.save_weights(tmp_path / "earlier.npz")
+    torch.save([1, *(part.state_dict() for part in (earlier, *earlier.optimizers()))], tmp_path / "overlays.pt")
+    monkeypatch.setattr(train, "_read_videos", lambda *_: [])
+    paths = {"videos": tmp_path, "work": tmp_path, "fonts": fonts, "output": tmp_path / "now.npz"}
+    train.train(argparse.Namespace(network="overlays", steps=1, minutes=1, **paths))
+    np.testing.assert_equal(dict(np.load(tmp_path / "now.npz")), dict(np.load(tmp_path / "earlier.npz")))
 
 
 def test_training_resumes_and_scoring_computes_what_was_trained(

@@ -29,7 +29,7 @@ class Convolution(nn.Module):
     def forward(self, x: torch.Tensor) -> torch.Tensor:
         """(N, C, H, W)"""
         layer = self._layer
-        x = functional.conv2d(x.float(), self._kernel(), self.bias, layer.stride, layer.padding, layer.dilation)
+        x = functional.conv2d(x, self._kernel(), self.bias, layer.stride, layer.padding, layer.dilation)
         x = self.norm(x) if self.norm else x
         return x.relu_() if layer.hidden else x
 
@@ -50,7 +50,7 @@ class Patches(Convolution):
     """A first layer whose stride is its kernel. As a matrix product without normalization, it trains much faster."""
 
     def forward(self, x: torch.Tensor) -> torch.Tensor:
-        """Take (N, C, H, W) from `centred`."""
+        """Take (N, C, H, W) from `centred` or `centred_bytes`."""
         count, _, height, width = x.shape
         side = self._layer.kernel
         patches = x.permute(0, 2, 3, 1).reshape(count, height // side, side, width // side, -1).transpose(2, 3)
@@ -61,6 +61,15 @@ class Patches(Convolution):
 
     def _kernel(self) -> torch.Tensor:
         return super()._kernel() / _INPUT_DEVIATION
+
+
+def fold_patch_norm(state: dict[str, torch.Tensor], layer: Layer) -> None:
+    """Convert the state of a release's network, whose first layer was normalized, so that it computes the same."""
+    earlier = Convolution(layer, normalized=True)
+    earlier.load_state_dict({name: state.pop(f"layers.patches.{name}") for name in earlier.state_dict()})
+    kernel, bias = earlier.folded()
+    state["layers.patches.weight"] = _INPUT_DEVIATION * kernel.detach().permute(0, 2, 3, 1).flatten(1)
+    state["layers.patches.bias"] = bias
 
 
 class TorchNetwork(nn.Module):
@@ -107,7 +116,12 @@ class TorchNetwork(nn.Module):
 
 
 def centred(images: torch.Tensor) -> torch.Tensor:
-    """A network's input from (N, H, W, planes) uint8. It stays in 8 bits, which are faster to rearrange."""
+    """A network's input from (N, H, W, planes) uint8."""
+    return centred_bytes(images).float()
+
+
+def centred_bytes(images: torch.Tensor) -> torch.Tensor:
+    """Return the same values in 8 bits, which `Patches` rearranges faster."""
     return (images - INPUT_ZERO).view(torch.int8).permute(0, 3, 1, 2)
 
 

@@ -20,6 +20,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import cv2
 import numpy as np
@@ -32,7 +33,7 @@ from curation.scorers.overlays._planes import SIGNED_PLANES
 from curation.scorers.overlays.learning.compose import Composer, Example
 from curation.scorers.overlays.learning.faces import Mosaics, labelled_frames
 from curation.scorers.overlays.learning.footage import VIDEOS, Shot, read_shots
-from curation.scorers.overlays.learning.torch_network import TorchNetwork, centred
+from curation.scorers.overlays.learning.torch_network import TorchNetwork, centred, centred_bytes, fold_patch_norm
 
 _BATCH, _MOSAICS = 8, 4
 _WAITING = 100  # examples of a size, so that a batch is from different scenes
@@ -67,7 +68,7 @@ class Overlays:
             torch.from_numpy(np.stack([getattr(each, name) for each in batch])) for name in ("planes", "mask", "kinds")
         )
         place = torch.from_numpy(_network.places(*planes.shape[1:3]))
-        mask_odds, kind_odds = _network.forward(self.network, centred(planes), place)
+        mask_odds, kind_odds = _network.forward(self.network, centred_bytes(planes), place)
         loss = _mask_loss(mask_odds[:, 0], mask) + _KINDS_WEIGHT * _cross_entropy(kind_odds.flatten(1), kinds).mean(1)
         harder = (batch[number] for number in loss.topk(len(batch) // 2).indices.tolist())
         self._waiting[batch[0].planes.shape] += [example for example in harder if example.uses < _MOST_USES]
@@ -158,7 +159,11 @@ def _train_step(task: Overlays | Faces, optimizers: Sequence[torch.optim.Optimiz
 def train(options: argparse.Namespace) -> None:
     """Resumes from the checkpoint, if there is one."""
     checkpoint = options.work / f"{options.network}.pt"
-    step, *states = torch.load(checkpoint) if checkpoint.exists() else [0]
+    saved: list[Any] = torch.load(checkpoint) if checkpoint.exists() else [0]
+    step, *states = saved
+    if states and "layers.patches.norm.weight" in states[0]:
+        fold_patch_norm(states[0], _network.LAYERS["patches"])
+        del states[-1]  # AdamW has other parameters now, and starts anew
     torch.set_num_threads(1)  # sums, and so the weights, depend on the number of threads
     torch.manual_seed(0)
     videos = _read_videos(options.videos, options.work / "shots")
