@@ -73,7 +73,7 @@ def spec_of(root: Path) -> Spec:
 
 def write_sources(dataset: Dataset, videos: range) -> np.ndarray:
     """Returns the uris and ids, sorted by id."""
-    pairs = np.array([(f"s3://videos/{k:012d}.mp4", hashlib.md5(b"%d" % k).hexdigest()) for k in videos], "S32")
+    pairs = np.array([(f"memory://in/{k:012d}.mp4", hashlib.md5(b"%d" % k).hexdigest()) for k in videos], "S32")
     for number, start in enumerate(range(0, len(pairs), ROWS_PER_FILE)):
         uris, ids = pairs[start : start + ROWS_PER_FILE].T.astype(str)
         rows = {"source_uri": uris, "source_id": ids, "status": ["ok"] * len(ids)}

@@ -135,7 +135,7 @@ def _padded(numbers: np.ndarray) -> pa.Array:
 
 
 def _uri(numbers: np.ndarray) -> pa.Array:
-    return _numbered("s3://bucket/films/", numbers, ".mp4")
+    return _numbered("memory://videos/", numbers, ".mp4")
 
 
 def _add_media(path: Path, columns: dict[str, Any], film: bytes, picture: bytes) -> None:
