@@ -1,0 +1,86 @@
+"""Takes screenshots of the dashboard for the guide, and writes them to docs/images.
+
+    python -m tests.screenshots VIDEOS WORK
+
+VIDEOS holds footage that may be shown with credit: the first 30 s of Big Buck Bunny, the trailer of Sintel, and
+NASA's nasa_13013.mp4. The datasets stay in WORK for the next run.
+"""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from urllib.parse import quote
+
+from playwright.sync_api import FloatRect
+
+import clipmill
+from pipelines.commands.demo import write_films
+from tests.benchmarks.harness import new_parser
+from tests.browser import chromium
+from tests.pipelines.dashboard.pages import serving
+from tests.references import ROOT
+
+WIDTH_PX, HEIGHT_PX = 1366, 900
+JPEG_QUALITY = 80  # keeps each file under 120 kB
+DRAWING_MS = 4000
+
+
+def views(work: Path) -> dict[str, tuple[str, FloatRect]]:
+    """For each image's name, the page and the part of the window to show."""
+    (subtitled,) = (clip for clip in clipmill.open(work / "flawed") if clip.source_uri.endswith("subtitles.mp4"))
+    rules = quote('{"motion.coarse": {"min": 0.1}, "exposure": {"min": 0.2}}')
+    return {
+        "balance": ("out/balance?decision=balanced", FloatRect(x=0, y=0, width=WIDTH_PX, height=656)),
+        "concept": ("out/browse?concept=dragon", FloatRect(x=0, y=0, width=WIDTH_PX, height=497)),
+        "copies": ("flawed/browse?size=300", FloatRect(x=14, y=124, width=1006, height=228)),
+        "crop": (f"flawed/clip/{subtitled.clip_id}?decision=default", FloatRect(x=30, y=58, width=746, height=290)),
+        "filters": (f"out?rules={rules}", FloatRect(x=530, y=338, width=826, height=506)),
+        "statistics": ("out/statistics", FloatRect(x=0, y=0, width=WIDTH_PX, height=618)),
+        "timeline": ("out/browse?source=sintel", FloatRect(x=0, y=124, width=WIDTH_PX, height=488)),
+    }
+
+
+def run(*arguments: str | Path) -> None:
+    subprocess.run([sys.executable, "-m", "pipelines.commands.main", *arguments], check=True)
+
+
+def curate_videos(videos: Path, out: Path) -> None:
+    settings = ["--set", "clips.min=1s", "--set", "models.roles.similarity=clip_vit_b32_openai"]
+    run("curate", videos, "-o", out, "--preset", "clean", *settings)
+    run("concept", out, "dragon", "--text", "a dragon")
+    run("decide", out, "--preset", "clean", "--name", "balanced", "--budget", "6", "--balance-content")
+
+
+def curate_flawed(out: Path) -> None:
+    """The demo's video with bars and a subtitle, and its original with two worse copies."""
+    demo, videos = write_films(out.with_name("demo")), out.with_name("flawed-videos")
+    videos.mkdir(exist_ok=True)
+    shutil.copy(demo / "subtitles.mp4", videos)
+    original = shutil.copy(demo / "bigbuckbunny.mp4", videos / "bunny-720p.mp4")
+    for name, change in {"bunny-small": "scale=480:270", "bunny-with-bars": "scale=640:360,pad=640:480:0:60"}.items():
+        ffmpeg = ["ffmpeg", "-v", "error", "-y", "-i", original]
+        subprocess.run([*ffmpeg, "-vf", change, videos / f"{name}.mp4"], check=True)
+    run("curate", videos, "-o", out, "--preset", "clean")
+
+
+def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("videos", type=Path)
+    parser.add_argument("work", type=Path)
+    options = parser.parse_args()
+    out, flawed = options.work / "out", options.work / "flawed"
+    if not out.exists():
+        curate_videos(options.videos, out)
+    if not flawed.exists():
+        curate_flawed(flawed)
+    with chromium() as browser, serving(out, flawed) as address:
+        page = browser.new_page(viewport={"width": WIDTH_PX, "height": HEIGHT_PX})
+        for name, (path, area) in views(options.work).items():
+            page.goto(f"{address}/d/{path}")
+            page.wait_for_timeout(DRAWING_MS)
+            page.screenshot(path=ROOT / f"docs/images/{name}.jpg", clip=area, quality=JPEG_QUALITY)
+
+
+if __name__ == "__main__":
+    main()
