@@ -23,8 +23,10 @@ from curation.scorers.overlays.overlays import _FRAMES, OverlaySearch, source_la
 from tests.benchmarks import clean_labels
 from tests.benchmarks.harness import file_hash, new_parser
 
-_PULL, _USUAL_PULL = {"bias": 0.01, "shared_mark": 0.15}, 0.6  # of a weight towards 0
-_FIXED = ("faint_line", "lone_shared_mark")  # too rare to fit; each must find a mark that the network misses
+_PULL, _USUAL_PULL = {"bias": 0.01}, 0.6  # of a weight towards 0
+# These decide too few regions to be fitted. Each must settle a case that the network misses or doubts.
+_FIXED = ("faint_line", "shared_mark", "lone_shared_mark", "changing_text", "text_in_other_shots", "moving")
+_CAUTION = 0.6  # added to the bias: an overlay that is left does more harm than a needless crop
 _UNBOXED = {"graphics", "still"}  # defects of clips whose text has no boxes
 _CLIPS = 5  # of a video
 
@@ -56,7 +58,12 @@ def labelled_regions(
             continue
         true = [Box(*(scale * box[:4]).round()) for name in ("logo", "subtitles") for box in clip.get(name, ())]
         unknown = [Box(*(scale * box).round()) for box in clip.get("unknown", ())]
-        for region in search.look(shown, layout.shared, inside_bars(shown, layout.picture), range(len(shown)))[1]:
+        labelled = Box(*(scale * clip.get("inside_bars", clean_labels.WHOLE)).round())
+        picture = inside_bars(shown, layout.picture)
+        _, regions = search.look(shown, layout.shared, picture, range(len(shown)), layout.frames)
+        for region in regions:
+            if not _meets(region.box, [labelled]):  # text on the bars has no labels
+                continue
             if (is_true := _meets(region.box, true)) or not _meets(region.box, unknown):
                 yield region, is_true
 
@@ -93,8 +100,10 @@ def main() -> None:
     certain = np.array([region.probability >= CERTAIN for region in regions])
     print(f"{true.sum():.0f} regions are overlays, {true[certain].sum():.0f} of them certain ones")
     print(f"{(1 - true).sum():.0f} regions are none, {(1 - true[certain]).sum():.0f} of them taken for certain")
-    cues = np.array([[region.cues[name] for name in WEIGHTS] for region in regions], float)
-    print(json.dumps(dict(zip(WEIGHTS, fitted(cues, true, counts).round(2).tolist(), strict=True)), indent=4))
+    cues = np.array([[region.cues.get(name, 0) for name in WEIGHTS] for region in regions], float)
+    weights = dict(zip(WEIGHTS, fitted(cues, true, counts).tolist(), strict=True))
+    weights["bias"] += _CAUTION
+    print(json.dumps({name: round(weight, 2) for name, weight in weights.items()}, indent=4))
 
 
 if __name__ == "__main__":

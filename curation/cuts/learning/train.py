@@ -22,7 +22,7 @@ from curation.cuts.learning.films import FILMS, read
 from curation.cuts.learning.networks import First, Second, Weights
 
 _TESTED = 20  # one example in so many is not learned from, but tells how well it goes
-_UNKNOWN_FILMS = np.array([0.0, 0.0, -1.0, 0.0])  # gradual transitions are less sure there, by so much in log odds
+_UNKNOWN_FILMS = np.array([0.0, 0.0, 0.0, -1.3])  # transitions are less sure there, by so much in log odds
 
 
 def main() -> None:
@@ -97,8 +97,8 @@ def learn_second(examples: list[Example], proposer: judge.Judge, epochs: int) ->
 def calibrated(examples: list[Example], proposer: judge.Judge, weights: Weights) -> np.ndarray:
     """What the odds of both networks weigh, so that of all that is found with 0.8 four in five are transitions.
 
-    By logistic regression, on films as they are. The networks know these films; what that makes of gradual transitions
-    was measured on the benchmark's `validation` set.
+    By logistic regression, on films as they are. The networks know these films; how much too sure that makes them
+    was measured on videos that they have not seen.
     """
     verifier = verify.Verifier(weights)
     proposed = [found for example in examples for found in example.proposed(proposer)]

@@ -4,6 +4,7 @@ That is a logistic regression on the `cues` of a region. tests/benchmarks/overla
 network was not trained on.
 """
 
+import functools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -13,6 +14,8 @@ from numpy.typing import NDArray
 
 from curation.scorers.overlays._network import CELL_PX
 from curation.scorers.overlays._planes import Edges
+from curation.scorers.overlays._repair import CERTAIN
+from curation.scorers.overlays._temporal_cues import changes_alone, detail_of, is_in_other_shots, moves
 from curation.scorers.overlays.bars import Box, Luma
 
 FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
@@ -20,22 +23,23 @@ FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
 Masks = NDArray[np.float32]
 
 WEIGHTS = {
-    "bias": -4.29,
-    "peak": 0.88,
-    "text": 0.47,
-    "lasting_text": 1.1,
-    "faint_line": 4.4,
-    "shared_mark": 3.03,
+    "bias": -3.5,
+    "peak": 0.66,
+    "text": 1.5,
+    "lasting_text": 0.54,
+    "changing_text": 1.5,
+    "text_in_other_shots": 2.0,
+    "moving": -1.3,
+    "faint_line": 5.2,
+    "shared_mark": 2.5,
     "lone_shared_mark": 3.6,
-    "centred_line": 1.51,
-    "corner": 0.39,
-    "inner_shape": -0.95,
+    "centred_line": 0.39,
 }
-_OUTLINE, _FAINT_OUTLINE = 0.7, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
+_OUTLINE, _FAINT_OUTLINE = 0.5, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
 _GONE, _ALIKE = 0.25, 0.5  # below this peak, and this correlation with its clearest frame, a region has gone
 _MOST_REGIONS = 12
 _AROUND_PX = 48, 16
-_BORDER = 0.25  # of the side
+_CORNER, _OFF_CENTRE = 0.325, 0.04  # of the side
 _CHANGE_LEVELS = 25  # of the scene behind a faint line, over the clip
 _SAME = 0.25  # correlation of a shared mark with a clip that shows it
 _WIDE = 0.3  # of the width
@@ -57,11 +61,13 @@ class Region:
     @property
     def probability(self) -> float:
         """That it is one."""
-        return float(1 / (1 + np.exp(-sum(weight * self.cues[name] for name, weight in WEIGHTS.items()))))
+        return _probability(self.cues)
 
 
-def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box, find_text: FindText) -> list[Region]:
-    """`masks` cover `picture` in each of the frames. `shared`: see `shared_edges`."""
+def find_regions(
+    masks: Masks, frames: Luma, shared: Edges | None, picture: Box, find_text: FindText, source_frames: Luma | None
+) -> list[Region]:
+    """`masks` cover `picture` in each of the frames. `shared` and `source_frames`: see `SourceLayout`."""
     mean = _sharpened_mean(frames)
     wide = _wide_lines(mean, picture, find_text)
     marks = [] if shared is None else _shared_marks(masks, mean, shared, picture, find_text)
@@ -87,7 +93,13 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
         cues["faint_line"] = bool(own_wide and scene_changes and not lines)
         cues["shared_mark"] = bool(own_marks)
         cues["lone_shared_mark"] = bool(own_marks) and _is_lone(shared, own_marks, picture)
-        cues |= _place(whole, picture, is_text=bool(lines or lasting))
+        cues["centred_line"] = bool(lines or lasting) and _is_centred_line(whole, picture)
+        cues["moving"] = moves(whole, int(peaks.argmax()), frames, picture)
+        cues["changing_text"] = bool(lines) and changes_alone(whole, frame, frames, picture)
+        # Reading other frames is slow, and only a doubtful text needs it.
+        if source_frames is not None and (lines or lasting) and _probability(cues) < CERTAIN:
+            read_lines = functools.partial(_lines, box=whole, picture=picture, find_text=find_text)
+            cues["text_in_other_shots"] = is_in_other_shots(whole, frame, source_frames, picture, read_lines)
         is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
         shown = np.ones(len(frames), bool) if is_faint else _shown(whole.of(frames), peaks)
         regions.append(Region(_with_plate(whole, frame, picture) if lines else whole, cues, shown))
@@ -107,9 +119,14 @@ def patches(masks: Masks, level: Masks, picture: Box) -> Iterator[tuple[Box, Mas
             yield box.moved(picture.left, picture.top), np.sort(masks[:, cells == label])[:, -3:].mean(axis=1)
 
 
+def _probability(cues: dict[str, float]) -> float:
+    log_odds = sum(WEIGHTS[name] * value for name, value in cues.items())
+    return float(1 / (1 + np.exp(-log_odds)))
+
+
 def _shown(patch: Luma, peaks: Masks) -> NDArray[np.bool_]:
     """In which frames a region may show. The network misses it in some, but these have the same fine detail."""
-    detail = np.stack([(each - cv2.blur(each, (5, 5))).ravel() for each in patch.astype(np.float32)])
+    detail = np.stack([detail_of(each).ravel() for each in patch])
     detail /= np.linalg.norm(detail, axis=1, keepdims=True) + 1
     likeness = detail @ detail[peaks.argmax()]
     return np.asarray((peaks > _GONE) | (likeness > _ALIKE))
@@ -204,21 +221,17 @@ def _sharpened_mean(frames: Luma) -> Luma:
     return image
 
 
-def _place(box: Box, picture: Box, *, is_text: bool) -> dict[str, float]:
-    sideways = min(box.right - picture.left, picture.right - box.left) / picture.width
-    upright = min(box.bottom - picture.top, picture.bottom - box.top) / picture.height
-    is_centred = abs(box.left + box.right - picture.left - picture.right) < 0.06 * picture.width
-    return {
-        "centred_line": float(is_text and is_centred and box.width > 2 * box.height),
-        "corner": float(max(sideways, upright) < 1.3 * _BORDER),
-        "inner_shape": float(not is_text and min(sideways, upright) > _BORDER),
-    }
+def _is_centred_line(box: Box, picture: Box) -> bool:
+    offset = (box.left + box.right) / 2 - (picture.left + picture.right) / 2
+    return abs(offset) < _OFF_CENTRE * picture.width and box.width > 2 * box.height
 
 
 def _is_in_corner(box: Box, picture: Box) -> bool:
-    return bool(_place(box, picture, is_text=False)["corner"])
+    sideways = min(box.right - picture.left, picture.right - box.left) / picture.width
+    upright = min(box.bottom - picture.top, picture.bottom - box.top) / picture.height
+    return max(sideways, upright) < _CORNER
 
 
 def _log_odds(probability: float) -> float:
-    bounded = min(max(float(probability), 0.2), 0.998)
+    bounded = min(max(float(probability), 0.2), 0.9997)
     return float(np.log(bounded / (1 - bounded)))

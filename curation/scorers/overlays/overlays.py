@@ -31,10 +31,11 @@ _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
 
 @dataclass(frozen=True)
 class SourceLayout:
-    """What a whole source shows: the image inside its bars, and the detail that its shots share."""
+    """What a whole source shows: the image inside its bars, the detail that its shots share, and frames of them."""
 
     picture: Box
     shared: Edges | None
+    frames: Luma | None = None
 
 
 def source_layout(frames: Luma) -> SourceLayout | None:
@@ -42,7 +43,7 @@ def source_layout(frames: Luma) -> SourceLayout | None:
     if not len(frames):
         return None
     different = most_different(frames)
-    return SourceLayout(inside_bars(different), shared_edges(different))
+    return SourceLayout(inside_bars(different), shared_edges(different), different)
 
 
 @dataclass(frozen=True)
@@ -84,7 +85,7 @@ class OverlaySearch:
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
         frames, timeline = evenly(frames, _FRAMES), timeline._replace(numbers=evenly(timeline.numbers, _FRAMES))
         shared = source.shared if source else None
-        seen, regions = self.look(frames, shared, picture, range(len(frames)))
+        seen, regions = self.look(frames, shared, picture, range(len(frames)), source.frames if source else None)
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
@@ -118,14 +119,14 @@ class OverlaySearch:
         )
 
     def look(
-        self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]
+        self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int], source_frames: Luma | None = None
     ) -> tuple[Prediction, list[Region]]:
         """At this part of the frames with these numbers."""
         size = size_for(box.width, box.height)
         resized = np.stack([cv2.resize(frame, size) for frame in box.of(frames)])
         planes = Planes(resized, None if shared is None else cv2.resize(box.of(shared), size))
         seen = self._network.predict([planes.of_frame(number) for number in numbers])
-        return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text)
+        return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text, source_frames)
 
     def _faces(self, frames: Luma, picture: Box, overlays: Sequence[Box]) -> list[Face]:
         """Those of the scene, not of a logo or a sticker."""

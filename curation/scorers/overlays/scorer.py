@@ -74,7 +74,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 4
+    version = 5
     columns = (
         Column(
             "crop_area",

@@ -16,6 +16,7 @@ from curation.dataset.segment import FinishedClip, Segment
 from curation.scorers.overlays._crop import best_rectangle, free_rectangles
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
+from curation.scorers.overlays._regions import WEIGHTS
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
@@ -231,6 +232,56 @@ def test_captions_that_change_with_every_frame_are_found() -> None:
     for frame, word in zip(frames, ["EVERY", "WORD", "COMES", "ALL", "ALONE"], strict=True):
         write(frame[None], word, 210, 250, 1)
     assert 200 < clean(frames).bottom <= 230
+
+
+def faint_caption() -> np.ndarray:
+    """Return levels to add to a frame, so few that the network doubts them."""
+    blank = np.zeros((288, 512), np.uint8)
+    return cv2.putText(blank, "said the rabbit", (40, 262), cv2.FONT_HERSHEY_SIMPLEX, 0.7, 60, 2, cv2.LINE_AA)
+
+
+@pytest.mark.parametrize(("height", "is_cropped"), [(262, True), (60, False)])
+def test_a_doubtful_text_is_a_caption_where_other_shots_have_theirs(height: int, is_cropped: bool) -> None:
+    others = {0: "We rode all day", 40: "and then it rained", 85: "so we went home", 150: "to have some tea"}
+    shots = np.stack([luma("bikes.mp4", first)[0] for first in others])
+    for frame, text in zip(shots, others.values(), strict=True):
+        write(frame[None], text, 40, height, 0.7)
+    frames = luma(*SHOTS[0]).copy()
+    frames[1] = cv2.add(frames[1], faint_caption())
+    assert (clean(frames, source_layout(shots)).bottom < 250) == is_cropped
+
+
+def test_a_doubtful_text_is_a_caption_if_it_comes_and_goes_while_the_scene_stays(monkeypatch) -> None:
+    frames = luma(*SHOTS[0])[[1] * 4]
+    frames[1] = cv2.add(frames[1], faint_caption())
+    assert clean(frames).bottom < 250
+    monkeypatch.setitem(WEIGHTS, "changing_text", 0)
+    assert clean(frames) == FRAME
+
+
+def test_handwriting_that_grows_is_found() -> None:
+    frames = luma(*SHOTS[0]).copy()
+    for number, frame in enumerate(frames):
+        text = "Happy holidays"[: 4 * number]
+        cv2.putText(frame, text, (110, 255), cv2.FONT_HERSHEY_SCRIPT_SIMPLEX, 1.2, 255, 2, cv2.LINE_AA)
+    assert 190 < clean(frames).bottom <= 232
+
+
+def test_a_word_in_hollow_letters_is_found_in_a_single_frame() -> None:
+    frames = luma(*SHOTS[0]).copy()
+    word = cv2.putText(np.zeros_like(frames[0]), "AMAZING", (120, 160), cv2.FONT_HERSHEY_SIMPLEX, 2, 255, 7)
+    frames[1] |= cv2.morphologyEx(word, cv2.MORPH_GRADIENT, np.ones((3, 3)))
+    assert not is_kept(findings(frames))
+
+
+def test_neither_a_caption_box_nor_bars_that_were_missed_are_an_inset() -> None:
+    boxed, pillarboxed = luma(*SHOTS[0]).copy(), luma(*SHOTS[0]).copy()
+    boxed[:, 90:200, 150:370] = 20
+    for number, line in enumerate(["When you wake up", "and remember that", "it is Saturday"]):
+        write(boxed, line, 170, 120 + 30 * number)
+    pillarboxed[..., :112] = pillarboxed[..., -112:] = 255
+    assert passes("inset", findings(boxed).kinds["inset"])
+    assert passes("inset", findings(pillarboxed).kinds["inset"])
 
 
 def test_a_large_title_drops_the_clip() -> None:

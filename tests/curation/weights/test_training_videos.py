@@ -88,9 +88,7 @@ def test_only_a_pinned_address_may_be_trained_on():
     assert not may_train_on(entry(f"{PAGE}/main", "a"))
 
 
-def test_a_video_has_one_licence_in_all_lists_and_a_non_commercial_one_is_marked():
-    allowed = {}
+def test_every_listed_video_is_pinned_and_has_no_non_commercial_licence():
     for video in (video for file in LISTS.values() for video in json.loads(file.read_text())):
-        is_marked = video["licence"].endswith("(non-commercial)")
-        assert is_marked or not any(word in video["licence"] for word in ("-NC", "academic", "research", "S-Lab"))
-        assert allowed.setdefault(video["sha256"], is_marked) == is_marked, video["source"]
+        assert may_train_on(video), video["source"]
+        assert not any(word in video["licence"] for word in ("-NC", "academic", "research", "S-Lab"))

@@ -1,0 +1,73 @@
+"""An overlay stays in its place, changes while the scene does not, and shows in other shots too."""
+
+from collections.abc import Callable, Sequence
+
+import cv2
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scorers.overlays.bars import Box, Luma, evenly
+
+_AROUND_PX = 24
+_TRACKED_FRAMES = 4
+_MATCH, _BETTER_MATCH = 0.5, 0.15  # correlations: of the same detail, and what a shift must add
+_MOVED = 0.3  # of the tracked frames
+_CHANGE_LEVELS = 30
+_LEAST_CHANGE = 0.08  # of a text's pixels
+_TIMES_THE_SCENE = 4  # what moves in the scene changes its surroundings too
+_THUMBNAIL = (16, 16)
+_SAME_SCENE = 0.5  # correlation of thumbnails
+_READ_FRAMES, _ENOUGH_FRAMES = 4, 2  # of other shots
+
+
+def moves(box: Box, number: int, frames: Luma, picture: Box) -> bool:
+    """Return whether the detail that the box has in the frame of this number lies a little aside in the others."""
+    near = box.grown(_AROUND_PX, _AROUND_PX).within(picture)
+    place = box.moved(-near.left, -near.top)
+    wanted = place.of(detail_of(near.of(frames[number])))
+
+    def is_aside(other: Luma) -> bool:
+        matches = cv2.matchTemplate(detail_of(other), wanted, cv2.TM_CCORR_NORMED)
+        return bool(matches.max() > max(_MATCH, matches[place.top, place.left] + _BETTER_MATCH))
+
+    others = evenly(np.delete(near.of(frames), number, axis=0), _TRACKED_FRAMES)
+    return sum(map(is_aside, others)) > _MOVED * len(others)
+
+
+def changes_alone(box: Box, frame: Luma, frames: Luma, picture: Box) -> bool:
+    """Return whether one of the frames differs from `frame` inside the box, and hardly around it."""
+    near = box.grown(_AROUND_PX, _AROUND_PX).within(picture)
+    if near == box:
+        return False
+    has_changed = np.abs(near.of(frames).astype(np.int16) - near.of(frame)) > _CHANGE_LEVELS
+    inside = box.moved(-near.left, -near.top).of(has_changed).sum(axis=(1, 2))
+    around = has_changed.sum(axis=(1, 2)) - inside
+    needed = _LEAST_CHANGE + _TIMES_THE_SCENE * around / (near.area - box.area)
+    return bool((inside / box.area > needed).any())
+
+
+def is_in_other_shots(
+    box: Box, frame: Luma, source_frames: Luma, picture: Box, read_lines: Callable[[Luma], Sequence[Box]]
+) -> bool:
+    """Return whether scenes other than that of `frame` have a line of text at the height of the box.
+
+    Args:
+        read_lines: finds the lines that overlap the box in a frame.
+    """
+
+    def has_line(other: Luma) -> bool:
+        return any(box.top < (line.top + line.bottom) / 2 < box.bottom for line in read_lines(other))
+
+    is_other = [_likeness(picture.of(frame), picture.of(each)) < _SAME_SCENE for each in source_frames]
+    return sum(map(has_line, evenly(source_frames[is_other], _READ_FRAMES))) >= _ENOUGH_FRAMES
+
+
+def detail_of(image: Luma) -> NDArray[np.float32]:
+    """Return the image's difference from its blurred copy."""
+    levels = image.astype(np.float32)
+    return np.asarray(levels - cv2.blur(levels, (5, 5)), np.float32)
+
+
+def _likeness(first: Luma, second: Luma) -> float:
+    one, other = (cv2.resize(image, _THUMBNAIL, interpolation=cv2.INTER_AREA) for image in (first, second))
+    return float(cv2.matchTemplate(one, other, cv2.TM_CCOEFF_NORMED).item())
