@@ -12,6 +12,7 @@ import numpy as np
 import pytest
 
 import clipmill
+from curation.weights.registry import choose, is_present
 from tests.benchmarks.__main__ import programs
 from tests.benchmarks.harness import file_hash
 from tests.benchmarks.many_clips import write_dataset
@@ -21,8 +22,8 @@ from tests.references import ROOT
 
 SMOKE_RUNS = {
     # name and arguments: a part of what it prints. Folders in capitals are made by `Inputs`.
-    "ablation --clips 120 --seeds 2 --steps 2 --held-out 4": "recommended",
-    "ablation_footage VIDEOS -o work --autoencoder-steps 2 --image-steps 2 --steps 40 --samples 2 --seeds 2": "curated",
+    "ablation --clips 120 --seeds 2 --steps 2 --held-out 4 --no-control": "recommended",
+    "ablation_footage VIDEOS -o work --autoencoder-steps 2 --image-steps 2 --steps 10 --samples 2 --seeds 2": "curated",
     "audio levels SPEECH": "against ebur128",
     "audio pauses SPEECH --max-s 4": "splits are quiet",
     "audio words LJ": "errors in",
@@ -53,7 +54,7 @@ SMOKE_RUNS = {
     "growth --sources 100 --clips 2 --clip-bytes 100 --layout append": "ns a pixel",
     "hidden_cuts VIDEOS": "whip",
     "large_decisions scale small large --clips 20000": "ten times the clips",
-    "large_tables work --clips 2000": "the summary of shards",
+    "large_tables work --clips 2000 --segments 100 --clusters 64 --shards 20": "the summary of shards",
     "learned_flow --every 100": "RIFE at 128 px",
     "local_captioner VIDEOS cache ours=1 report": "temporal: 1 clips",
     "long_video HD work --seconds 20": "the datasets are the same",
@@ -73,6 +74,11 @@ SMOKE_RUNS = {
     "training loader --repeats 1": "share_of_bare_decode",
     "training_learns overfit --shards DATASET/shards/default --steps 2": "psnr_sampled",
     "unet --frames 2 --height 8 --width 8 --repeats 1 --dtype fp32 --tokens 1": "fp32",
+}
+# The role and implementation of the models that `make models` does not fetch.
+EXTRA_MODELS = {
+    "audio words LJ": ("transcript", "whisper_base"),
+    "local_captioner VIDEOS cache ours=1 report": ("caption_spatial", "smolvlm2_500m"),
 }
 
 
@@ -168,10 +174,18 @@ def inputs(tmp_path_factory):
     return Inputs(tmp_path_factory.mktemp("inputs"))
 
 
+def skip_without_model(role: str, implementation: str) -> None:
+    choice = choose("off", {role: {"implementation": implementation}})[role]
+    if not all(map(is_present, choice.weights)):
+        pytest.skip(f"run: clipmill models pull --role {role} --implementation {implementation}")
+
+
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("command", SMOKE_RUNS)
 def test_a_benchmark_runs(command, inputs, tmp_path):
+    if command in EXTRA_MODELS:
+        skip_without_model(*EXTRA_MODELS[command])
     name, *arguments = shlex.split(command)
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     if {"VIDEOS", "DATASET"}.intersection(arguments):

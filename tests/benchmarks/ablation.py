@@ -96,6 +96,7 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=3)
     parser.add_argument("--steps", type=int, help="training steps of each model, instead of those of --tiny")
     parser.add_argument("--held-out", type=int, default=24, help="clips that each model is evaluated on")
+    parser.add_argument("--no-control", action="store_true", help="train half of the models, and give no verdict")
     parser.add_argument("--folder", type=Path)
     asked = parser.parse_args()
     with tempfile.TemporaryDirectory() as made:
@@ -105,17 +106,21 @@ def main() -> None:
             planted(dataset, asked.useless, asked.share, asked.clips)
         began = time.monotonic()
         command = [sys.executable, "-m", "pipelines.commands.main", "ablate", str(dataset), "-o", str(study)]
-        command += ["--axis", f"{axis},{CONTROL}", "--seeds", str(asked.seeds), "--held-out", str(asked.held_out)]
+        axes = axis if asked.no_control else f"{axis},{CONTROL}"
+        command += ["--axis", axes, "--seeds", str(asked.seeds), "--held-out", str(asked.held_out)]
         command += training_options(folder, asked.steps)
         subprocess.run(command, check=True)
         results = {
             each["comparison"]["name"]: each["best"] for each in json.loads((study / "results.json").read_text())
         }
     found = {
-        "planted": f"{100 * asked.share:g}", "recommended": results[axis], "control": results[CONTROL],
+        "planted": f"{100 * asked.share:g}",
+        "recommended": results[axis],
         "minutes": round((time.monotonic() - began) / 60, 1),
-        "it_tells": results[axis] == f"{100 * asked.share:g}" and results[CONTROL] is None,
-    }  # fmt: skip
+    }
+    if not asked.no_control:
+        found["control"] = results[CONTROL]
+        found["it_tells"] = found["recommended"] == found["planted"] and found["control"] is None
     print(json.dumps(found, indent=1))
 
 

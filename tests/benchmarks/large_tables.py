@@ -44,8 +44,7 @@ from tests.benchmarks import many_clips
 from tests.benchmarks.harness import new_parser, peak_gib
 from workers import tasks
 
-PER_VIDEO, SEGMENTS, CLUSTERS = 2, 50_000, 1024
-SHARDS, SHARD_CLIPS = 1000, 10
+PER_VIDEO, SHARD_CLIPS = 2, 10
 IN_TASKS = [0.0]  # CPU seconds
 
 
@@ -136,37 +135,38 @@ def merged(parts: list[str], output: Path, clips: int) -> None:
         merge.merge(parts, str(output), merge.Options())
 
 
-def segments(root: Path) -> None:
+def segments(root: Path, count: int) -> None:
     dataset, spec = Dataset(open_output(spec_of(root)).root), spec_of(root)
-    pairs = write_sources(dataset, range(SEGMENTS))
+    pairs = write_sources(dataset, range(count))
     for folder, suffix in (("clips", "parquet"), ("media", "tar")):
         (root / folder).mkdir()
         for source in pairs[:, 1].astype(str):
             (root / folder / f"part-{source}-0000.{suffix}").touch()
     with (
-        patch.object(commit, "ROWS_PER_FILE", SEGMENTS // 10),
+        patch.object(commit, "ROWS_PER_FILE", count // 10),
+        patch("pipelines.job.curate._FEW_FILES", 0),  # compact first, as a large job does
         patch.object(_clip_files, "_write_range", lambda *_: []),
         patch("pipelines.catalog.dataset._schema_of", lambda *_: CLIPS),
-        timed(f"compacting {SEGMENTS} segments", SEGMENTS, "segment"),
+        timed(f"compacting {count} segments", count, "segment"),
     ):
         _compact(spec, dataset, Progress(), lambda _: None)
 
 
-def clusters() -> None:
+def clusters(count: int) -> None:
     for dimensions in (128, 512):
-        sample = np.random.default_rng(0).standard_normal((CLUSTERS * PER_CLUSTER, dimensions), np.float32)
-        with timed(f"training {CLUSTERS} clusters of {dimensions} dimensions", CLUSTERS**2, "cluster squared"):
-            centroids_in_groups(sample, CLUSTERS, 8)
+        sample = np.random.default_rng(0).standard_normal((count * PER_CLUSTER, dimensions), np.float32)
+        with timed(f"training {count} clusters of {dimensions} dimensions", count**2, "cluster squared"):
+            centroids_in_groups(sample, count, 8)
 
 
-def shards(root: Path) -> None:
+def shards(root: Path, count: int) -> None:
     """A file of `clips/` gives 100 shards, as a real one does. Only the summary depends on the clips of a shard."""
     with patch.multiple(many_clips, ROWS_PER_FILE=100 * SHARD_CLIPS, MEDIA_ABOVE=-1):
-        many_clips.write_dataset(root, SHARDS * SHARD_CLIPS, lean=True)
+        many_clips.write_dataset(root, count * SHARD_CLIPS, lean=True)
     open_clips(root).decide({})
-    with timed(f"exporting {SHARDS} shards", SHARDS, "shard"):
+    with patch.object(shard_summary, "FROM_SHARDS", 0), timed(f"exporting {count} shards", count, "shard"):
         index = export(str(root), "default", shard_clips=SHARD_CLIPS)
-    assert (len(index["shardlist"]), index["errors"]) == (SHARDS, 0)
+    assert (len(index["shardlist"]), index["errors"]) == (count, 0)
     storage = Storage(root / "shards/default")
     (block, *_) = shard_summary.read_blocks(
         pq.ParquetFile(storage.path(shard_summary.NAME)), [*shard_summary.GROUPS, "motion"]
@@ -182,6 +182,9 @@ def main() -> None:
     parser = new_parser(__doc__)
     parser.add_argument("work", type=Path, help="a new folder, which is deleted afterwards")
     parser.add_argument("--clips", type=int, default=1_200_000)
+    parser.add_argument("--segments", type=int, default=50_000, help="to compact")
+    parser.add_argument("--clusters", type=int, default=1024, help="to train")
+    parser.add_argument("--shards", type=int, default=1000, help="to export")
     options = parser.parse_args()
     work, videos = options.work, options.clips // PER_VIDEO
     work.mkdir(parents=True)
@@ -192,9 +195,9 @@ def main() -> None:
             merged(parts, work / "all", options.clips)
             print("1 % more, for each clip of all:")
             merged([write_part(work / "more", range(videos, videos * 101 // 100))], work / "all", options.clips)
-            segments(work / "segments")
-            clusters()
-            shards(work / "shards")
+            segments(work / "segments", options.segments)
+            clusters(options.clusters)
+            shards(work / "shards", options.shards)
     finally:
         shutil.rmtree(work)
 
