@@ -2,8 +2,8 @@
 
     python -m tests.benchmarks.overlay_regions TUNING TRAINING
 
-TUNING holds the tuning videos of clean_videos.json, and TRAINING the videos of the network's videos.json. Only those
-that the network was not trained on count. Run it after training the network.
+TUNING holds the tuning videos of clean_videos.json, and TRAINING the videos of the network's videos.json. Of these, the
+ones marked `speed` or `held_out` count, which the network was not trained on. Run it after training the network.
 """
 
 import json
@@ -24,8 +24,8 @@ from tests.benchmarks import clean_labels
 from tests.benchmarks.harness import file_hash, new_parser
 
 _PULL, _USUAL_PULL = {"bias": 0.01}, 0.6  # of a weight towards 0
-# These decide too few regions to be fitted. Each must settle a case that the network misses or doubts.
-_FIXED = ("faint_line", "shared_mark", "lone_shared_mark", "changing_text", "text_in_other_shots", "moving")
+# The other cues decide too few regions to be fitted. Their weights were chosen on the tuning part of `clean`.
+_FITTED = ("bias", "peak", "text", "lasting_text", "centred_line")
 _CAUTION = 0.6  # added to the bias: an overlay that is left does more harm than a needless crop
 _UNBOXED = {"graphics", "still"}  # defects of clips whose text has no boxes
 _CLIPS = 5  # of a video
@@ -35,7 +35,7 @@ def unseen_clips(tuning: Path, training: Path) -> Iterator[tuple[Path, list[clea
     """By video, with the boxes of the tuning part's labels."""
     listed = {video["sha256"]: video for video in json.loads(VIDEOS.read_text())}
     for name, video in clean_labels.find_videos(tuning, "tuning").items():
-        if video["sha256"] not in listed:
+        if video.get("speed") and video["sha256"] not in listed:
             yield Path(name), [clip for clip in video["clips"][:_CLIPS] if _UNBOXED.isdisjoint(clip.get("defects", ()))]
     for path in sorted(path for path in training.rglob("*") if path.is_file()):
         video = listed.get(file_hash(path), {})
@@ -75,8 +75,8 @@ def _meets(box: Box, others: list[Box]) -> bool:
 def fitted(cues: np.ndarray, true: np.ndarray, counts: np.ndarray) -> np.ndarray:
     """Weighted logistic regression, by Newton's method."""
     pull, found = np.array([_PULL.get(name, _USUAL_PULL) for name in WEIGHTS]), np.zeros(len(WEIGHTS))
-    fixed = np.array([name in _FIXED for name in WEIGHTS])
-    found[fixed] = [WEIGHTS[name] for name in WEIGHTS if name in _FIXED]
+    fixed = np.array([name not in _FITTED for name in WEIGHTS])
+    found[fixed] = [WEIGHTS[name] for name in WEIGHTS if name not in _FITTED]
     for _ in range(25):
         predicted = 1 / (1 + np.exp(-cues @ found))
         curvature = (cues.T * counts * predicted * (1 - predicted)) @ cues + np.diag(pull)

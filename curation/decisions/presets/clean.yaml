@@ -6,7 +6,7 @@ crop: auto
 rules:
   continuity: {min: 0.7}
   black: {max: 0.1}
-  exposure: {min: 0.2}
+  exposure: {min: 0.25}
   overlay_left: {max: 0.6}
   text_area: {max: 0.15}
   title_card: {max: 0.7}
@@ -16,7 +16,7 @@ rules:
   split_screen: {max: 0.85}
   animated_still: {max: 0.9}
   slideshow: {max: 0.5}
-  sharpness: {min: 0.28}
+  sharpness: {min: 0.22}
   shake: {max: 0.7}
   stutter: {max: 0.08}
   true_fps: {min: 7.9}

@@ -23,17 +23,18 @@ FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
 Masks = NDArray[np.float32]
 
 WEIGHTS = {
-    "bias": -3.5,
-    "peak": 0.66,
-    "text": 1.5,
-    "lasting_text": 0.54,
+    "bias": -3.65,
+    "peak": 0.69,
+    "text": 1.31,
+    "lasting_text": 0.46,
     "changing_text": 1.5,
     "text_in_other_shots": 2.0,
     "moving": -1.3,
     "faint_line": 5.2,
     "shared_mark": 2.5,
     "lone_shared_mark": 3.6,
-    "centred_line": 0.39,
+    "corner_text": 1.2,
+    "centred_line": 0.56,
 }
 _OUTLINE, _FAINT_OUTLINE = 0.5, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
 _GONE, _ALIKE = 0.25, 0.5  # below this peak, and this correlation with its clearest frame, a region has gone
@@ -94,6 +95,7 @@ def find_regions(
         cues["shared_mark"] = bool(own_marks)
         cues["lone_shared_mark"] = bool(own_marks) and _is_lone(shared, own_marks, picture)
         cues["centred_line"] = bool(lines or lasting) and _is_centred_line(whole, picture)
+        cues["corner_text"] = bool(lines or lasting) and _is_in_corner(whole, picture)
         cues["moving"] = moves(whole, int(peaks.argmax()), frames, picture)
         cues["changing_text"] = bool(lines) and changes_alone(whole, frame, frames, picture)
         # Reading other frames is slow, and only a doubtful text needs it.

@@ -1,7 +1,7 @@
 """What was laid over a clip's scene, the rectangle and the frames to keep, and what is left in them.
 
-Frames are (N, H, W) full-range luma at 2 fps, of about 512x288 pixels. The constants were chosen on videos of the
-tuning part of tests/benchmarks/clean.py that the network was not trained on.
+Frames are (N, H, W) full-range luma at 2 fps, of about 512x288 pixels. The constants were chosen on the tuning
+part of tests/benchmarks/clean.py.
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ from curation.scorers.text.text_area import PPOCRTextArea
 
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
 _FRAMES, _CHECKED_FRAMES, _FACE_FRAMES = 16, 3, 4
-_MARGIN_PX = 6
+_MARGIN_PX = 4
 _CROPS = 2  # a crop that still shows a certain overlay is made once more
 _SURE_TEXT = 0.6
 _LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken for an inset
