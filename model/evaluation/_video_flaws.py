@@ -33,7 +33,7 @@ def find_flaws(path: Path, fps: float) -> Flaws:
     luma = np.stack([cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames])
     return Flaws(
         motion=_motion(luma, fps),
-        cuts=bool(LearnedDetector().detect(probe(path))),
+        cuts=_has_cut(path),
         bars=inside_bars(luma).area < luma[0].size,
     )
 
@@ -54,6 +54,12 @@ def motion_distance(first: Sequence[Flaws], second: Sequence[Flaws]) -> float:
     """
     scales = [np.log2([video.motion + _STATIC_MOTION for video in videos]) for videos in (first, second)]
     return float(wasserstein_distance(*scales))
+
+
+def _has_cut(path: Path) -> bool:
+    """A transition over all frames does not count: with no shot beside it, the detector cannot tell it from motion."""
+    info = probe(path)
+    return any(cut.end_frame - cut.start_frame < info.frames for cut in LearnedDetector().detect(info))
 
 
 def _motion(luma: np.ndarray, fps: float) -> float:

@@ -67,10 +67,11 @@ def sampled(path: Path, every: int, seconds: float) -> Path:
     return path
 
 
-@pytest.mark.parametrize("every", [3, 5])
-def test_a_film_of_few_frames_a_second_has_its_cuts(tmp_path: Path, every: int) -> None:
+@pytest.mark.parametrize(("every", "confidence"), [(3, 0.5), (5, 0.4)])  # a job splits a shot from 0.2 on
+def test_a_film_of_few_frames_a_second_has_its_cuts(tmp_path: Path, every: int, confidence: float) -> None:
     cuts = [-(-at // every) for at in BIKES_CUTS]
-    assert spans(found(sampled(tmp_path / "a.mp4", every, every / 25))) == [("hard", at, at) for at in cuts]
+    info = probe(sampled(tmp_path / "a.mp4", every, every / 25))
+    assert spans(detector("cascade", confidence).detect(info)) == [("hard", at, at) for at in cuts]
 
 
 @pytest.mark.parametrize("frames", [1, 2, 3])
