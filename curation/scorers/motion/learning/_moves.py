@@ -75,7 +75,7 @@ def _along(rng: np.random.Generator, pairs: int, kind: int, distance: float) -> 
         np.abs(time - rng.random()) < rng.uniform(0.25, 0.5),
         np.tanh(8 * (time - rng.uniform(0.3, 0.7))),
     ]
-    speed = profiles[rng.choice(4, p=(0.5, 0.3, 0.12, 0.08))] * rng.lognormal(0, rng.uniform(0, 0.25), pairs)
+    speed = profiles[rng.choice(4, p=(0.38, 0.25, 0.12, 0.25))] * rng.lognormal(0, rng.uniform(0, 0.25), pairs)
     steps = np.zeros((pairs, 4))
     steps[:, kind] = speed * rng.choice([-1, 1])
     steps *= distance / _extent(steps)
