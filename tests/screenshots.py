@@ -32,7 +32,7 @@ def views(work: Path) -> dict[str, tuple[str, FloatRect]]:
     rules = quote('{"motion.coarse": {"min": 0.1}, "exposure": {"min": 0.2}}')
     return {
         "balance": ("out/balance?decision=balanced", FloatRect(x=0, y=0, width=WIDTH_PX, height=656)),
-        "clean-clips": ("out/browse", FloatRect(x=0, y=0, width=WIDTH_PX, height=680)),
+        "clean-clips": ("out/browse", FloatRect(x=0, y=0, width=WIDTH_PX, height=615)),
         "concept": ("out/browse?concept=dragon", FloatRect(x=0, y=0, width=WIDTH_PX, height=497)),
         "copies": ("flawed/browse?size=300", FloatRect(x=14, y=124, width=1006, height=228)),
         "crop": (f"flawed/clip/{subtitled.clip_id}?decision=default", FloatRect(x=30, y=58, width=746, height=290)),
