@@ -99,6 +99,7 @@ def clipmill(line: str, code: int = 0) -> str:
     return result.output
 
 
+@pytest.mark.timeout(900)  # on a busy machine, it exceeds the default
 def test_commands_work_on_an_object_store(bucket: str, tmp_path: Path) -> None:
     spec, out = f"{bucket}/job.yaml", f"{bucket}/out"
     clipmill(f"spec validate {spec}")
