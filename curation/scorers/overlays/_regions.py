@@ -94,12 +94,13 @@ def find_regions(
         cues["faint_line"] = bool(own_wide and scene_changes and not lines)
         cues["shared_mark"] = bool(own_marks)
         cues["lone_shared_mark"] = bool(own_marks) and _is_lone(shared, own_marks, picture)
-        cues["centred_line"] = bool(lines or lasting) and _is_centred_line(whole, picture)
-        cues["corner_text"] = bool(lines or lasting) and _is_in_corner(whole, picture)
+        is_text = bool(lines or lasting)
+        cues["centred_line"] = is_text and _is_centred_line(whole, picture)
+        cues["corner_text"] = is_text and _is_in_corner(whole, picture)
         cues["moving"] = moves(whole, int(peaks.argmax()), frames, picture)
         cues["changing_text"] = bool(lines) and changes_alone(whole, frame, frames, picture)
         # Reading other frames is slow, and only a doubtful text needs it.
-        if source_frames is not None and (lines or lasting) and _probability(cues) < CERTAIN:
+        if source_frames is not None and is_text and _probability(cues) < CERTAIN:
             read_lines = functools.partial(_lines, box=whole, picture=picture, find_text=find_text)
             cues["text_in_other_shots"] = is_in_other_shots(whole, frame, source_frames, picture, read_lines)
         is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
