@@ -19,7 +19,7 @@ if _typing.TYPE_CHECKING:
     from pipelines.api.clips import open_clips as open
     from pipelines.api.jobs import curate, merge, score
     from pipelines.api.removal import Deletion, prune, remove
-    from pipelines.catalog.decide import DatasetError
+    from pipelines.catalog.dataset import DatasetError
     from pipelines.job.errors import JobFailed, Refused
     from pipelines.job.execution.cluster import ClusterError
     from pipelines.job.spec import SpecError
@@ -63,7 +63,7 @@ _MODULES = {
     "pipelines.api.removal": "Deletion prune remove",
     "pipelines.job.execution.cluster": "ClusterError",
     "pipelines.job.spec": "SpecError",
-    "pipelines.catalog.decide": "DatasetError",
+    "pipelines.catalog.decisions.files": "DatasetError",
 }
 
 

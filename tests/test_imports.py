@@ -21,11 +21,13 @@ FOLDERS = {
     # The other actors come after these.
     "workers": "garbage threads watchdog wire _blocks child tasks rendering _isolated _source_files scoring source "
     "writer process preload preload_text",
-    "pipelines": "catalog export report ablation job api dashboard service commands",
+    "pipelines": "catalog export report ablation job changes api dashboard service commands",
     "model": "network conditioning diffusion data video_io tasks training evaluation commands",
     "clipmill": "",
 }
 """Each may import those before it, and none after it."""
+CATALOG = "words dataset tables transaction rows footage decisions queries search choices clip clips"
+"""The same inside `pipelines.catalog`."""
 KNOWS = {
     "curation": set(),
     "workers": {"curation"},
@@ -35,8 +37,8 @@ KNOWS = {
 }
 """Packages that a package may import."""
 TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
-TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models"}
-"""Tables of old names, models, commands and checks. An entry is loaded when a user asks for it, and may be anywhere."""
+TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models", "pipelines.catalog.transaction"}
+"""Tables of old names, models, commands, checks and recoveries. An entry is loaded when needed, and may be anywhere."""
 PROGRAMS = {"pipelines.commands.main", "model.commands.trial"}
 """Modules that are named to be run with `python -m`, in a process of their own."""
 UNDECLARED = {
@@ -142,6 +144,12 @@ def test_no_folder_imports_one_that_comes_after_it() -> None:
             if not allowed and folder != "_released":
                 wrong.append(f"{name} imports {other}")
     assert not wrong, "\n".join(sorted(wrong))
+
+
+def test_no_folder_of_the_catalog_imports_one_that_comes_after_it() -> None:
+    inside = [name for name in modules() if name.startswith("pipelines.catalog.")]
+    place = {name: CATALOG.split().index(name.split(".")[2]) for name in inside}
+    assert not [(name, other) for name in inside for other in imported(name) if place.get(other, 0) > place[name]]
 
 
 def module_attributes(tree: ast.AST) -> set[str]:

@@ -2,7 +2,7 @@
 
 `Scores` is what decisions and statistics need of a dataset. It calls a function `f(part, ...)` on the `PartScores` of
 each part, and keeps only the result. A small dataset is one part, which stays in memory (`ScoreTable`). The parts of a
-large one are its files, and each call is a task (`pipelines.catalog.parted_scores`).
+large one are its files, and each call is a task (`pipelines.catalog.queries.parted_scores`).
 """
 
 from __future__ import annotations

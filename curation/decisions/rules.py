@@ -50,7 +50,7 @@ OnError = Literal["drop", "keep"]
 DECISION_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}"
 """What rules may be saved as: the name of files and folders."""
 EXTENDS = "extends"
-"""The key that names a decision or preset to start from. `pipelines.catalog.given_rules` follows it."""
+"""The key that names a decision or preset to start from. `pipelines.catalog.decisions.given_rules` follows it."""
 _NUMERIC_KEYS = ("min", "max", "range", "drop_lowest", "drop_highest")
 _LABEL_KEYS = ("in", "not_in", "matches", "not_matches")
 RULE_KEYS = (*_NUMERIC_KEYS, *_LABEL_KEYS, "frames", "on_error")

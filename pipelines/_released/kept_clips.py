@@ -6,7 +6,7 @@ import duckdb
 
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import rows_in_sql
+from pipelines.catalog.decisions.files import rows_in_sql
 from pipelines.export.kept import open_kept
 
 

@@ -11,10 +11,10 @@ from curation.decisions.rules import parse_rules
 from curation.decisions.score_table import ScoreTable
 from pipelines.catalog import clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.find import Found, told
-from pipelines.catalog.sets import save_set
-from pipelines.catalog.snapshot import ClipTable as ClipTable
-from pipelines.catalog.snapshot import Snapshot
+from pipelines.catalog.decisions.sets import save_set
+from pipelines.catalog.queries.snapshot import ClipTable as ClipTable
+from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.search.find import Found, told
 
 
 def open_scores(dataset: Dataset, only: Collection[str] | None = None) -> ScoreTable:

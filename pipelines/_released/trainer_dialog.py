@@ -6,9 +6,8 @@ from nicegui import ui
 
 from curation.dataset.schema import CAPTIONS
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import formatting
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.words import formatting
 from pipelines.dashboard.export_dialog import Cancelled
 from pipelines.dashboard.page import background, html, part
 from pipelines.export.trainers.all import TRAINERS

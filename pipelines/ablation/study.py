@@ -25,9 +25,9 @@ from pipelines.ablation.draws import Draw, DrawError, draw
 from pipelines.ablation.subsets import SHARES, ablate
 from pipelines.ablation.trials import Load, Progress, Start, TrialError, last_word, run_trials
 from pipelines.ablation.verdict import Verdict, judge
-from pipelines.catalog.corrected_rows import corrected_clips
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, read_decision, read_rows
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import read_decision, read_rows
+from pipelines.catalog.rows.corrected_rows import corrected_clips
 from pipelines.export.shards.write import export
 
 FRACTIONS = ("static", "cuts", "bars")

@@ -10,10 +10,10 @@ from typing import Any
 
 from curation.dataset.schema import SCORES
 from curation.decisions.rules import Rule, Rules, RulesError, write_share
-from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.parted_scores import whole_scores
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
 
 SHARES = (Fraction(0), Fraction(1, 8), Fraction(1, 4), Fraction(1, 2))
 AXES = {"motion": "motion.coarse", "aesthetic": "aesthetic", "similarity": "similarity", "text": "text_area"}

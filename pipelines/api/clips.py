@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING, Any, Self
 import pyarrow as pa
 
 from pipelines.catalog import clips as catalog
-from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.choices.clip_changes import finish_change
 from pipelines.catalog.clip import Clip as Clip
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.examples import answers
-from pipelines.catalog.footage.follow import finish_change
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.search.examples import answers
 from pipelines.export.shards.write import export
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from pipelines.job.concept import Example
+    from pipelines.changes.concept import Example
 
 
 def open_clips(path: str | Path, decision: str | None = None) -> Clips:
@@ -47,7 +47,7 @@ class Clips(catalog.Clips):
         Raises:
             ValueError: a name is in use, a column is not scalar, or ids repeat or match no clip.
         """
-        from pipelines.job.store.join import join  # brings the job's modules
+        from pipelines.changes.join import join  # brings the job's modules
 
         if hasattr(table, "reset_index"):
             table = table.reset_index(drop="clip_id" in table.columns)  # type: ignore[union-attr]
@@ -78,7 +78,7 @@ class Clips(catalog.Clips):
         Raises:
             ValueError: the definition or an example is wrong, or a job is writing to the dataset.
         """
-        from pipelines.job import concept  # brings the job's modules
+        from pipelines.changes import concept  # brings the job's modules
         from pipelines.job.status.progress import Display
 
         concept.define(

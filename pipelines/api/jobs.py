@@ -13,11 +13,11 @@ from curation.scoring.custom import ScorerError, reference_of
 from curation.scoring.scorer import Scorer
 from pipelines.api.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset
+from pipelines.changes.merging import merge as merging
 from pipelines.job import curate as curating
 from pipelines.job import score as scoring
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.errors import JobFailed, Refused
-from pipelines.job.merging import merge as merging
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.adding import adding_to
 from pipelines.job.spec.changes import apply, resolve

@@ -4,9 +4,9 @@ import os
 import warnings
 from collections.abc import Iterable
 
-from pipelines.job.removal.plan import Deletion as Deletion
-from pipelines.job.removal.prune import prune_clips
-from pipelines.job.removal.remove import remove_videos
+from pipelines.changes.removal.plan import Deletion as Deletion
+from pipelines.changes.removal.prune import prune_clips
+from pipelines.changes.removal.remove import remove_videos
 
 Place = str | os.PathLike[str]
 

@@ -13,8 +13,8 @@ from curation.dataset.schema import clip_caption
 from curation.fetch.member import file_name
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.media import clip_media
-from pipelines.catalog.retimed import delivered_columns
+from pipelines.catalog.rows.corrected_times import delivered_columns
+from pipelines.catalog.tables.media import clip_media
 
 
 class Clip(Mapping[str, Any]):

@@ -1,7 +1,7 @@
 """`Clips`: the clips of a dataset, or a selection of them. Python, commands, jobs and pages all open a dataset here.
 
-A selection is a recipe (`pipelines.catalog.selection`). It is evaluated again when the clips, decisions or edits that
-it reads have changed, in this process or another one.
+A selection is a recipe (`pipelines.catalog.search.selection`). It is evaluated again when the clips, decisions or edits
+that it reads have changed, in this process or another one.
 """
 
 from __future__ import annotations
@@ -22,17 +22,20 @@ from curation.decisions.masking import OVERLAYS
 from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rules
 from curation.decisions.trims import delivered_s
-from pipelines.catalog import _columns, _saving, correcting, editing, formatting, listing, selection
-from pipelines.catalog.cache import Catalog, open_catalog
+from pipelines.catalog.choices import corrections, manual_edits
+from pipelines.catalog.choices.clip_changes import finish_change, settle
 from pipelines.catalog.clip import Clip
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import check_name, locked, names, read_decision, write_decision
-from pipelines.catalog.edits import CAPTION, TRANSCRIPT, Change, conflict_warnings
-from pipelines.catalog.footage.follow import finish_change, settle
-from pipelines.catalog.given_rules import GivenRules, read_rules
-from pipelines.catalog.parted_scores import whole_scores
-from pipelines.catalog.selection import Selected, Step
-from pipelines.catalog.snapshot import Snapshot, Stamps
+from pipelines.catalog.decisions.files import check_name, locked, names, read_decision, write_decision
+from pipelines.catalog.decisions.given_rules import GivenRules, read_rules
+from pipelines.catalog.queries import clip_columns
+from pipelines.catalog.queries.cache import Catalog, open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.queries.snapshot import Snapshot, Stamps
+from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Change, conflict_warnings
+from pipelines.catalog.search import listing, selection, selection_rules
+from pipelines.catalog.search.selection import Selected, Step
+from pipelines.catalog.words import formatting
 
 if TYPE_CHECKING:
     import duckdb
@@ -121,7 +124,7 @@ class Clips:
     @property
     def columns(self) -> list[str]:
         """Names of the stored and derived columns."""
-        return _columns.names(self.catalog.now())
+        return clip_columns.names(self.catalog.now())
 
     @property
     def decisions(self) -> list[str]:
@@ -163,7 +166,7 @@ class Clips:
 
     def _clips(self, snapshot: Snapshot, places: np.ndarray, limit: float | None, rules: Rules) -> list[Clip]:
         masks = any(rule.score == OVERLAYS for rule in rules.rules)
-        return [Clip(self.dataset, row, limit, masks) for row in _columns.rows(snapshot, places)]
+        return [Clip(self.dataset, row, limit, masks) for row in clip_columns.rows(snapshot, places)]
 
     @overload
     def __getitem__(self, key: int | str) -> Clip: ...
@@ -186,14 +189,16 @@ class Clips:
     def parts(self, columns: Sequence[str] | None = None) -> Iterator[pa.Table]:
         """The rows of `to_arrow`, one table after the other, for selections that do not fit in memory."""
         with self.current() as (snapshot, selected):
-            wanted = _columns.checked(snapshot, columns)
-        return (_columns.table(snapshot, places, wanted) for places in _columns.by_part(snapshot, selected.places))
+            wanted = clip_columns.checked(snapshot, columns)
+        return (
+            clip_columns.table(snapshot, places, wanted) for places in clip_columns.by_part(snapshot, selected.places)
+        )
 
     def to_arrow(self, columns: Sequence[str] | None = None) -> pa.Table:
         """One row per clip, with these columns; by default all but the embeddings and fingerprints."""
         with self.current() as (snapshot, selected):
-            wanted = _columns.checked(snapshot, columns)
-        return _columns.table(snapshot, selected.places, wanted)
+            wanted = clip_columns.checked(snapshot, columns)
+        return clip_columns.table(snapshot, selected.places, wanted)
 
     def to_pandas(self, columns: Sequence[str] | None = None) -> pd.DataFrame:
         """`to_arrow` as a pandas DataFrame."""
@@ -283,9 +288,11 @@ class Clips:
         check_name(name)
         settle(self.dataset)
         with self.catalog.lock, locked(self.dataset), self.current() as (snapshot, selected):
-            write_decision(self.dataset, whole_scores(self.catalog), _saving.rules_for(snapshot, selected), name)
+            write_decision(
+                self.dataset, whole_scores(self.catalog), selection_rules.rules_for(snapshot, selected), name
+            )
             saved = type(self)(self.catalog).decision(name)
-            if _columns.is_ascending(selected.places):
+            if clip_columns.is_ascending(selected.places):
                 return saved
             return saved._then(selection.First(_ids(snapshot, selected.places)))
 
@@ -294,7 +301,7 @@ class Clips:
         with self.current() as (snapshot, selected):
             if selected.record and selected.record["clips"]["kept"] == len(selected.places):
                 return self
-            return self.save(_saving.name_for(snapshot, selected))
+            return self.save(selection_rules.name_for(snapshot, selected))
 
     # --- editing ---
 
@@ -317,29 +324,31 @@ class Clips:
     def _choose(self, decision: str | None, choice: str) -> None:
         with self._editing() as (snapshot, places):
             choices = dict.fromkeys(_ids(snapshot, places).sort().to_pylist(), choice)
-            chosen = editing.choose(self.dataset, whole_scores(self.catalog), self._decision_name(decision), choices)
+            chosen = manual_edits.choose(
+                self.dataset, whole_scores(self.catalog), self._decision_name(decision), choices
+            )
         if chosen.warning:
             warnings.warn(chosen.warning, stacklevel=3)
 
     def tag(self, name: str) -> int:
         """Add a tag to these clips. Returns how many did not have it."""
         with self._editing() as (snapshot, places):
-            return _changed(editing.set_tag(snapshot.edits, _ids(snapshot, places).to_pylist(), name))
+            return _changed(manual_edits.set_tag(snapshot.edits, _ids(snapshot, places).to_pylist(), name))
 
     def untag(self, name: str) -> int:
         """Remove a tag from these clips. Returns how many had it."""
         with self._editing() as (snapshot, places):
-            return _changed(editing.set_tag(snapshot.edits, _ids(snapshot, places).to_pylist(), name, on=False))
+            return _changed(manual_edits.set_tag(snapshot.edits, _ids(snapshot, places).to_pylist(), name, on=False))
 
     def replace_captions(self, old: str, new: str, *, regex: bool = False, ignore_case: bool = False) -> int:
         """Search and replace in the captions of these clips. Returns how many changed."""
-        return self._replace(editing.Replacement(old, new, regex, ignore_case))
+        return self._replace(manual_edits.Replacement(old, new, regex, ignore_case))
 
     def replace_transcripts(self, old: str, new: str, *, regex: bool = False, ignore_case: bool = False) -> int:
         """Search and replace in the transcripts of these clips. Returns how many changed."""
-        return self._replace(editing.Replacement(old, new, regex, ignore_case, TRANSCRIPT))
+        return self._replace(manual_edits.Replacement(old, new, regex, ignore_case, TRANSCRIPT))
 
-    def _replace(self, replacement: editing.Replacement) -> int:
+    def _replace(self, replacement: manual_edits.Replacement) -> int:
         self._fix_searches()
         with self._editing() as (snapshot, places):
             originals = listing.originals(snapshot.scores, places, replacement.field)
@@ -367,26 +376,26 @@ class Clips:
         with self.catalog.lock:
             scores = self.catalog.now().scores
             originals = listing.originals(scores, listing.places_of(scores, list(texts)), field)
-        return _changed(editing.set_texts(self.catalog.edits, field, texts, originals))
+        return _changed(manual_edits.set_texts(self.catalog.edits, field, texts, originals))
 
     def trim_clip(self, clip_id: str, start: float | None = None, end: float | None = None) -> Clip:
         """Set where a clip starts and ends, in seconds of the stored clip; None leaves that side as it is."""
-        return self._corrected(correcting.trim(self.catalog, clip_id, start, end, editing_crop_limit(self)))[0]
+        return self._corrected(corrections.trim(self.catalog, clip_id, start, end, editing_crop_limit(self)))[0]
 
     def split_clip(self, clip_id: str, at: float) -> tuple[Clip, Clip]:
         """Make two clips of one, at a time in seconds of the stored clip. The first keeps the id."""
-        first, second = self._corrected(correcting.split(self.catalog, clip_id, at))
+        first, second = self._corrected(corrections.split(self.catalog, clip_id, at))
         return first, second
 
     def join_clips(self, clip_id: str, other_id: str) -> Clip:
         """Make one clip of two neighbours. It has the id of the earlier one."""
-        return self._corrected(correcting.join(self.catalog, clip_id, other_id))[0]
+        return self._corrected(corrections.join(self.catalog, clip_id, other_id))[0]
 
-    def crop_clip(self, clip_id: str, rectangle: correcting.Rectangle) -> Clip:
+    def crop_clip(self, clip_id: str, rectangle: corrections.Rectangle) -> Clip:
         """Crop a clip to (left, top, right, bottom), as fractions of the stored frame; or `"none"`, or `"auto"`."""
-        return self._corrected(correcting.crop(self.catalog, clip_id, rectangle, editing_crop_limit(self)))[0]
+        return self._corrected(corrections.crop(self.catalog, clip_id, rectangle, editing_crop_limit(self)))[0]
 
-    def _corrected(self, done: correcting.Corrected) -> list[Clip]:
+    def _corrected(self, done: corrections.Corrected) -> list[Clip]:
         for line in conflict_warnings(done.change.conflicts if done.change else ()):
             warnings.warn(line, stacklevel=3)
         with self.current() as (snapshot, selected):
@@ -395,7 +404,7 @@ class Clips:
 
     def undo_edit(self, change: int | None = None) -> str:
         """Undo the dataset's last edit or correction, or the one with that number. Returns what was undone."""
-        return editing.undo(self.catalog.edits, change)
+        return manual_edits.undo(self.catalog.edits, change)
 
     @contextmanager
     def _editing(self) -> Iterator[tuple[Snapshot, np.ndarray]]:

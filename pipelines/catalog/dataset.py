@@ -39,6 +39,10 @@ SCORED = ".scored-"
 """Scores that `clipmill score` has measured and that are not yet among the clips' rows: see `pipelines.job.score`."""
 
 
+class DatasetError(ValueError):
+    """A dataset or a decision that cannot be used. The message is one plain sentence with the way out."""
+
+
 def is_compacted(name: str) -> bool:
     """Whether a file of `clips/` or `sources/` is one that a compaction wrote, and none of a running job."""
     return re.fullmatch(r"part-\d{5}\.parquet", name) is not None
@@ -149,6 +153,15 @@ class Dataset:
         """Columns of `whole` from a Parquet file, which may be older than some of them."""
         with open_columns(self.storage, name, download=True) as file:
             return file.read(columns, whole)
+
+
+def check_is_dataset(dataset: Dataset) -> None:
+    """Raises DatasetError if there is nothing, or a folder of anything else."""
+    if any(map(dataset.storage.exists, ("job.yaml", "sources", "clips"))):
+        return
+    if not dataset.storage.exists():
+        raise DatasetError(f"{dataset} does not exist")
+    raise DatasetError(f"{dataset} is not a Clipmill dataset: it has neither job.yaml nor sources/ nor clips/")
 
 
 def latest_sources(tables: Iterable[pa.Table]) -> pa.Table:

@@ -15,16 +15,17 @@ from curation.decisions.score_table import ScoreTable
 from curation.decisions.trims import delivered_s
 from curation.fetch.member import file_name
 from curation.scorers.transcript.words import clip_transcript
-from pipelines.catalog import editing, listing
+from pipelines.catalog.choices import manual_edits
 from pipelines.catalog.clips import Clips, open_clips
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, bounds_of, read_decision
-from pipelines.catalog.display import delivered_time
-from pipelines.catalog.edits import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
-from pipelines.catalog.find import finder_of, read_columns
-from pipelines.catalog.formatting import clock, score
-from pipelines.catalog.reason_words import reasons_words
-from pipelines.catalog.selection import Where
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import bounds_of, read_decision
+from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
+from pipelines.catalog.search import listing
+from pipelines.catalog.search.find import finder_of, read_columns
+from pipelines.catalog.search.selection import Where
+from pipelines.catalog.words.display import delivered_time
+from pipelines.catalog.words.formatting import clock, score
+from pipelines.catalog.words.reasons import reasons_words
 from pipelines.commands import _correct
 from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.find import _MIN_PROBABILITY, _MIN_SIMILARITY
@@ -66,7 +67,7 @@ class _Selection(NamedTuple):
     def ids(self) -> list[str]:
         return listing.clip_ids(self.scores, self.found.places)
 
-    def originals(self, field: str) -> editing.Originals:
+    def originals(self, field: str) -> manual_edits.Originals:
         return listing.originals(self.scores, self.found.places, field)
 
 
@@ -194,10 +195,10 @@ def _on_selection(name: str, *arguments: str) -> Callable[[Callable[..., None]],
 
 def _choose(chosen: _Selection, choice: str) -> None:
     manual = dict.fromkeys(chosen.ids, choice)
-    decision, _, warning = editing.choose(chosen.dataset, chosen.scores, chosen.decision, manual)
+    decision, _, warning = manual_edits.choose(chosen.dataset, chosen.scores, chosen.decision, manual)
     if warning:
         click.echo(f"warning: {warning}", err=True)
-    click.echo(f"{editing.choice_words(manual)}\n{as_table(decision).splitlines()[0]}")
+    click.echo(f"{manual_edits.choice_words(manual)}\n{as_table(decision).splitlines()[0]}")
 
 
 def _report(change: Change | None) -> None:
@@ -225,13 +226,13 @@ def _reset(chosen: _Selection) -> None:
 @_on_selection("tag", "tag")
 def _tag(chosen: _Selection, tag: str) -> None:
     """Add a tag to clips."""
-    _report(editing.set_tag(chosen.edits, chosen.ids, tag))
+    _report(manual_edits.set_tag(chosen.edits, chosen.ids, tag))
 
 
 @_on_selection("untag", "tag")
 def _untag(chosen: _Selection, tag: str) -> None:
     """Remove a tag from clips."""
-    _report(editing.set_tag(chosen.edits, chosen.ids, tag, on=False))
+    _report(manual_edits.set_tag(chosen.edits, chosen.ids, tag, on=False))
 
 
 @_on_selection("replace", "old", "new")
@@ -241,7 +242,7 @@ def _untag(chosen: _Selection, tag: str) -> None:
 @_FIELD
 def _replace(chosen: _Selection, dry_run: bool, **asked: Any) -> None:
     """Search and replace in captions."""
-    replacement = editing.Replacement(**asked)
+    replacement = manual_edits.Replacement(**asked)
     originals = chosen.originals(replacement.field)
     if not dry_run:
         _report(replacement.apply(chosen.edits, originals))
@@ -257,7 +258,7 @@ def _replace(chosen: _Selection, dry_run: bool, **asked: Any) -> None:
 def _restore(chosen: _Selection, field: str) -> None:
     """Remove the caption edits of clips."""
     originals = chosen.originals(field)
-    _report(editing.set_texts(chosen.edits, field, dict.fromkeys(originals), originals))
+    _report(manual_edits.set_texts(chosen.edits, field, dict.fromkeys(originals), originals))
 
 
 @edit.command("caption")
@@ -284,7 +285,7 @@ def _set_text(dataset: str, field: str, clip_id: str, text: str) -> None:
     snapshot = open_clips(dataset).catalog.now()
     scores = snapshot.scores
     originals = listing.originals(scores, listing.places_of(scores, [clip_id]), field)
-    _report(editing.set_texts(snapshot.edits, field, {clip_id: text}, originals))
+    _report(manual_edits.set_texts(snapshot.edits, field, {clip_id: text}, originals))
 
 
 def _journal(path: str) -> Edits:
@@ -297,7 +298,7 @@ def _journal(path: str) -> Edits:
 @plainly
 def _undo(dataset: str, change: int | None) -> None:
     """Undo the last edit or correction, or the one numbered CHANGE."""
-    click.echo(editing.undo(_journal(dataset), change))
+    click.echo(manual_edits.undo(_journal(dataset), change))
 
 
 @edit.command("history")

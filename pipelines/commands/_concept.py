@@ -8,16 +8,15 @@ import pyarrow.compute as pc
 
 from curation.fetch.path_option import LocalPath
 from curation.scorers.concepts.classifier import LIKELY
-from pipelines.catalog import examples
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.formatting import count
-from pipelines.catalog.parts import ClipPart, clip_parts, over_parts
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
+from pipelines.catalog.search import examples
+from pipelines.catalog.words.formatting import count
+from pipelines.changes import concept
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.curate import running
 from pipelines.commands.decide import as_table, plainly
-from pipelines.job import concept
 from pipelines.job.status.failed_scores import failed_scores
 
 _EXAMPLE = {"type": LocalPath(), "multiple": True, "metavar": "CLIP_ID|IMAGE"}

@@ -8,11 +8,11 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import correction_of
 from curation.dataset.schema import scores_of
-from pipelines.catalog import correcting
+from pipelines.catalog.choices import corrections
 from pipelines.catalog.clips import Clips, editing_crop_limit, open_clips
-from pipelines.catalog.decide import read_rows
-from pipelines.catalog.edits import conflict_warnings
-from pipelines.catalog.reason_words import reasons_words
+from pipelines.catalog.decisions.files import read_rows
+from pipelines.catalog.rows.journal import conflict_warnings
+from pipelines.catalog.words.reasons import reasons_words
 from pipelines.commands.decide import plainly
 
 
@@ -28,7 +28,7 @@ def _trim(dataset: str, clip_id: str, start: float | None, end: float | None) ->
     Times are seconds in the stored clip, also after an earlier trim, and go to the nearest frame.
     """
     clips = open_clips(dataset)
-    _report(clips, correcting.trim(clips.catalog, clip_id, start, end, editing_crop_limit(clips)))
+    _report(clips, corrections.trim(clips.catalog, clip_id, start, end, editing_crop_limit(clips)))
 
 
 @click.command("split")
@@ -39,7 +39,7 @@ def _trim(dataset: str, clip_id: str, start: float | None, end: float | None) ->
 def _split(dataset: str, clip_id: str, at: float) -> None:
     """Make two clips of one. The first keeps the id."""
     clips = open_clips(dataset)
-    _report(clips, correcting.split(clips.catalog, clip_id, at))
+    _report(clips, corrections.split(clips.catalog, clip_id, at))
 
 
 @click.command("join")
@@ -49,7 +49,7 @@ def _split(dataset: str, clip_id: str, at: float) -> None:
 def _join(dataset: str, clip_ids: tuple[str, str]) -> None:
     """Make one clip of two neighbours, across a false cut. It has the earlier one's id."""
     clips = open_clips(dataset)
-    _report(clips, correcting.join(clips.catalog, *clip_ids))
+    _report(clips, corrections.join(clips.catalog, *clip_ids))
 
 
 @click.command("crop", context_settings={"ignore_unknown_options": True})  # a negative edge is no option
@@ -64,16 +64,16 @@ def _crop(dataset: str, clip_id: str, rectangle: str) -> None:
     for the whole frame; or `auto` to leave the crop to the decision again.
     """
     clips = open_clips(dataset)
-    sides: correcting.Rectangle = rectangle
+    sides: corrections.Rectangle = rectangle
     with suppress(ValueError):
         sides = [float(side) for side in rectangle.split(",")]
-    _report(clips, correcting.crop(clips.catalog, clip_id, sides, editing_crop_limit(clips)))
+    _report(clips, corrections.crop(clips.catalog, clip_id, sides, editing_crop_limit(clips)))
 
 
 COMMANDS = (_trim, _split, _join, _crop)
 
 
-def _report(clips: Clips, done: correcting.Corrected) -> None:
+def _report(clips: Clips, done: corrections.Corrected) -> None:
     """The change, and each clip as it is now with its verdicts."""
     click.echo(f"change {done.change.number}: {done.change.action}" if done.change else "nothing to change")
     for line in conflict_warnings(done.change.conflicts if done.change else ()):

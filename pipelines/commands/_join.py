@@ -9,11 +9,10 @@ from pyarrow import csv, json
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.formatting import count
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.words.formatting import count
+from pipelines.changes.join import join
 from pipelines.commands.decide import plainly
-from pipelines.job.store.join import join
 
 
 @click.command("join")

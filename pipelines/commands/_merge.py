@@ -4,10 +4,10 @@ import shlex
 
 import click
 
-from pipelines.catalog.decide import read_decision
-from pipelines.catalog.formatting import clip_count, clock, count
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.words.formatting import clip_count, clock, count
+from pipelines.changes.merging.merge import Merged, Options, merge
 from pipelines.commands.curate import running
-from pipelines.job.merging.merge import Merged, Options, merge
 
 
 @click.command("merge", context_settings={"help_option_names": ["-h", "--help"]})

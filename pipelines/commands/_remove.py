@@ -6,12 +6,12 @@ from functools import partial
 
 import click
 
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.formatting import clip_count, clock, count, size
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.words.formatting import clip_count, clock, count, size
+from pipelines.changes.removal.plan import Deletion
+from pipelines.changes.removal.prune import prune_clips
+from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands.decide import plainly
-from pipelines.job.removal.plan import Deletion
-from pipelines.job.removal.prune import prune_clips
-from pipelines.job.removal.remove import remove_videos
 
 _LISTED = 20
 _yes = click.option("-y", "--yes", is_flag=True, help="Do not ask.")

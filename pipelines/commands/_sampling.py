@@ -8,7 +8,7 @@ import click
 
 from curation.decisions.rules import Rules, parse_rule
 from curation.decisions.sampling_rules import BALANCE, SPLIT
-from pipelines.catalog.formatting import clip_count, clock, count, rule_words
+from pipelines.catalog.words.formatting import clip_count, clock, count, rule_words
 
 _OPTIONS = (
     click.option("--budget", metavar="AMOUNT", help="Keep only the best clips: 5000, '10 h' or 50%."),

@@ -18,8 +18,8 @@ from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare,
 from pipelines.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import check_name, read_decision
-from pipelines.catalog.formatting import clock, count
+from pipelines.catalog.decisions.files import check_name, read_decision
+from pipelines.catalog.words.formatting import clock, count
 from pipelines.commands.decide import ablate_command, as_table, plainly
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.execution.cluster import ClusterError, cluster

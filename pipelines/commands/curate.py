@@ -171,8 +171,8 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
         work: what is done with spec, address and display; `pipelines.job.curate.curate` by default.
         add: is passed to that default.
     """
-    from pipelines.catalog.decide import read_decision
-    from pipelines.catalog.preview import clean_preview
+    from pipelines.catalog.decisions.files import read_decision
+    from pipelines.catalog.queries.preset_preview import clean_preview
     from pipelines.job.curate import curate
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
     from pipelines.job.status.losses import dropped_lines, no_clip_lines

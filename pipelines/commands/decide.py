@@ -19,10 +19,9 @@ from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
 from curation.fetch.path_option import LocalPath
 from pipelines.ablation.subsets import ablate
-from pipelines.catalog.cache import open_catalog
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import (
-    DatasetError,
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.diff import diff
+from pipelines.catalog.decisions.files import (
     bounds_of,
     check_name,
     locked,
@@ -31,11 +30,11 @@ from pipelines.catalog.decide import (
     saved_name,
     write_decision,
 )
-from pipelines.catalog.diff import diff
-from pipelines.catalog.formatting import by_hand_words, clock, count, percent, repair_words, rule_words, value
-from pipelines.catalog.formatting import size as file_size
-from pipelines.catalog.given_rules import preset_rules, rules_of_data
-from pipelines.catalog.parted_scores import whole_scores
+from pipelines.catalog.decisions.given_rules import preset_rules, rules_of_data
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.words.formatting import by_hand_words, clock, count, percent, repair_words, rule_words, value
+from pipelines.catalog.words.formatting import size as file_size
 from pipelines.commands import _sampling, trainer_folder
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.film_bar import FilmBar

@@ -8,10 +8,11 @@ import click
 from curation.fetch.member import file_name
 from curation.fetch.path_option import LocalPath
 from pipelines.catalog.clips import open_clips
-from pipelines.catalog.decide import DatasetError, check_name
-from pipelines.catalog.find import Question, finder_of, is_clip_id, told
-from pipelines.catalog.formatting import clock
-from pipelines.catalog.sets import save_set
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.decisions.files import check_name
+from pipelines.catalog.decisions.sets import save_set
+from pipelines.catalog.search.find import Question, finder_of, is_clip_id, told
+from pipelines.catalog.words.formatting import clock
 from pipelines.commands.decide import as_table, plainly
 
 _TOLD = ("clip_id", "source_uri", "start_s", "duration_s")

@@ -12,7 +12,7 @@ from curation.weights.implementations import IMPLEMENTATIONS, NO_MODEL, PROFILES
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable
 from curation.weights.registry import Choice, Report, check, choose, is_present
 from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
-from pipelines.catalog import formatting
+from pipelines.catalog.words import formatting
 
 _profile = click.option(
     "--profile", type=click.Choice(list(PROFILES)), default="offline", show_default=True, help="Set of models."

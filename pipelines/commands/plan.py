@@ -7,7 +7,7 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from pipelines.catalog.formatting import count, size
+from pipelines.catalog.words.formatting import count, size
 from pipelines.commands.curate import refuse
 from pipelines.job.plan import HOURS_PER_YEAR, CorpusPlan, Node, PlanError, make_plan, measured
 from pipelines.job.spec import SpecError, read_spec
@@ -55,8 +55,7 @@ def plan_command(
     The rates come from a dataset that the same SPEC has made of a sample of the corpus. With --decision, the models are
     planned as `clipmill score --decision` runs them: only on the clips that it keeps.
     """
-    from pipelines.catalog.dataset import Dataset
-    from pipelines.catalog.decide import DatasetError
+    from pipelines.catalog.dataset import Dataset, DatasetError
 
     if (years is None) == (hours is None):
         refuse("say how much video there is: --years or --hours")

@@ -9,7 +9,7 @@ import click
 from click.core import ParameterSource
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.formatting import clock, count, percent
+from pipelines.catalog.words.formatting import clock, count, percent
 from pipelines.export.trainers.all import TRAINERS
 
 if TYPE_CHECKING:

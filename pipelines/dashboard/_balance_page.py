@@ -13,7 +13,7 @@ from curation.decisions.decide import marked
 from curation.decisions.rules import Rule, RulesError, parse_rule, write_share
 from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, dressed, html
 from pipelines.dashboard.save_dialog import SaveDialog, save_decision

@@ -14,12 +14,14 @@ from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
 
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import editing, examples, formatting, listing
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.edits import Change
-from pipelines.catalog.find import Found, Question, read_picture
-from pipelines.catalog.parted_scores import whole_scores
-from pipelines.catalog.parts import showing
+from pipelines.catalog.choices import manual_edits
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.rows.journal import Change
+from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.search import examples, listing
+from pipelines.catalog.search.find import Found, Question, read_picture
+from pipelines.catalog.words import formatting
 from pipelines.dashboard import _concepts, _scoring, _sources
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard._corrections import CORRECTIONS, correct, footage_of
@@ -240,7 +242,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         with opened(name) as data, data.lock:
             try:
                 answer = _apply(Browser(data, read_view(data, request.query_params)), change)
-            except editing.Conflict as conflict:
+            except manual_edits.Conflict as conflict:
                 return JSONResponse({"detail": str(conflict), "caption": conflict.caption}, 409)
             if data.sample and change.listing and change.action not in (*CORRECTIONS, "undo") and "message" in answer:
                 answer["message"] += "; clips outside the sample were not changed"
@@ -283,7 +285,7 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
     if edit.action == "undo":
         is_correction = any(each.is_correction for each in edits.changes if each.number == edit.change)
         with browser.carrying_over(edit.listing) if edit.listing and is_correction else nullcontext():
-            return {"message": editing.undo(edits, edit.change)}
+            return {"message": manual_edits.undo(edits, edit.change)}
     if edit.action in CORRECTIONS:
         with browser.carrying_over(edit.listing or ""):
             done = correct(
@@ -300,14 +302,14 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
     if edit.action == "choose":
         return _choose(browser, edit.choices or dict.fromkeys(ids, edit.choice))
     if edit.action in ("tag", "untag"):
-        return _done(editing.set_tag(edits, ids, edit.text, edit.action == "tag"))
+        return _done(manual_edits.set_tag(edits, ids, edit.text, edit.action == "tag"))
     if edit.action == "answer":
         _concepts.text_of(browser.data, edit.text)
         return _done(examples.set_answers(edits, edit.text, dict.fromkeys(ids, edit.answer)))
     originals = listing.originals(scores, places, edit.field)
     if edit.action == "caption":
-        return _done(editing.set_texts(edits, edit.field, dict.fromkeys(ids, edit.text), originals, edit.seen))
-    replacement = editing.Replacement(edit.old, edit.text, edit.regex, edit.ignore_case, edit.field)
+        return _done(manual_edits.set_texts(edits, edit.field, dict.fromkeys(ids, edit.text), originals, edit.seen))
+    replacement = manual_edits.Replacement(edit.old, edit.text, edit.regex, edit.ignore_case, edit.field)
     if edit.action == "replace":
         return _done(replacement.apply(edits, originals))
     changed = list(replacement.preview(edits, originals).values())
@@ -322,15 +324,15 @@ def _done(change: Change | None) -> dict[str, Any]:
 
 def _choose(browser: Browser, choices: dict[str, Any]) -> dict[str, Any]:
     """Manual choices go into the saved decision that the page shows; with unsaved rules, into those."""
-    view, message = browser.view, editing.choice_words(choices)
+    view, message = browser.view, manual_edits.choice_words(choices)
     if view.saved or not (view.rules.rules or browser.data.decisions()):
         name = view.saved or "default"
         shown = browser.data.reopen()
         scores = whole_scores(browser.data.clips.catalog) if browser.data.sample else shown
-        _, before, warning = editing.choose(browser.data.dataset, scores, name, choices)
+        _, before, warning = manual_edits.choose(browser.data.dataset, scores, name, choices)
         answer = {"decision": name, "message": "; ".join(filter(None, (f"{message} in decision {name}", warning)))}
     else:
-        rules, before = editing.with_manual(view.rules, choices)
+        rules, before = manual_edits.with_manual(view.rules, choices)
         answer = {"rules": write_rules(rules), "message": f"{message}; save these rules on the Decide page"}
         if len(answer["rules"]) > _LONGEST_RULES:
             raise DatasetError("too many choices for unsaved rules: save them on the Decide page first")

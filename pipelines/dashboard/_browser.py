@@ -22,14 +22,15 @@ from curation.decisions.reasons import Bound, choices, crop_limit, has_masks
 from curation.decisions.score_table import ScoreTable, high_column
 from curation.decisions.trims import delivered_s
 from curation.scorers.transcript.words import clip_transcript
-from pipelines.catalog import display, formatting, listing
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.editing import original
-from pipelines.catalog.edits import TAGS
-from pipelines.catalog.find import read_columns
-from pipelines.catalog.media import KeyFrame
-from pipelines.catalog.reason_words import drops, filter_words, reason_words, reasons_words, videos_without_clips
-from pipelines.catalog.timeline import short_shots, timeline
+from pipelines.catalog.choices.manual_edits import original
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.rows.journal import TAGS
+from pipelines.catalog.search import listing
+from pipelines.catalog.search.find import read_columns
+from pipelines.catalog.tables.media import KeyFrame
+from pipelines.catalog.words import display, formatting
+from pipelines.catalog.words.reasons import drops, filter_words, reason_words, reasons_words, videos_without_clips
+from pipelines.catalog.words.timeline import short_shots, timeline
 from pipelines.dashboard import _sources
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import look

@@ -13,13 +13,14 @@ from curation.clips.delivery import COLUMNS
 from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rule
 from curation.scorers.concepts.classifier import LIKELY, least_sure
-from pipelines.catalog import display, examples, listing
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.find import Question, places_by_id
-from pipelines.catalog.vectors import model_of
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.search import examples, listing
+from pipelines.catalog.search.find import Question, places_by_id
+from pipelines.catalog.search.vectors import model_of
+from pipelines.catalog.words import display
+from pipelines.changes import concept
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.job import concept
 from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import stored_job
 

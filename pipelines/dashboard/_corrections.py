@@ -8,9 +8,10 @@ from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, correction_of
 from curation.clips.delivery import plan_delivery
 from curation.decisions.reasons import crop_limit, has_masks
 from curation.errors import CannotDecode
-from pipelines.catalog import correcting, display
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.media import frame_times
+from pipelines.catalog.choices import corrections
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.tables.media import frame_times
+from pipelines.catalog.words import display
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard.files import check_parts
 
@@ -31,7 +32,7 @@ def footage_of(browser: Browser, clip_id: str) -> dict[str, Any]:
     delivery = plan_delivery(row, crop_limit(browser.bounds), masks=has_masks(browser.bounds))
     span = delivery.span or Stretch(0, len(times) - 1)
     manual = [row[side] for side in MANUAL_CROP]
-    previous, following = correcting.neighbours(data.snapshot, clip_id)
+    previous, following = corrections.neighbours(data.snapshot, clip_id)
     return {
         "times": times,
         "origin_s": row["start_s"] - times[footage.start if footage else 0],
@@ -58,19 +59,19 @@ def correct(
     *,
     start_s: float | None,
     end_s: float | None,
-    rectangle: correcting.Rectangle,
-) -> correcting.Corrected:
+    rectangle: corrections.Rectangle,
+) -> corrections.Corrected:
     """One of `CORRECTIONS`. A split's second part begins at `start_s`."""
     catalog, limit = browser.data.shown, crop_limit(browser.bounds)
     needed = 2 if action == "join" else 1
     if len(clip_ids) != needed:
         raise DatasetError(f"{action} takes {needed} of the clips, not {len(clip_ids)}")
     if action == "join":
-        return correcting.join(catalog, *clip_ids)
+        return corrections.join(catalog, *clip_ids)
     if action == "crop":
-        return correcting.crop(catalog, clip_ids[0], rectangle, limit)
+        return corrections.crop(catalog, clip_ids[0], rectangle, limit)
     if action == "split" and start_s is not None:
-        return correcting.split(catalog, clip_ids[0], start_s)
+        return corrections.split(catalog, clip_ids[0], start_s)
     if action == "split":
         raise DatasetError("say where to split the clip")
-    return correcting.trim(catalog, clip_ids[0], start_s, end_s, limit)
+    return corrections.trim(catalog, clip_ids[0], start_s, end_s, limit)

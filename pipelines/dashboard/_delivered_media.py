@@ -10,8 +10,8 @@ from fastapi.concurrency import run_in_threadpool
 from curation.clips.delivery import Delivery
 from curation.clips.render import render
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.display import for_player
-from pipelines.catalog.media import clip_media
+from pipelines.catalog.tables.media import clip_media
+from pipelines.catalog.words.display import for_player
 
 _KEPT_BYTES = 128 << 20
 

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 
 from curation.decisions.reasons import Bound, choices, judged_score
-from pipelines.catalog import formatting
-from pipelines.catalog.display import shown_with_outline
+from pipelines.catalog.words import formatting
+from pipelines.catalog.words.display import shown_with_outline
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.page import dressed, part
 from pipelines.dashboard.view import View

@@ -11,9 +11,9 @@ from curation.clips.delivery import plan_delivery
 from curation.clips.render import render_frames
 from curation.errors import CannotDecode
 from curation.video.frames import jpeg
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.display import part_of
-from pipelines.catalog.media import clip_media, frame_times
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.tables.media import clip_media, frame_times
+from pipelines.catalog.words.display import part_of
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.files import check_parts
 

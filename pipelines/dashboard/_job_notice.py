@@ -4,8 +4,8 @@ from contextlib import suppress
 
 from nicegui import ui
 
-from pipelines.catalog import formatting
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.words import formatting
 from pipelines.dashboard.page import background
 from pipelines.job.status.live import LiveJob, read_live
 

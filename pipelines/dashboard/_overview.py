@@ -9,8 +9,8 @@ import numpy as np
 from curation.decisions import decide as decisions
 from curation.decisions.reasons import Reason
 from curation.decisions.score_columns import spread
-from pipelines.catalog.listing import ANY_OF
-from pipelines.catalog.reason_words import drops, videos_without_clips
+from pipelines.catalog.search.listing import ANY_OF
+from pipelines.catalog.words.reasons import drops, videos_without_clips
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard._scoring import outstanding
 from pipelines.dashboard.datasets import OpenDataset, WhatIf

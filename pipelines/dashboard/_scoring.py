@@ -17,10 +17,10 @@ import pyarrow.compute as pc
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.parts import NAME as PARTS
 from curation.decisions.decide import marked
-from pipelines.catalog import formatting, listing
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.missing_captions import caption_command
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.missing_captions import caption_command
+from pipelines.catalog.search import listing
+from pipelines.catalog.words import formatting
 from pipelines.dashboard._browser import Browser
 from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import resolve

@@ -5,9 +5,10 @@ from contextlib import suppress
 import numpy as np
 
 from curation.decisions.score_table import ScoreTable
-from pipelines.catalog import formatting, listing
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.timeline import Totals
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.search import listing
+from pipelines.catalog.words import formatting
+from pipelines.catalog.words.timeline import Totals
 from pipelines.report import figures
 
 BY_NAME, AS_STORED = "source name", "as stored"

@@ -11,9 +11,9 @@ from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit, judged_score, masked_clips, masked_score
 from curation.scorers.transcript.words import clip_transcript
-from pipelines.catalog import formatting
-from pipelines.catalog.display import has_thumbnail, shown_as_delivered, stored_media
-from pipelines.catalog.reason_words import reasons_words
+from pipelines.catalog.words import formatting
+from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, stored_media
+from pipelines.catalog.words.reasons import reasons_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, figure, html, look, notice, part
 from pipelines.dashboard.view import View

@@ -10,11 +10,12 @@ from nicegui import ui
 from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.decide import TABLE
 from curation.decisions.reasons import crop_limit, has_masks
-from pipelines.catalog import formatting
-from pipelines.catalog.decide import DatasetError, read_decision
-from pipelines.catalog.diff import UNSAVED, diff
-from pipelines.catalog.display import shown_with_outline
-from pipelines.catalog.reason_words import menu_words, reasons_words
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.decisions.diff import UNSAVED, diff
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.words import formatting
+from pipelines.catalog.words.display import shown_with_outline
+from pipelines.catalog.words.reasons import menu_words, reasons_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, notice, part
 from pipelines.dashboard.view import View

@@ -2,7 +2,7 @@
 
 Each is a `pipelines.catalog.clips.Clips`. Pages name clips by their places, so they stay on one snapshot of it until
 `reopen`: under a running job, every request would have another. Of a huge dataset that snapshot is a sample
-(`pipelines.catalog.sample`); decisions are still saved on all clips.
+(`pipelines.catalog.tables.sample`); decisions are still saved on all clips.
 """
 
 import threading
@@ -23,17 +23,17 @@ from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.rules import Rule, Rules, parse_rules
 from curation.decisions.score_columns import over_blocks, spread
 from curation.decisions.score_table import ScoreTable, high_column, low_column
-from pipelines.catalog import formatting
-from pipelines.catalog.cache import SampledCatalog, open_catalog
+from pipelines.catalog.choices.clip_changes import finish_change
 from pipelines.catalog.clips import Clips
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, bounds_of, outdated
-from pipelines.catalog.find import Finder, Found, Question, finder_of, told
-from pipelines.catalog.footage.follow import finish_change
-from pipelines.catalog.parts import Show, showing
-from pipelines.catalog.sample import Sample
-from pipelines.catalog.sets import save_set
-from pipelines.catalog.snapshot import Snapshot, table_files
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import bounds_of, outdated
+from pipelines.catalog.decisions.sets import save_set
+from pipelines.catalog.queries.cache import SampledCatalog, open_catalog
+from pipelines.catalog.queries.snapshot import Snapshot, table_files
+from pipelines.catalog.rows.parts import Show, showing
+from pipelines.catalog.search.find import Finder, Found, Question, finder_of, told
+from pipelines.catalog.tables.sample import Sample
+from pipelines.catalog.words import formatting
 from pipelines.report.page import sources_of
 
 _MOST_OPEN = 8  # datasets whose scores are held in memory
@@ -312,7 +312,7 @@ class OpenDataset:
             return self._opened_finder().find(question, most)
 
     def told(self, found: Found) -> list[dict[str, Any]]:
-        """What is said of the clips that were found, see `pipelines.catalog.find.told`. Raises DatasetError."""
+        """What is said of the clips that were found, see `pipelines.catalog.search.find.told`. Raises DatasetError."""
         with self.lock:
             self._check_files()
             return self.snapshot.edits.refresh().overlay(told(self.scores, found.places))

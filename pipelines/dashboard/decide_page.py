@@ -15,9 +15,10 @@ from curation.decisions.columns import Column, suggested
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import formatting
-from pipelines.catalog.decide import DatasetError, read_decision
-from pipelines.catalog.reason_words import filter_words, menu_words
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.words import formatting
+from pipelines.catalog.words.reasons import filter_words, menu_words
 from pipelines.dashboard import _overview
 from pipelines.dashboard._examples import Examples
 from pipelines.dashboard._filter_cards import FilterCards, Fold

@@ -7,7 +7,7 @@ from nicegui import ui
 from curation.decisions.score_table import quote
 from curation.errors import NO_AUDIO
 from curation.fetch.member import file_name
-from pipelines.catalog.reason_words import no_clip_words
+from pipelines.catalog.words.reasons import no_clip_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import html, notice, part
 

@@ -5,9 +5,9 @@ from typing import Any
 
 from nicegui import ui
 
-from pipelines.catalog import formatting
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.parts import showing
+from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.words import formatting
 from pipelines.dashboard.page import background
 from pipelines.export.shards.write import Exported, export
 

@@ -26,10 +26,10 @@ from curation.decisions.decide import TABLE
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError, ScoreTable
 from curation.errors import CannotDecode
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.display import Part, delivered_thumbnail, part_of
-from pipelines.catalog.media import KeyFrame, clip_thumbnail
-from pipelines.catalog.spreadsheet import cells
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.tables.media import KeyFrame, clip_thumbnail
+from pipelines.catalog.words.display import Part, delivered_thumbnail, part_of
+from pipelines.catalog.words.spreadsheet import cells
 from pipelines.dashboard._delivered_media import DeliveredVideos
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.view import read_view

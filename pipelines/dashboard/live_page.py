@@ -8,8 +8,8 @@ from nicegui import ui
 
 from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import COSTS
-from pipelines.catalog import formatting
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.words import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, part
 from pipelines.job.status.live import LiveJob, read_live

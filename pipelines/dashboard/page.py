@@ -8,8 +8,8 @@ from nicegui import Client, app, run, ui
 
 from curation.dataset.schema import BY_HAND
 from curation.decisions.reasons import Bound, choices, crop_limit, has_masks, judged_score
-from pipelines.catalog import display, formatting
-from pipelines.catalog.reason_words import reasons_words
+from pipelines.catalog.words import display, formatting
+from pipelines.catalog.words.reasons import reasons_words
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.report import figures
 

@@ -8,9 +8,9 @@ from nicegui import ui
 from curation.dataset.schema import BY_HAND
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import formatting
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, names, read_decision
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import names, read_decision
+from pipelines.catalog.words import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, may_change
 

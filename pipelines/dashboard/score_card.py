@@ -17,8 +17,8 @@ from curation.decisions.matching import refused
 from curation.decisions.reasons import Bound
 from curation.decisions.rules import Rule, write_share
 from curation.decisions.score_table import ScoreTable
-from pipelines.catalog import formatting
-from pipelines.catalog.reason_words import filter_words
+from pipelines.catalog.words import formatting
+from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard.page import figure, html, part
 from pipelines.report import figures
 

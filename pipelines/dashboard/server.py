@@ -12,8 +12,8 @@ from starlette.middleware.trustedhost import TrustedHostMiddleware
 
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import formatting
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.words import formatting
 from pipelines.dashboard._balance_page import BalancePage
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard._job_notice import JobNotice, read_job

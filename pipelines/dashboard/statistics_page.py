@@ -5,7 +5,7 @@ from typing import Any
 
 from nicegui import ui
 
-from pipelines.catalog import formatting
+from pipelines.catalog.words import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import figure, html, part, section
 from pipelines.dashboard.view import View

@@ -17,7 +17,7 @@ from curation.decisions.choices import with_changes
 from curation.decisions.masking import OVERLAYS
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
-from pipelines.catalog.decide import read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.dashboard.datasets import OpenDataset
 
 

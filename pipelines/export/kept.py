@@ -3,12 +3,12 @@
 from typing import Any, NamedTuple
 
 from curation.decisions.stale import stale_warnings
-from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.choices.corrections import finish_correction
 from pipelines.catalog.clips import Clips, open_clips
-from pipelines.catalog.correcting import finish_correction
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, check_name
-from pipelines.catalog.splits import splits_of
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import check_name
+from pipelines.catalog.decisions.splits import splits_of
+from pipelines.catalog.queries.cache import open_catalog
 
 
 class Kept(NamedTuple):

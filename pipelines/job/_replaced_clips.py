@@ -6,9 +6,9 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.video_identity import video_id
+from pipelines.catalog.choices.by_clip import videos_with_choices
+from pipelines.catalog.choices.clip_changes import hold
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.footage.by_clip import videos_with_choices
-from pipelines.catalog.footage.follow import hold
 from pipelines.catalog.footage.former_clips import remember_clips
 from pipelines.catalog.footage.layouts import joined_columns
 from pipelines.catalog.footage.record import File

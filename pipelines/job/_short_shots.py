@@ -19,9 +19,9 @@ from curation.clips.remaining import StoredClip
 from curation.dataset.schema import MIN_CLIP, SOURCES, scores_of
 from curation.dataset.timings import add_timings
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import rows_in_sql
-from pipelines.catalog.formatting import clip_count, count, some_of
-from pipelines.catalog.reason_words import reason_words
+from pipelines.catalog.decisions.files import rows_in_sql
+from pipelines.catalog.words.formatting import clip_count, count, some_of
+from pipelines.catalog.words.reasons import reason_words
 from pipelines.job._replaced_clips import hold_for_new_sources
 from pipelines.job._source_flow import Items, Row, SourceFlow
 from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace

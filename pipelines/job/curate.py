@@ -18,12 +18,11 @@ from curation.decisions.rules import RulesError
 from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.parts import showing
+from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.transaction import finish_removal
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
 from pipelines.job._replaced_clips import hold_for_new_sources
-from pipelines.job._saved_rules import SavedChanges
-from pipelines.job._second_pass import deferred, job_rules, second_pass
 from pipelines.job._short_shots import ShortShots
 from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
@@ -39,7 +38,8 @@ from pipelines.job.preflight import (
     open_output,
     traceless,
 )
-from pipelines.job.removal.remove import finish_removal
+from pipelines.job.saved_rules import SavedChanges
+from pipelines.job.second_pass import deferred, job_rules, second_pass
 from pipelines.job.sources.inputs import InputError, absolute
 from pipelines.job.sources.partition import write_seen
 from pipelines.job.sources.survey import Named, NoRoom, Survey
@@ -52,7 +52,7 @@ from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import Committer, compact, duplicate_row, finish_compaction
 from pipelines.job.store.concepts import update_concepts
 from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.job.store.join import follow_footage
+from pipelines.job.store.joined_columns import follow_footage
 from workers.wire import Kind
 
 _FEW_FILES = 10_000
@@ -232,10 +232,10 @@ def finish(
 
     `rules`: of the decision, where they are not to be the spec's. `on_decided` is called once it is saved.
     """
-    from pipelines.catalog.cache import open_catalog
-    from pipelines.catalog.decide import locked as decisions_locked
-    from pipelines.catalog.decide import write_decision
-    from pipelines.catalog.parted_scores import whole_scores
+    from pipelines.catalog.decisions.files import locked as decisions_locked
+    from pipelines.catalog.decisions.files import write_decision
+    from pipelines.catalog.queries.cache import open_catalog
+    from pipelines.catalog.queries.parted_scores import whole_scores
     from pipelines.export.shards.write import export
     from pipelines.report.page import write_report
 

@@ -21,9 +21,9 @@ from curation.decisions.statistics import COSTS
 from curation.scorers.built_in import SCORERS
 from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import by_stage
-from pipelines.catalog.corrected_rows import corrected_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision, read_rows
+from pipelines.catalog.decisions.files import read_decision, read_rows
+from pipelines.catalog.rows.corrected_rows import corrected_clips
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.execution.balance import Load, targets
@@ -153,7 +153,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
 
     Raises:
         PlanError: there is nothing to go by.
-        pipelines.catalog.decide.DatasetError: there is no such decision.
+        pipelines.catalog.decisions.files.DatasetError: there is no such decision.
     """
     sources = dataset.sources()
     sources = sources.filter(pc.equal(sources["status"], "ok"))

@@ -15,8 +15,8 @@ import jinja2
 from curation.dataset.schema import Score
 from curation.fetch.member import file_name
 from curation.moved import former
-from pipelines.catalog.display import has_thumbnail
-from pipelines.catalog.formatting import (
+from pipelines.catalog.words.display import has_thumbnail
+from pipelines.catalog.words.formatting import (
     clock,
     count,
     percent,
@@ -24,7 +24,7 @@ from pipelines.catalog.formatting import (
     score,
     value,
 )
-from pipelines.catalog.reason_words import filter_words, no_clip_words, reason_words, reasons_words
+from pipelines.catalog.words.reasons import filter_words, no_clip_words, reason_words, reasons_words
 
 WORDS = {
     "sources": "Video in",
@@ -44,7 +44,7 @@ WORDS = {
     "lost_error": "Errors",
 }
 
-__getattr__ = former(__name__, "pipelines.catalog.formatting")
+__getattr__ = former(__name__, "pipelines.catalog.words.formatting")
 
 _AXIS_MARGIN = 0.05  # of the axis; a handle at its very end would mean no threshold
 _NARROWEST_BAR = 0.8  # percent of the axis: bars stay visible beside a distant threshold

@@ -27,13 +27,13 @@ from curation.decisions.score_columns import scattered, spread
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
 from curation.decisions.videos import counted_runs
 from curation.errors import CannotDecode
-from pipelines.catalog import display
-from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import bounds_of, outdated, read_decision, write_parquet
-from pipelines.catalog.media import clip_thumbnail
-from pipelines.catalog.parted_scores import whole_scores
-from pipelines.catalog.reason_words import drops, videos_without_clips
+from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision, write_parquet
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.tables.media import clip_thumbnail
+from pipelines.catalog.words import display
+from pipelines.catalog.words.reasons import drops, videos_without_clips
 from pipelines.report import figures
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.

@@ -9,8 +9,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.export.trainers.plan import ExportPlan
 from pipelines.export.trainers.run import Order, export_for, place, preview
 from pipelines.service.jobs import JobError, Jobs

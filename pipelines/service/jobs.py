@@ -15,8 +15,8 @@ from typing import Any
 
 from curation.dataset.storage import Storage
 from curation.fetch.input_policy import InputPolicy
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, read_decision
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
 from pipelines.job.sources.inputs import is_there

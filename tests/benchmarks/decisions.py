@@ -48,7 +48,7 @@ def measure(root: str, quick: bool = False) -> None:
     from curation.decisions.decide import outcome, resolve
     from curation.decisions.statistics import statistics
     from pipelines.catalog.dataset import Dataset
-    from pipelines.catalog.decide import open_scores
+    from pipelines.catalog.decisions.files import open_scores
 
     with timed() as cost:
         scores = open_scores(Dataset(root))

@@ -23,12 +23,12 @@ import pyarrow.parquet as pq
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.embedding.conse import ConseSimilarity
-from pipelines.catalog import vectors
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.examples import set_answers
-from pipelines.catalog.find import Finder, Question, told
-from pipelines.catalog.snapshot import Snapshot
+from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.search import vectors
+from pipelines.catalog.search.examples import set_answers
+from pipelines.catalog.search.find import Finder, Question, told
 from pipelines.job.spec import parse_spec
 from pipelines.job.store.commit import ROWS_PER_FILE
 from pipelines.job.store.concepts import update_concepts

@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from pipelines.catalog import parted_scores
-from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.clips import Clips
+from pipelines.catalog.queries import parted_scores
+from pipelines.catalog.queries.cache import open_catalog
 from pipelines.report.page import write_report
 from tests.benchmarks.harness import new_parser, peak_gib, timed
 from tests.benchmarks.many_clips import write_dataset

@@ -32,9 +32,9 @@ from curation.dataset.storage import Storage
 from curation.scorers.duplicates.neighbours import MATCH, PER_CLUSTER, centroids_in_groups
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
+from pipelines.changes.merging import merge
 from pipelines.export.shards.write import export
 from pipelines.job.curate import _compact
-from pipelines.job.merging import merge
 from pipelines.job.preflight import open_output
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status.live import Progress

@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pyarrow.parquet as pq
 
-from pipelines.catalog import parts
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.rows import parts
 from pipelines.job.store import commit
 from tests.synthetic import make_dataset
 

@@ -19,8 +19,8 @@ from curation.decisions.matching import breaks
 from curation.decisions.rules import RulesError, parse_rule, parse_rules
 from pipelines.ablation.subsets import ablate
 from pipelines.api.clips import open_clips
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide, read_decision
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.commands.main import main
 from pipelines.job.spec.changes import apply
 from pipelines.job.store.commit import compact

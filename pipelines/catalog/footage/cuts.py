@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from curation.clips.correction import Footage
 from curation.fetch.identity import clip_id as id_of
-from pipelines.catalog.corrected_rows import JOINED, read_footage
 from pipelines.catalog.footage.rule import OWN_CLIP_ONLY, Choice, Clip, Row, VideoChoices
 from pipelines.catalog.footage.spans import Span, united, without
+from pipelines.catalog.rows.corrected_rows import JOINED, read_footage
 
 _TRIM, _SPLIT, _JOIN = "trim", "split", "join"
 

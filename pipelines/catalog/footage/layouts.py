@@ -17,13 +17,13 @@ from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.decisions.columns import filterable, is_joined
 from curation.errors import CannotDecode
 from curation.scorers.transcript import words
-from pipelines.catalog._finding import rows_of_clips, rows_of_videos
-from pipelines.catalog.corrected_rows import read_footage
 from pipelines.catalog.dataset import Dataset, is_compacted
-from pipelines.catalog.edits import FOOTAGE, Edits
 from pipelines.catalog.footage.cuts import Layout
 from pipelines.catalog.footage.rule import Row
-from pipelines.catalog.media import frame_times
+from pipelines.catalog.rows.corrected_rows import read_footage
+from pipelines.catalog.rows.journal import FOOTAGE, Edits
+from pipelines.catalog.tables.lookup import rows_of_clips, rows_of_videos
+from pipelines.catalog.tables.media import frame_times
 
 _COLUMNS = (*VIDEO_COLUMNS, *PART, *words.COLUMNS, "source_uri", "time_base", "frames", "width", "height")
 

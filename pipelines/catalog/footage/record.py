@@ -14,10 +14,10 @@ import pyarrow.compute as pc
 
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import SchemaError, check_version
-from pipelines.catalog._lock import exclusive
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.footage.rule import Choice, VideoChoices
 from pipelines.catalog.footage.spans import Span
+from pipelines.catalog.tables.locks import exclusive
 
 _FILE = "edits/footage.parquet"
 _ROWS = pa.schema(

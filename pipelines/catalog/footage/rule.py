@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from curation.scorers.transcript.words import EDITED, words_between
-from pipelines.catalog.edits import CONCEPT, TRANSCRIPT, YES
 from pipelines.catalog.footage.spans import Span, united, without
+from pipelines.catalog.rows.journal import CONCEPT, TRANSCRIPT, YES
 
 DECISION, SET, COLUMN = "decision:", "set:", "column:"
 """Prefixes of fields, before a name. The other fields are those of the journal."""

@@ -7,8 +7,7 @@ from pathlib import Path
 from pydantic import BaseModel
 
 from curation.dataset.schema import CAPTIONS
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order, place
 from pipelines.export.trainers.sizes import Size

@@ -8,12 +8,12 @@ from urllib.parse import urlencode
 
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.render import render
-from pipelines.catalog import formatting
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, read_decision
-from pipelines.catalog.display import drawn_mask, for_player
-from pipelines.catalog.media import clip_media
-from pipelines.catalog.splits import splits_of
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.decisions.splits import splits_of
+from pipelines.catalog.tables.media import clip_media
+from pipelines.catalog.words import formatting
+from pipelines.catalog.words.display import drawn_mask, for_player
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.plan import ExportPlan, Planned
 from pipelines.export.trainers.run import Order, preview

@@ -5,8 +5,8 @@ import threading
 from typing import Any
 
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.formatting import clip_count, count
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.words.formatting import clip_count, count
 from pipelines.dashboard.export_dialog import Cancelled
 from pipelines.dashboard.export_page._preview import Preview
 from pipelines.dashboard.page import fault

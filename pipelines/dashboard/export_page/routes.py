@@ -16,7 +16,7 @@ from curation.dataset.schema import CAPTIONS
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from curation.errors import CannotDecode
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard._browse_routes import _check_may_change
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.export_page import _left_out

@@ -20,9 +20,9 @@ from curation.dataset.storage import Storage
 from curation.decisions.score_table import connect, view_clips
 from curation.decisions.split import COLUMN
 from curation.decisions.stale import count_stale
-from pipelines.catalog.decide import DecisionPart
-from pipelines.catalog.parts import ClipPart, over_parts
-from pipelines.catalog.snapshot import join_edits
+from pipelines.catalog.decisions.files import DecisionPart
+from pipelines.catalog.queries.snapshot import join_edits
+from pipelines.catalog.rows.parts import ClipPart, over_parts
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._samples import RELATIVE
 from pipelines.export.shards._survey import Survey

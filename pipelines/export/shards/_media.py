@@ -5,7 +5,7 @@ from functools import partial
 
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.media import BLOCK, checked_member, stored_media
+from pipelines.catalog.tables.media import BLOCK, checked_member, stored_media
 from pipelines.export.shards._samples import Sample
 from workers.rendering import rendered
 from workers.tasks import in_threads, threads

@@ -21,13 +21,13 @@ import numpy as np
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.decisions.crop import limit_of
 from curation.decisions.stale import stale_words
-from pipelines.catalog.cache import open_catalog
-from pipelines.catalog.correcting import finish_correction
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, check_name, decision_parts, read_decision
-from pipelines.catalog.parts import clip_parts, is_large, over_parts
-from pipelines.catalog.snapshot import readable
-from pipelines.catalog.splits import splits_of
+from pipelines.catalog.choices.corrections import finish_correction
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import check_name, decision_parts, read_decision
+from pipelines.catalog.decisions.splits import splits_of
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.snapshot import readable
+from pipelines.catalog.rows.parts import clip_parts, is_large, over_parts
 from pipelines.export.kept import check_none_gone
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._kept_files import (

@@ -15,8 +15,8 @@ from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import MASK, MaskBox, mask_data
 from curation.dataset import schema
-from pipelines.catalog.media import BLOCK
-from pipelines.catalog.retimed import delivered_columns
+from pipelines.catalog.rows.corrected_times import delivered_columns
+from pipelines.catalog.tables.media import BLOCK
 from pipelines.export.shards.video_format import as_json
 
 POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")

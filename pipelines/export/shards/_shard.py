@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from curation.dataset import schema
 from curation.dataset.arrow_memory import arrow_file
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.media import BLOCK, why
+from pipelines.catalog.tables.media import BLOCK, why
 from pipelines.export.shards._media import fetch
 from pipelines.export.shards._samples import POINTERS, Sample
 from pipelines.export.shards._spilled import Spilled

@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import COLUMNS
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
-from pipelines.catalog.parts import show_step
+from pipelines.catalog.rows.parts import show_step
 from pipelines.export.shards._kept_files import KeptPart, connected
 from pipelines.export.shards._samples import POINTERS, Sample, SampleFormat, delivered, samples
 from pipelines.export.shards.layout import ShardLimits, placed_among, plan

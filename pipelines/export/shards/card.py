@@ -22,10 +22,10 @@ from curation.dataset.schema import BY_HAND
 from curation.dataset.storage import Storage
 from curation.decisions.crop import masks_overlays
 from curation.decisions.split import SPLITS, TRAIN
-from pipelines.catalog import formatting
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.parts import ClipPart
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.words import formatting
 from pipelines.export.shards._contents import Contents, by_license, by_model, totals
 from pipelines.export.shards._kept_files import connected, exported_schema, rows_of
 from pipelines.export.shards._loader_config import OVERRIDE, loader_config, override_of

@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
-from pipelines.catalog.parts import over_parts
+from pipelines.catalog.rows.parts import over_parts
 from pipelines.export.shards._samples import Sample
 
 LAYOUTS = ("auto", "sorted", "append")

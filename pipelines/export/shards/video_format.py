@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from curation.clips.delivery import AS_STORED, OutputFormat, Size
 from curation.dataset.storage import Storage
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 
 CODECS = ("stored", "h264")
 FORMAT = "format.json"

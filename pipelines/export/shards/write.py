@@ -52,8 +52,8 @@ from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.split import SPLITS
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.media import MediaChanged as MediaChanged
-from pipelines.catalog.media import clip_media as clip_media
+from pipelines.catalog.tables.media import MediaChanged as MediaChanged
+from pipelines.catalog.tables.media import clip_media as clip_media
 from pipelines.export.limits import rendering_limits
 from pipelines.export.shards._loader_config import OVERRIDE
 from pipelines.export.shards._plans import Plans, folder_of

@@ -14,7 +14,7 @@ from curation.dataset.records import Records, read_records
 from curation.fetch.entry import seconds_at
 from curation.fetch.location import local_uri, on_disk
 from curation.fetch.member import member_of
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 
 logger = logging.getLogger(__name__)
 _NEEDS = "a list of captions has the columns caption, and clip_id or uri"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from curation.dataset.file_lock import file_locked
 from curation.dataset.storage import Storage
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 
 _PARTIAL = ".partial-"  # in the folder itself: trainers take every file beside the clips for a clip
 _LOCK = ".clipmill.lock"

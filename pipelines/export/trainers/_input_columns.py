@@ -5,9 +5,9 @@ import io
 from collections.abc import Collection, Mapping
 
 from curation.dataset.entries import types_of
-from pipelines.catalog.corrected_rows import corrected_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.spreadsheet import cell
+from pipelines.catalog.rows.corrected_rows import corrected_clips
+from pipelines.catalog.words.spreadsheet import cell
 from pipelines.export.trainers._destination import Destination
 
 NAME = "columns.csv"

@@ -7,10 +7,10 @@ from contextlib import suppress
 
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.edits import Edits
 from pipelines.catalog.footage.former_clips import former_ids_among
 from pipelines.catalog.footage.layouts import videos_of
-from pipelines.catalog.identity import dataset_id
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.tables.identity import dataset_id
 from pipelines.export.trainers._destination import Destination
 
 Files = Mapping[str, Mapping[str, str]]

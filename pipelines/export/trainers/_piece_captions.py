@@ -13,7 +13,7 @@ from curation.scoring.scorer import KEY_FRAMES, ClipInput
 from curation.video.clip_frames import sample_clip
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import Choice, check, load
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._template import Piece
 from pipelines.export.trainers.plan import ExportPlan, Planned

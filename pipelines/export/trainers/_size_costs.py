@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pipelines.catalog.formatting import clip_count, percent
+from pipelines.catalog.words.formatting import clip_count, percent
 from pipelines.export.trainers._shared_sizes import MAX_CROP, Clips, Sizing
 from pipelines.export.trainers.sizes import Size, _cut
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from curation.scorers.transcript import words
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 from pipelines.export.trainers import _facts
 from pipelines.export.trainers.target import PLAIN_TEMPLATE, QUOTED_DIALOGUE, Model
 

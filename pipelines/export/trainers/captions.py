@@ -8,7 +8,7 @@ from typing import Any
 from curation.dataset.lists import suffix_of
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.scorers.captions.kinds import EDITED
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 from pipelines.export.trainers._caption_list import CaptionList
 
 Captioner = Callable[[Mapping[str, Any]], str]

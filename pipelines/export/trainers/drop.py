@@ -7,12 +7,11 @@ from bisect import bisect_left, bisect_right
 from typing import NamedTuple
 
 from curation.errors import CannotDecode
-from pipelines.catalog import correcting, editing
-from pipelines.catalog.cache import open_catalog
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.media import frame_times
-from pipelines.catalog.parted_scores import whole_scores
+from pipelines.catalog.choices import corrections, manual_edits
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.tables.media import frame_times
 from pipelines.export.trainers.plan import Planned
 from pipelines.export.trainers.target import Model
 
@@ -38,20 +37,20 @@ def drop_piece(dataset: Dataset, decision: str, clip: Planned, model: Model | No
     if len(clip.files) > 1:
         start_s, end_s = _stored_times(dataset, clip, model, number)
         if number < len(clip.files) - 1:
-            splits.append(correcting.split(catalog, clip_id, end_s))
+            splits.append(corrections.split(catalog, clip_id, end_s))
         if number > 0:
-            splits.append(correcting.split(catalog, clip_id, start_s))
+            splits.append(corrections.split(catalog, clip_id, start_s))
             clip_id = splits[-1].clip_ids[1]
-    chosen = editing.choose(dataset, whole_scores(catalog), decision, {clip_id: "drop"})
+    chosen = manual_edits.choose(dataset, whole_scores(catalog), decision, {clip_id: "drop"})
     return Dropped(clip_id, chosen.before[clip_id], [each.change.number for each in splits if each.change])
 
 
 def restore_piece(dataset: Dataset, decision: str, dropped: Dropped) -> None:
     """Undo `drop_piece`. Raises DatasetError if its clip was corrected since."""
     catalog = open_catalog(dataset)
-    editing.choose(dataset, whole_scores(catalog), decision, {dropped.clip_id: dropped.earlier_choice})
+    manual_edits.choose(dataset, whole_scores(catalog), decision, {dropped.clip_id: dropped.earlier_choice})
     for number in reversed(dropped.splits):
-        editing.undo(catalog.edits, number)
+        manual_edits.undo(catalog.edits, number)
 
 
 def _stored_times(dataset: Dataset, clip: Planned, model: Model | None, number: int) -> tuple[float, float]:

@@ -15,10 +15,9 @@ from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.crop import masks_overlays
 from curation.scorers.transcript import words
 from curation.weights.registry import Choice
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.missing_captions import caption_command, missing_captions_note
-from pipelines.catalog.retimed import delivered_columns
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.missing_captions import caption_command, missing_captions_note
+from pipelines.catalog.rows.corrected_times import delivered_columns
 from pipelines.export.kept import Kept, open_kept
 from pipelines.export.trainers import _framing, sizes
 from pipelines.export.trainers._masks import Still, name_part, still_mask

@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 
 from curation.weights.registry import Choice
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, check_name
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import check_name
 from pipelines.export.trainers._notes import notes
 from pipelines.export.trainers._owners import clip_id_of, removed_clips
 from pipelines.export.trainers._piece_captions import roles_for

@@ -24,10 +24,9 @@ from typing import NamedTuple
 import pyarrow as pa
 
 from curation.errors import CannotDecode
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
-from pipelines.catalog.media import stored_media
-from pipelines.catalog.spreadsheet import cells
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.tables.media import stored_media
+from pipelines.catalog.words.spreadsheet import cells
 from pipelines.export.limits import rendering_limits
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._input_columns import write_input_columns

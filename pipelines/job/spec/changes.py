@@ -8,8 +8,7 @@ from curation import data_files
 from curation.dataset.storage import Storage
 from curation.decisions.rules import RULE_KEYS
 from curation.weights.registry import Choice
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.job.spec import Models, Spec, SpecError, parse_spec, read_yaml_text
 
 _SECTIONS = ("scores", "models", "resources", "scorers")

@@ -8,12 +8,12 @@ import pyarrow.compute as pc
 from curation.dataset.schema import SOURCES
 from curation.decisions.decide import judge
 from curation.fetch.member import file_name
-from pipelines.catalog.cache import open_catalog
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import bounds_of, read_decision
-from pipelines.catalog.formatting import clip_count, count
-from pipelines.catalog.parted_scores import whole_scores
-from pipelines.catalog.reason_words import drops, no_clip_words
+from pipelines.catalog.decisions.files import bounds_of, read_decision
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.words.formatting import clip_count, count
+from pipelines.catalog.words.reasons import drops, no_clip_words
 
 _NAMED_VIDEOS = 10
 

@@ -18,7 +18,7 @@ from rich.table import Table
 
 from curation.dataset.schema import SOURCES
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.formatting import value
+from pipelines.catalog.words.formatting import value
 from pipelines.job.status.live import Progress
 from pipelines.job.store.commit import TIMINGS
 

@@ -24,7 +24,7 @@ from curation.dataset.media import is_in_part
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
-from pipelines.catalog.parts import is_large_table, over_parts
+from pipelines.catalog.rows.parts import is_large_table, over_parts
 from pipelines.job.spill import insert, number, of_sources
 from pipelines.job.store.files import adds_to_source, names_after, read_columns, source_of
 from pipelines.job.store.small_sources import Piece, put_together

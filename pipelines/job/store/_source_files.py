@@ -11,7 +11,7 @@ import pyarrow as pa
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
-from pipelines.catalog.parts import is_large_table
+from pipelines.catalog.rows.parts import is_large_table
 from pipelines.job.spill import insert, number, spilling
 from pipelines.job.store.files import in_groups, names_after, numbered
 from workers.tasks import each

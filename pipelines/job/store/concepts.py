@@ -27,13 +27,13 @@ from curation.scorers.concepts.classifier import Classifier, Description
 from curation.scorers.concepts.column import concept_column, is_concept
 from curation.scoring.column import SCORED_ON
 from curation.weights.packaged import WeightsUnavailable
-from pipelines.catalog import examples
-from pipelines.catalog.corrected_scores import add_scores, drop_columns, scoring_id
 from pipelines.catalog.dataset import NEXT, Dataset
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.parts import ClipPart, clip_parts, is_large_table, over_parts, show_step
-from pipelines.catalog.towers import Towers
-from pipelines.catalog.vectors import Rounded, keep_vectors
+from pipelines.catalog.rows.corrected_scores import add_scores, drop_columns, scoring_id
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.rows.parts import ClipPart, clip_parts, is_large_table, over_parts, show_step
+from pipelines.catalog.search import examples
+from pipelines.catalog.search.towers import Towers
+from pipelines.catalog.search.vectors import Rounded, keep_vectors
 from pipelines.job.errors import Refused
 from pipelines.job.spec import Spec
 from pipelines.job.store.commit import replace_tables

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from curation.dataset.parts import Part, Parts, canonical_uri, read_parts
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.identity import dataset_id
+from pipelines.catalog.tables.identity import dataset_id
 from pipelines.job.errors import Refused
 
 _FOLDER = "dependents"

@@ -8,7 +8,7 @@ import duckdb
 import pyarrow as pa
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.parts import ClipPart, clip_parts, over_parts
+from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
 from pipelines.job.spill import enough_room, insert, spilling
 from pipelines.job.store._source_files import SourceFiles
 

@@ -14,8 +14,8 @@ from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.timings import add_timings
-from pipelines.catalog.corrected_scores import add_scores
 from pipelines.catalog.dataset import SCORED, Dataset
+from pipelines.catalog.rows.corrected_scores import add_scores
 from pipelines.job.store._dependent_scores import without_outdated
 from pipelines.job.store.commit import compact, compact_sources
 

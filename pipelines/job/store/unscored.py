@@ -19,10 +19,10 @@ from curation.dataset.segment import FinishedClip, Segment
 from curation.decisions.lacking import Measure, lacking, read_columns, roles_of, written_columns
 from curation.decisions.stale import columns_to_read, recorded, stale_scores
 from curation.weights.registry import Choice
-from pipelines.catalog.corrected_rows import CorrectedRows
-from pipelines.catalog.corrected_scores import scoring_id
 from pipelines.catalog.dataset import SCORED, Dataset
-from pipelines.catalog.edits import Edits
+from pipelines.catalog.rows.corrected_rows import CorrectedRows
+from pipelines.catalog.rows.corrected_scores import scoring_id
+from pipelines.catalog.rows.journal import Edits
 from pipelines.job.spill import of_sources
 from pipelines.job.store.lookups import RowsByFile, current_sources
 from workers.wire import message, pack

@@ -12,8 +12,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.scorers.transcript.writing import MATCHED_TO, Writing, prevailing
-from pipelines.catalog.corrected_rows import CorrectedRows
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.rows.corrected_rows import CorrectedRows
 
 _COLUMNS = ["clip_id", "source_id", "duration_s", "speech", "transcript", "transcript_language", MATCHED_TO]
 _FOUND = pa.schema([("clip_id", pa.string()), (MATCHED_TO, pa.string())])

@@ -19,7 +19,7 @@ from pipelines.ablation.draws import DrawError, draw
 from pipelines.ablation.trials import Load, Progress, TrialError, run_trials
 from pipelines.ablation.verdict import judge
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from tests.benchmarks.ablation import planted
 from tests.model.smallest_network import smallest_network

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.commands.decide import _is_outdated
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export

@@ -6,10 +6,10 @@ import pytest
 
 import clipmill
 from curation.clips.correction import Footage
-from pipelines.catalog.corrected_rows import JOINED
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_rows
-from pipelines.catalog.edits import FOOTAGE, Edits
+from pipelines.catalog.decisions.files import read_rows
+from pipelines.catalog.rows.corrected_rows import JOINED
+from pipelines.catalog.rows.journal import FOOTAGE, Edits
 from tests.pipelines.catalog.copied import CLIPS, copied_dataset
 from tests.synthetic import make_dataset
 

@@ -19,14 +19,14 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule, run_s
 import clipmill
 from curation.clips.correction import MANUAL_CROP
 from curation.decisions.statistics import statistics
-from pipelines.catalog import correcting
-from pipelines.catalog.decide import DatasetError, read_decision, read_rows
-from pipelines.catalog.footage import writes
-from pipelines.catalog.media import clip_thumbnail
+from pipelines.catalog.choices import corrections, writes
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.decisions.files import read_decision, read_rows
+from pipelines.catalog.tables.media import clip_thumbnail
+from pipelines.changes.removal.prune import prune_clips
+from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
-from pipelines.job.removal.prune import prune_clips
-from pipelines.job.removal.remove import remove_videos
 from tests.examples import examples
 from tests.model.data.small_dataset import small_dataset
 from tests.pipelines.job.in_process import in_process
@@ -152,7 +152,7 @@ def test_exports_have_the_frames_that_any_sequence_of_corrections_and_undos_leav
                 with pytest.raises(DatasetError, match="would overlap"):
                     self.clips.trim_clip(clip_id, *times)
                 return
-            done = correcting.trim(self.clips.catalog, clip_id, *times)
+            done = corrections.trim(self.clips.catalog, clip_id, *times)
             self.follow(done, {clip_id: (start, end, self.model[clip_id][2])})
 
         @rule(data=st.data())
@@ -161,7 +161,7 @@ def test_exports_have_the_frames_that_any_sequence_of_corrections_and_undos_leav
             start, end, columns = self.model[clip_id]
             if end - start > 1:
                 at = data.draw(st.integers(start + 1, end - 1))
-                done = correcting.split(self.clips.catalog, clip_id, (at - origin) / FPS)
+                done = corrections.split(self.clips.catalog, clip_id, (at - origin) / FPS)
                 assert done.clip_ids[1] not in self.model
                 self.follow(done, {clip_id: (start, at, columns), done.clip_ids[1]: (at, end, columns)})
 
@@ -176,14 +176,14 @@ def test_exports_have_the_frames_that_any_sequence_of_corrections_and_undos_leav
                 with pytest.raises(DatasetError, match="in neither clip"):
                     self.clips.join_clips(late, early)
                 return
-            done = correcting.join(self.clips.catalog, late, early)
+            done = corrections.join(self.clips.catalog, late, early)
             self.follow(done, {early: (start, late_end, columns), late: None})
 
         @rule(data=st.data(), rectangle=st.sampled_from([LEFT_HALF, RIGHT_HALF, "none", "auto"]))
         def crop(self, data, rectangle):
             clip_id, _, _ = self.pick(data)
             columns = {LEFT_HALF: (0, WIDTH // 2), RIGHT_HALF: (WIDTH // 2, WIDTH)}.get(rectangle, (0, WIDTH))
-            done = correcting.crop(self.clips.catalog, clip_id, rectangle)
+            done = corrections.crop(self.clips.catalog, clip_id, rectangle)
             self.follow(done, {clip_id: (*self.model[clip_id][:2], columns)})
 
         @precondition(lambda self: self.earlier)

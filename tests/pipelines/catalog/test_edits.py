@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog import editing
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide, open_scores, read_decision
-from pipelines.catalog.edits import Edits, forget
-from pipelines.catalog.find import Finder, Question
+from pipelines.catalog.choices import manual_edits
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide, open_scores, read_decision
+from pipelines.catalog.rows.journal import Edits, forget
+from pipelines.catalog.search.find import Finder, Question
 from pipelines.export.shards.write import export
 from pipelines.export.trainers.run import Order, export_for
 from tests.model.data.small_dataset import small_dataset
@@ -34,7 +34,7 @@ def dataset(tmp_path: Path) -> Dataset:
 
 
 def originals(dataset: Dataset) -> dict[str, str | None]:
-    return {row["clip_id"]: editing.original(row) for row in dataset.clips().to_pylist()}
+    return {row["clip_id"]: manual_edits.original(row) for row in dataset.clips().to_pylist()}
 
 
 def edited(dataset: Dataset) -> dict[str, str]:
@@ -51,7 +51,7 @@ def test_an_edit_reaches_shards_exports_and_search_and_undo_restores_them(datase
     before, stored = members(dataset), originals(dataset)
     first, second = list(stored)[:2]
     export_for(dataset, Order("folder"), str(tmp_path / "set"))
-    editing.set_captions(Edits(dataset), {first: " A zebra. "}, stored)
+    manual_edits.set_captions(Edits(dataset), {first: " A zebra. "}, stored)
     exchange_scores(dataset.storage.local())  # rewrites clips/, as rescoring does
     after = members(dataset)
     assert (after[f"{first}.txt"], after[f"{second}.txt"].decode()) == (b"A zebra.", stored[second])
@@ -64,7 +64,7 @@ def test_an_edit_reaches_shards_exports_and_search_and_undo_restores_them(datase
     finder = Finder(dataset, scores)
     assert [row["clip_id"] for row in scores.rows(finder.find(Question("zebra"), 9).places)] == [first]
     assert len(finder.find(Question("animal"), 9).places) == 5
-    assert editing.undo(Edits(dataset)) == "undone: edit caption (1 clip)"
+    assert manual_edits.undo(Edits(dataset)) == "undone: edit caption (1 clip)"
     assert finder.find(Question("zebra"), 9).places == []
     assert members(dataset)[f"{first}.txt"] == before[f"{first}.txt"]
 
@@ -78,7 +78,7 @@ def test_the_bundled_trainer_draws_only_the_edit(tmp_path: Path, indexed: bool) 
     dataset = Dataset(make_dataset(tmp_path / "videos", clips=2, change=true_length))
     decide(dataset, {}, "default")
     first, second = stored = originals(dataset)
-    editing.set_captions(Edits(dataset), {first: "A zebra."}, stored)
+    manual_edits.set_captions(Edits(dataset), {first: "A zebra."}, stored)
     export(dataset, "default")
     shards = dataset.storage.local("shards/default")
     for index in () if indexed else list(shards.glob("*index*")):
@@ -91,14 +91,14 @@ def test_the_bundled_trainer_draws_only_the_edit(tmp_path: Path, indexed: bool) 
 def test_replace_builds_on_edits_and_undo_spares_later_ones(dataset: Dataset) -> None:
     edits, stored = Edits(dataset), originals(dataset)
     cats = [key for key, text in stored.items() if "cat" in text]
-    change = editing.Replacement("CAT", r"d\og", ignore_case=True).apply(edits, stored)
+    change = manual_edits.Replacement("CAT", r"d\og", ignore_case=True).apply(edits, stored)
     assert change.clips == 3
-    editing.Replacement(r"number (\d)", r"no. \1", regex=True).apply(edits, {cats[0]: stored[cats[0]]})
+    manual_edits.Replacement(r"number (\d)", r"no. \1", regex=True).apply(edits, {cats[0]: stored[cats[0]]})
     twice = stored[cats[0]].replace("cat number", r"d\og no.")
     assert edited(dataset)[cats[0]] == twice
-    assert editing.undo(edits, change.number).endswith("(2 clips); left alone, because changed again since: 1")
+    assert manual_edits.undo(edits, change.number).endswith("(2 clips); left alone, because changed again since: 1")
     assert edited(dataset) == {cats[0]: twice}
-    editing.undo(edits)
+    manual_edits.undo(edits)
     assert edited(dataset) == {cats[0]: stored[cats[0]].replace("cat", r"d\og")}
 
 
@@ -108,7 +108,7 @@ def test_replace_builds_on_edits_and_undo_spares_later_ones(dataset: Dataset) ->
 )
 def test_a_bad_replacement_changes_nothing(dataset: Dataset, old: str, new: str, said: str) -> None:
     with pytest.raises(DatasetError, match=said):
-        editing.Replacement(old, new, regex=True).apply(Edits(dataset), originals(dataset))
+        manual_edits.Replacement(old, new, regex=True).apply(Edits(dataset), originals(dataset))
     assert edited(dataset) == {}
 
 
@@ -116,16 +116,16 @@ def test_an_edit_of_a_caption_that_has_changed_is_refused(dataset: Dataset) -> N
     stored = originals(dataset)
     clip_id = next(iter(stored))
     late = Edits(dataset).refresh()
-    editing.set_captions(Edits(dataset), {clip_id: "Mine."}, stored, seen=stored[clip_id])
-    with pytest.raises(editing.Conflict) as refused:
-        editing.set_captions(late, {clip_id: "Yours."}, stored, seen=stored[clip_id])
+    manual_edits.set_captions(Edits(dataset), {clip_id: "Mine."}, stored, seen=stored[clip_id])
+    with pytest.raises(manual_edits.Conflict) as refused:
+        manual_edits.set_captions(late, {clip_id: "Yours."}, stored, seen=stored[clip_id])
     assert refused.value.caption == edited(dataset)[clip_id] == "Mine."
 
 
 WRITER = """
 import sys
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.edits import Edits
+from pipelines.catalog.rows.journal import Edits
 edits = Edits(Dataset(sys.argv[1]))
 print(flush=True), input()
 for _ in range(25):
@@ -148,30 +148,30 @@ def test_two_processes_lose_no_change(dataset: Dataset) -> None:
 
 def test_rules_name_tags(dataset: Dataset) -> None:
     ids = list(originals(dataset))
-    editing.set_tag(Edits(dataset), ids[:2], "blurry")
+    manual_edits.set_tag(Edits(dataset), ids[:2], "blurry")
     assert decide(dataset, {"found": {"not_in": ["blurry"]}}, "sharp")["clips"]["kept"] == 4
-    editing.set_tag(Edits(dataset), ids, "blurry", on=False)
+    manual_edits.set_tag(Edits(dataset), ids, "blurry", on=False)
     assert decide(dataset, {"found": {"not_in": ["blurry"]}}, "sharp")["clips"]["kept"] == 6
     with pytest.raises(DatasetError, match="cannot name a tag"):
-        editing.set_tag(Edits(dataset), ids, "a/b")
+        manual_edits.set_tag(Edits(dataset), ids, "a/b")
 
 
 def test_manual_choices_add_up_and_keep_the_rules(dataset: Dataset) -> None:
     ids, scores = list(originals(dataset)), open_scores(dataset)
     decide(dataset, {"height": {"min": 720}}, "default")
-    editing.choose(dataset, scores, "default", dict.fromkeys(ids[:3], "keep"))
-    chosen = editing.choose(dataset, scores, "default", {ids[0]: "drop", ids[1]: "", ids[3]: "keep"})
+    manual_edits.choose(dataset, scores, "default", dict.fromkeys(ids[:3], "keep"))
+    chosen = manual_edits.choose(dataset, scores, "default", {ids[0]: "drop", ids[1]: "", ids[3]: "keep"})
     assert (chosen.before, chosen.warning) == ({ids[0]: "keep", ids[1]: "keep", ids[3]: ""}, "")
     assert read_decision(dataset, "default")["clips"]["kept"] == 2
     with pytest.raises(DatasetError, match="no decision called 'defualt'"):
-        editing.choose(dataset, scores, "defualt", {ids[0]: "drop"})
+        manual_edits.choose(dataset, scores, "defualt", {ids[0]: "drop"})
 
 
 def test_forget_erases_a_clip_from_the_history_and_damage_is_named(dataset: Dataset) -> None:
     edits, stored = Edits(dataset), originals(dataset)
     gone, other = list(stored)[:2]
-    editing.set_captions(edits, {gone: "Secret.", other: "Stays."}, stored)
-    editing.set_captions(edits, {gone: "Newer."}, stored)
+    manual_edits.set_captions(edits, {gone: "Secret.", other: "Stays."}, stored)
+    manual_edits.set_captions(edits, {gone: "Newer."}, stored)
     forget(dataset, [gone])
     assert edits.refresh().captions().to_pylist() == [{"clip_id": other, "caption_edited": "Stays."}]
     assert "Secret" not in str([dataset.read_table(f"edits/0000000{n}.parquet").to_pylist() for n in (1, 2)])

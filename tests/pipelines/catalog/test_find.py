@@ -14,10 +14,10 @@ from PIL import Image
 
 from curation.decisions.rules import RulesError
 from curation.scorers.duplicates.groups import clip_vectors
-from pipelines.catalog import vectors
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide, open_scores, read_decision
-from pipelines.catalog.find import Finder, Found, Question, read_picture
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide, open_scores, read_decision
+from pipelines.catalog.search import vectors
+from pipelines.catalog.search.find import Finder, Found, Question, read_picture
 from pipelines.commands.main import main
 from tests.pipelines.many_files import in_files
 from tests.synthetic import make_dataset
@@ -59,7 +59,7 @@ def root(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def finder(root: Path, monkeypatch: pytest.MonkeyPatch) -> Finder:
-    monkeypatch.setattr("pipelines.catalog.towers._load", lambda dataset, model, images: Towers())
+    monkeypatch.setattr("pipelines.catalog.search.towers._load", lambda dataset, model, images: Towers())
     monkeypatch.setenv("XDG_CACHE_HOME", str(root / "cache"))
     return Finder(Dataset(root), open_scores(Dataset(root), only=()))
 

@@ -20,9 +20,9 @@ from curation.decisions.rules import Rule
 from curation.decisions.score_table import ScoreTable
 from pipelines.ablation.subsets import ablate
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision
-from pipelines.catalog.find import Question
-from pipelines.catalog.sets import write_set
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.decisions.sets import write_set
+from pipelines.catalog.search.find import Question
 from pipelines.commands.main import main
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.view import read_view, write_rules
@@ -330,7 +330,7 @@ def test_a_loop_may_correct_its_clips_but_not_outlast_their_files(root, monkeypa
 
 
 def test_a_sorted_selection_is_put_together_in_pieces(root, monkeypatch):
-    monkeypatch.setattr("pipelines.catalog.snapshot._BYTES_AT_ONCE", 100)
+    monkeypatch.setattr("pipelines.catalog.queries.snapshot._BYTES_AT_ONCE", 100)
     captions = clipmill.open(root).sort("caption_short").to_arrow(["caption_short"])["caption_short"]
     assert captions.to_pylist() == sorted(clip.caption_short for clip in clipmill.open(root))
     assert captions.num_chunks > 2

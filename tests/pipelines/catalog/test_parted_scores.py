@@ -25,17 +25,18 @@ from curation.decisions.decide import resolve
 from curation.decisions.rules import RulesError, parse_rules
 from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import per_source, statistics
-from pipelines.catalog import _decision_parts, _part_cache, parts
-from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.choices.corrections import finish_correction
 from pipelines.catalog.clips import open_clips
-from pipelines.catalog.correcting import finish_correction
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, bounds_of, decision_parts, open_decision, read_decision, read_rows
-from pipelines.catalog.diff import diff
-from pipelines.catalog.parted_scores import PartedScores, whole_scores
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions import _parts
+from pipelines.catalog.decisions.diff import diff
+from pipelines.catalog.decisions.files import bounds_of, decision_parts, open_decision, read_decision, read_rows
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import PartedScores, whole_scores
+from pipelines.catalog.rows import part_cache, parts
+from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands import _part_progress
 from pipelines.commands.decide import decide_command
-from pipelines.job.removal.remove import remove_videos
 from pipelines.report.page import write_report
 from tests.pipelines.catalog.awkward import RULES, awkward_dataset
 from tests.pipelines.job.kill_points import before_each_change
@@ -314,7 +315,7 @@ def test_a_correction_during_a_compaction_reaches_the_decision_later(tmp_path: P
 
 
 def test_the_cache_drops_the_entries_of_other_code(large: Path) -> None:
-    with patch.object(_part_cache, "_code", lambda: "an earlier release"):
+    with patch.object(part_cache, "_code", lambda: "an earlier release"):
         open_clips(large).decide(FIXED)
     earlier = set((large / "cache/decisions").iterdir())
     open_clips(large).decide(FIXED)
@@ -326,7 +327,7 @@ def test_a_manifest_cannot_name_other_files(large: Path) -> None:
     open_clips(large).decide(FIXED)
     path = large / "decisions/default.parquet"
     manifest = pq.read_table(path)
-    pq.write_table(manifest.set_column(0, _decision_parts.MANIFEST.field(0), pa.array(["../x"] * len(manifest))), path)
+    pq.write_table(manifest.set_column(0, _parts.MANIFEST.field(0), pa.array(["../x"] * len(manifest))), path)
     with pytest.raises(DatasetError, match="is damaged"):
         read_rows(Dataset(large), "default")
 

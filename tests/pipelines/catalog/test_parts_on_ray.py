@@ -8,8 +8,8 @@ import pytest
 
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.parts import ClipPart
-from pipelines.job import concept
+from pipelines.catalog.rows.parts import ClipPart
+from pipelines.changes import concept
 from pipelines.job.store import concepts
 from pipelines.report.page import write_report
 from tests.pipelines.catalog.awkward import RULES, awkward_dataset

@@ -5,7 +5,7 @@ import pytest
 
 import clipmill
 from curation.dataset import schema
-from pipelines.catalog.reason_words import menu_words, no_clip_words, reason_words, reasons_words
+from pipelines.catalog.words.reasons import menu_words, no_clip_words, reason_words, reasons_words
 
 
 @pytest.mark.parametrize(

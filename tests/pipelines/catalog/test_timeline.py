@@ -4,7 +4,7 @@ from itertools import accumulate
 
 import pytest
 
-from pipelines.catalog.timeline import Totals, short_shots, timeline
+from pipelines.catalog.words.timeline import Totals, short_shots, timeline
 
 MIN_S = 2.0
 

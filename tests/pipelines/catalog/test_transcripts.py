@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.scorers.transcript.words import words_between
-from pipelines.catalog.spreadsheet import cells
+from pipelines.catalog.words.spreadsheet import cells
 from pipelines.commands.main import main
 from tests.media.sounds import MUSIC, video_with
 from tests.pipelines.job.in_process import in_process

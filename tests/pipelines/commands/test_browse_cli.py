@@ -10,9 +10,9 @@ from click.testing import CliRunner
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.timeline import Lost, timeline
+from pipelines.catalog.decisions.files import decide
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.words.timeline import Lost, timeline
 from pipelines.commands.main import main
 from tests.synthetic import make_dataset
 

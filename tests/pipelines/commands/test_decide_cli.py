@@ -16,10 +16,10 @@ from curation.dataset.storage import Storage
 from curation.decisions import decide as decisions
 from curation.decisions.rules import Rule, Rules, RulesError
 from curation.decisions.score_columns import gather
-from pipelines.catalog import decide as decide_module
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import open_scores
-from pipelines.catalog.diff import diff
+from pipelines.catalog.decisions import files as decide_module
+from pipelines.catalog.decisions.diff import diff
+from pipelines.catalog.decisions.files import open_scores
 from pipelines.commands.main import main
 from tests.pipelines.full_disk import full_disk
 from tests.synthetic import exchange_scores, make_dataset

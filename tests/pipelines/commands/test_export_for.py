@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from curation.dataset.storage import Storage
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from tests.synthetic import Row, make_dataset, mp4
 

@@ -11,7 +11,7 @@ import pytest
 from fastapi import FastAPI
 from playwright.sync_api import Browser, BrowserContext, Page
 
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes

@@ -8,8 +8,8 @@ from playwright.sync_api import expect
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import locked
-from pipelines.job import concept
+from pipelines.catalog.decisions.files import locked
+from pipelines.changes import concept
 from tests.pipelines.catalog.topics import TOPICS, topic_job
 from tests.synthetic import make_dataset
 

@@ -7,7 +7,7 @@ from playwright.sync_api import Page, expect
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide, read_decision
+from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.dashboard._browser import PAGE
 from tests.pipelines.dashboard.pages import Network
 from tests.synthetic import exchange_scores, make_dataset

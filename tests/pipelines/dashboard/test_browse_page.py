@@ -15,8 +15,8 @@ from playwright.sync_api import Browser, Page, expect
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide, read_decision
-from pipelines.catalog.edits import Edits
+from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.rows.journal import Edits
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes

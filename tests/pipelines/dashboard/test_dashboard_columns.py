@@ -6,7 +6,7 @@ from playwright.sync_api import Page, expect
 
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision
+from pipelines.catalog.decisions.files import read_decision
 from tests.pipelines.dashboard.pages import WAIT_MS, fetch, opened
 
 

@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, BrowserContext, Page, expect
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide, read_decision
+from pipelines.catalog.decisions.files import decide, read_decision
 from tests.pipelines.dashboard.pages import (
     WAIT_MS,
     exported,

@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 from playwright.sync_api import Page, expect
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.report.page import write_report
 from tests.pipelines.dashboard.pages import (
     ATTACK,

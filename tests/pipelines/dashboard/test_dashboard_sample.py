@@ -15,7 +15,7 @@ from playwright.sync_api import Page, expect
 import clipmill
 from curation.decisions.rules import parse_rules
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide, read_decision
+from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb, serving_app, settled

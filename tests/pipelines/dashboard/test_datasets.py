@@ -9,8 +9,8 @@ from starlette.testclient import TestClient
 
 from curation.decisions.rules import parse_rules
 from curation.decisions.score_table import ScoreTable
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide, read_decision
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.files import routes
 from tests.synthetic import exchange_scores, make_dataset, move_media

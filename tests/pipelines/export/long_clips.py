@@ -5,7 +5,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from tests.synthetic import Row, make_dataset
 
 WIDTH, HEIGHT = 200, 108

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from curation.clips.correction import Correction
-from pipelines.catalog.decide import DatasetError
+from pipelines.catalog.dataset import DatasetError
 from pipelines.export.trainers._template import Piece, Template
 from pipelines.export.trainers.target import LTX_2, MINIMAX_H3, WAN
 

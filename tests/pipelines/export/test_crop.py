@@ -24,10 +24,10 @@ from curation.video.planes import stored_planes
 from curation.video.probe import probe
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide, read_decision
-from pipelines.catalog.preview import clean_preview
-from pipelines.job._saved_rules import saved_rules
+from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.queries.preset_preview import clean_preview
 from pipelines.job.curate import finish
+from pipelines.job.saved_rules import saved_rules
 from pipelines.job.spec import parse_spec
 from pipelines.job.spec.presets import with_preset
 from pipelines.job.status.progress import Progress

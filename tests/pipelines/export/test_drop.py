@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from pipelines.catalog import correcting
-from pipelines.catalog.cache import open_catalog
+from pipelines.catalog.choices import corrections
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.queries.cache import open_catalog
 from pipelines.export.trainers.drop import drop_piece, restore_piece
 from pipelines.export.trainers.plan import ExportPlan, Planned
 from pipelines.export.trainers.run import Order, preview
@@ -31,7 +31,7 @@ def test_only_the_dropped_piece_goes_and_undo_brings_it_back(
 ) -> None:
     dataset = Dataset(long_dataset(tmp_path, fps))
     if trim_s:
-        correcting.trim(open_catalog(dataset), longest(preview(dataset, ORDER)).row["clip_id"], trim_s)
+        corrections.trim(open_catalog(dataset), longest(preview(dataset, ORDER)).row["clip_id"], trim_s)
     plan = preview(dataset, ORDER)
     clip = longest(plan)
     expected = times(plan, clip.row["source_uri"])

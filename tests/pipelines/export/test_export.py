@@ -18,8 +18,8 @@ import webdataset
 from model.data.shards import open_shard, scan_tar
 from model.training.config_file import parse_config
 from model.training.stage_data import stage_data
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard.export_dialog import Cancelled, Export
 from pipelines.export.shards.write import ERRORS, INDEX, Exported, export
 from tests.synthetic import make_dataset, move_media

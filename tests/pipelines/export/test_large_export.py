@@ -11,7 +11,8 @@ import pytest
 import clipmill
 from curation.dataset import shard_summary
 from model.data.table import SampleTable
-from pipelines.catalog.decide import DatasetError, decide
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards import _kept_files, _plans
 from pipelines.export.shards.write import Exported, export
 from tests.pipelines.export.test_export import samples

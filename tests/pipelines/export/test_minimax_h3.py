@@ -15,8 +15,8 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.export.trainers import lengths
 from pipelines.export.trainers.all import TRAINERS

@@ -8,7 +8,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.export.limits import rendering_limits
 from pipelines.export.shards.write import export
 from pipelines.export.trainers.run import Order, export_for

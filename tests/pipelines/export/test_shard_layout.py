@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import Exported, export
 from tests.pipelines.export.test_export import content, kept, samples
 from tests.synthetic import make_dataset

@@ -13,10 +13,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from curation.clips.delivery import Box
-from pipelines.catalog import correcting
-from pipelines.catalog.cache import open_catalog
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide
+from pipelines.catalog.choices import corrections
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide
+from pipelines.catalog.queries.cache import open_catalog
 from pipelines.export.trainers import sizes
 from pipelines.export.trainers._shared_sizes import Shape, Sizing
 from pipelines.export.trainers.all import TRAINERS
@@ -136,7 +136,7 @@ def test_a_clip_that_is_cropped_after_its_export_gets_a_new_size(tmp_path: Path)
     dataset, out = dataset_of(tmp_path / "data", [(1920, 1080)] * 2), tmp_path / "out"
     with_record(dataset, out, "all")
     clip_id = preview(dataset, Order("musubi-tuner", "all")).clips[0].row["clip_id"]
-    correcting.crop(open_catalog(dataset), clip_id, (0, 0, 0.5625, 1))
+    corrections.crop(open_catalog(dataset), clip_id, (0, 0, 0.5625, 1))
     assert planned(dataset, out) == {(1920, 1080): (832, 480), (1080, 1080): (624, 624)}
 
 

@@ -18,8 +18,8 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide
 from pipelines.export.trainers import lengths, sizes
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order, export_for, preview

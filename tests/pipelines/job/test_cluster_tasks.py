@@ -14,8 +14,8 @@ from click.testing import CliRunner
 
 from curation.dataset.storage import Storage
 from curation.scorers.duplicates import neighbours as _neighbours
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.export.trainers.write import _write_task
 from pipelines.job.execution.workplace import Workplace

@@ -12,14 +12,14 @@ from PIL import Image
 import clipmill
 from curation.decisions import distributions
 from pipelines.ablation.study import ablate
-from pipelines.catalog import towers, vectors
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.find import Finder, Question
+from pipelines.catalog.search import towers, vectors
+from pipelines.catalog.search.find import Finder, Question
+from pipelines.changes import concept
+from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
-from pipelines.job import concept
 from pipelines.job.curate import curate
-from pipelines.job.merging.merge import Options, merge
 from pipelines.job.spec import SpecError
 from pipelines.job.store import concepts as store
 from tests.chat_server import MODEL, ChatServer, said, serving

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order, export_for
 from pipelines.job.curate import curate

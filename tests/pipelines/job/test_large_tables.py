@@ -14,21 +14,21 @@ import pytest
 
 from curation.dataset.segment import FinishedClip, Segment, write_segment
 from curation.source import failed_row
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import DatasetError, decide
-from pipelines.catalog.snapshot import Snapshot
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide
+from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.changes.join import join
+from pipelines.changes.merging import _clips
+from pipelines.changes.merging.merge import Options, merge
+from pipelines.changes.removal.prune import prune_clips
+from pipelines.changes.removal.remove import remove_videos
 from pipelines.export.shards.write import export
 from pipelines.job._stored_clips import unscored_clips
-from pipelines.job.merging import _clips
-from pipelines.job.merging.merge import Options, merge
 from pipelines.job.preflight import open_output
-from pipelines.job.removal.prune import prune_clips
-from pipelines.job.removal.remove import remove_videos
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.store import commit
 from pipelines.job.store.commit import Committer, compact
 from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.job.store.join import join
 from tests.pipelines.job.kill_points import files, killed
 from workers.tasks import using
 

@@ -5,7 +5,7 @@ from click.testing import CliRunner
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.missing_captions import caption_command
+from pipelines.catalog.decisions.missing_captions import caption_command
 from pipelines.commands.main import main
 from pipelines.export.trainers.run import Order, preview
 from pipelines.job.score import score

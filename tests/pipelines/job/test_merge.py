@@ -17,10 +17,10 @@ from hypothesis import strategies as st
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision, read_rows
+from pipelines.catalog.decisions.files import read_decision, read_rows
+from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.main import main
 from pipelines.job.curate import curate
-from pipelines.job.merging.merge import Options, merge
 from pipelines.job.sources.partition import Owner
 from pipelines.job.store import commit
 from pipelines.job.store.commit import without_timings

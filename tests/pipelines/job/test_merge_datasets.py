@@ -15,16 +15,16 @@ from fastapi.testclient import TestClient
 import clipmill
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.sets import read_set, write_set
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.decisions.sets import read_set, write_set
+from pipelines.catalog.rows.journal import Edits
+from pipelines.changes.join import join
+from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.main import main
 from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes
-from pipelines.job.merging.merge import Options, merge
 from pipelines.job.store import commit
 from pipelines.job.store.commit import compact
-from pipelines.job.store.join import join
 from pipelines.job.store.output import locked, open_output
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import before_each_change, files

@@ -17,8 +17,8 @@ from curation.decisions.lacking import lacking, measures
 from curation.weights.compat import ensure_torchvision
 from model.data.shards import CAPTION_COLUMNS
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide, open_scores
-from pipelines.catalog.find import Finder, Question, told
+from pipelines.catalog.decisions.files import decide, open_scores
+from pipelines.catalog.search.find import Finder, Question, told
 from pipelines.job.curate import curate
 from pipelines.job.spec import Spec, parse_spec
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip

@@ -11,7 +11,7 @@ import yaml
 
 from curation.weights.registry import choose, is_present
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import read_decision
+from pipelines.catalog.decisions.files import read_decision
 from tests.media import Join, Shot, make_film
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]  # the first run downloads 2.6 GB from the hub

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.job._after_scoring import steps
 from pipelines.job.plan import Node, PlanError, make_plan, measured

@@ -15,10 +15,10 @@ from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
 from model.data.shards import find_shards, open_shard, read_member, reindex
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import decide, open_scores, read_decision
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.sets import write_set
-from pipelines.catalog.vectors import nearest
+from pipelines.catalog.decisions.files import decide, open_scores, read_decision
+from pipelines.catalog.decisions.sets import write_set
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.search.vectors import nearest
 from pipelines.commands.decide import _is_outdated
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export

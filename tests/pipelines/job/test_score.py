@@ -21,7 +21,7 @@ from curation.decisions.lacking import Measure
 from curation.scoring.plan import given_by
 from curation.stored_clip import StoredClipStage
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decide import bounds_of, decide, open_scores, outdated, read_decision
+from pipelines.catalog.decisions.files import bounds_of, decide, open_scores, outdated, read_decision
 from pipelines.commands.main import main
 from pipelines.commands.score import resolve
 from pipelines.job.curate import curate

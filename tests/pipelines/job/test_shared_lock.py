@@ -17,7 +17,7 @@ from curation import mounts
 from curation.dataset import lease
 from curation.dataset.file_lock import shares_locks
 from curation.dataset.storage import Storage
-from pipelines.catalog._lock import exclusive
+from pipelines.catalog.tables.locks import exclusive
 from pipelines.job.preflight import Refused, locked
 
 HOLD = """

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from curation.dataset import schema
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.report.figures import clock, histogram, percent
 from pipelines.report.page import as_json, write_report
 from tests.synthetic import exchange_scores, make_dataset

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from tests.pipelines.service.stepped_service import Service, refused
 from tests.synthetic import make_dataset
 

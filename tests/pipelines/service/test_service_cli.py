@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 
 import pipelines.service.client
 from curation.fetch.input_policy import InputPolicy
-from pipelines.catalog.decide import decide
+from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.job.execution.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.spec.changes import Scoring

@@ -9,10 +9,10 @@ import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.footage.rule import Clip, VideoChoices
 from pipelines.catalog.footage.spans import Span
+from pipelines.changes.join import join
+from pipelines.changes.merging._choices import PartChoices
+from pipelines.changes.merging.merge import Options, merge
 from pipelines.export.shards.write import export
-from pipelines.job.merging._choices import PartChoices
-from pipelines.job.merging.merge import Options, merge
-from pipelines.job.store.join import join
 from tests.pipelines.job.test_merge_datasets import dataset, ids, merged
 
 

@@ -24,10 +24,10 @@ from curation.scoring.clip_input import clip_input
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip
 from curation.source._clips import _move_thumbnail_into_range
-from pipelines.catalog.decide import read_decision
-from pipelines.catalog.formatting import clock, repair_words
-from pipelines.catalog.listing import Query
-from pipelines.catalog.media import clip_thumbnail
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.search.listing import Query
+from pipelines.catalog.tables.media import clip_thumbnail
+from pipelines.catalog.words.formatting import clock, repair_words
 from pipelines.commands.main import main
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard.datasets import OpenDataset

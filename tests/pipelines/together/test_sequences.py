@@ -18,15 +18,15 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
 
 import clipmill
+from pipelines.catalog.choices.by_clip import manual_choices
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.edits import Edits
-from pipelines.catalog.examples import answers, set_answers
-from pipelines.catalog.footage.by_clip import manual_choices
-from pipelines.catalog.sets import stored_sets, write_set
+from pipelines.catalog.decisions.sets import stored_sets, write_set
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.search.examples import answers, set_answers
+from pipelines.changes.join import join
+from pipelines.changes.merging.merge import Options, merge
 from pipelines.export.trainers.run import Order, export_for
 from pipelines.job.curate import curate
-from pipelines.job.merging.merge import Options, merge
-from pipelines.job.store.join import join
 from tests.examples import examples
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job

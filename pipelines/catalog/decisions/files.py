@@ -1,0 +1,296 @@
+"""Decisions of a dataset: thresholds applied to its scores and written beside them. No frame is decoded.
+
+    decisions/NAME.parquet   clip_id, keep, reasons (`curation.decisions.decide.TABLE`), by clip_id; in its metadata
+                             the rules, what they resolved to, and counts; with a validation split, the column `split`
+    decisions/NAME.yaml      these again, for people
+    decisions/parts/         the rows of a large dataset, which NAME.parquet then lists (`_decision_parts`)
+
+The Parquet file is the decision: it appears whole, under one name, by one rename or upload, so that neither a full disk
+nor a kill nor two processes that save at once can mix the rules of one decision with the clips of another. Readers in
+this package look at it alone. The YAML file is a copy that follows it; it goes before the Parquet file is replaced, so
+that a kill in between leaves none, not one of another decision.
+
+Only this package reads and writes these files. Whoever changes a decision holds `locked` from reading it to saving it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
+from typing import Any
+
+import duckdb
+import pyarrow as pa
+import pyarrow.parquet as pq
+import yaml
+
+from curation.data_files import read_yaml
+from curation.dataset.schema import BY_HAND
+from curation.dataset.video_identity import VIDEO_COLUMNS
+from curation.decisions import decide as decisions
+from curation.decisions import presets
+from curation.decisions.by_part import Scores
+from curation.decisions.choices import choices_of, merged
+from curation.decisions.reasons import Bound, judged_score, read_for
+from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
+from curation.decisions.score_table import SchemaError, ScoreTable, text
+from curation.decisions.split import COLUMN
+from curation.moved import former
+from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
+from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, VERSION, PartedRows, fraction_of, write_parts
+from pipelines.catalog.decisions._parts import DecisionPart as DecisionPart
+from pipelines.catalog.decisions.splits import with_split
+from pipelines.catalog.tables.locks import exclusive
+
+__getattr__ = former(__name__, "pipelines._released.opening")
+
+_RECORD = b"clipmill_decision"  # key of the Parquet file's metadata
+
+
+def check_name(name: str) -> str:
+    """`name`, when it can be a file name everywhere. Raises DatasetError."""
+    if not re.fullmatch(DECISION_NAME, name):
+        raise DatasetError(f"{name!r} cannot name a decision: use letters, digits, and - _ . after the first letter")
+    return name
+
+
+def names(dataset: Dataset) -> list[str]:
+    """The decisions of a dataset, sorted."""
+    there = dataset.storage.list("decisions")
+    return [name.removesuffix(".parquet") for name in there if name.endswith(".parquet")]
+
+
+def saved_name(dataset: Dataset, name: str) -> str | None:
+    """The name under which a decision is saved; None if there is none.
+
+    A job saves its decision as `default`, whatever its preset. That one also answers to the preset's name, until a
+    decision is saved under this name, or it loses the preset's rules. A copy instead would miss later manual choices.
+    """
+    if not re.fullmatch(DECISION_NAME, name):
+        return None
+    if dataset.storage.exists(f"decisions/{name}.parquet"):
+        return name
+    if name not in presets.names():
+        return None
+    try:
+        job = read_yaml(dataset.storage.read("job.yaml"))["decision"]
+        saved = read_yaml(_record(dataset, check_name(job["name"])))
+        has_rules = job["rules"].keys() & presets.read(name)["rules"].keys() <= saved["rules"].keys()
+        has_crop = job["crop"] != "auto" or saved.get("crop") == "auto"
+        return job["name"] if job["preset"] == name and has_rules and has_crop else None
+    except (FileNotFoundError, ValueError, AttributeError, KeyError, TypeError):  # no job, or one without a preset
+        return None
+
+
+def read_decision(dataset: Dataset, name: str) -> dict[str, Any]:
+    """A decision's record: rules, resolved values, counts. Raises what `open_decision` does."""
+    with open_decision(dataset, name) as (record, _):
+        return record
+
+
+def read_rows(dataset: Dataset, name: str, columns: list[str] | None = None) -> pa.Table:
+    """A decision's rows, one for each clip that it was made on. Raises what `open_decision` does."""
+    with open_decision(dataset, name) as (_, file):
+        return file.read(columns)
+
+
+def decision_parts(dataset: Dataset, name: str) -> list[DecisionPart]:
+    """The files that hold a decision's rows: one for a small dataset. Raises what `open_decision` does."""
+    with open_decision(dataset, name) as (record, rows):
+        if isinstance(rows, PartedRows):
+            return list(rows.parts)
+        counts = rows.metadata.num_rows, record["clips"]["kept"]
+    return [DecisionPart(dataset.storage.uri, _file(dataset, name), None, *counts)]
+
+
+def rows_in_sql(con: duckdb.DuckDBPyConnection, dataset: Dataset, name: str) -> str:
+    """What a query on this connection writes after FROM to read a decision's rows."""
+    if dataset.storage.is_local:
+        paths = (text(dataset.storage.path(part.file)) for part in decision_parts(dataset, name))
+        return f"read_parquet([{', '.join(paths)}])"
+    view = f"decision_{name.encode().hex()}"  # SQL ignores case, and names do not
+    con.register(view, read_rows(dataset, name))
+    return view
+
+
+@contextmanager
+def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any], pq.ParquetFile | PartedRows]]:
+    """A decision's record and its rows, which belong together even if it is replaced meanwhile; of a large dataset,
+    reading them may then raise OSError.
+
+    Raises:
+        DatasetError: naming the decisions there are, or what is wrong with this one.
+        SchemaError: a newer release has saved it.
+    """
+    storage, path = dataset.storage, _file(dataset, name)
+    with storage.fs.open(storage.path(path), "rb") as stream:
+        version = 1
+        try:
+            file = pq.ParquetFile(stream)
+            version = int(file.schema_arrow.metadata.get(b"clipmill_schema", 1))
+            record = read_yaml(file.schema_arrow.metadata[_RECORD])
+            well = all("rule" in entry and "resolved" in entry for entry in record["rules"].values())
+        except (ValueError, AttributeError, KeyError, TypeError):  # Arrow's faults are ValueErrors
+            well = False
+        if version > VERSION:  # no DatasetError: callers would replace it, and lose its manual choices
+            raise SchemaError(f"{dataset}: {path} has format version {version}: install a newer clipmill")
+        if not well:
+            raise DatasetError(f"{dataset}: {path} is not a decision of this version: decide {name!r} again")
+        rows = PartedRows(_listed(dataset, path, file)) if _is_manifest(file) else file
+        yield {**record, "name": name}, rows  # the file may have been copied under another name
+
+
+def _is_manifest(file: pq.ParquetFile) -> bool:
+    return bool(file.schema_arrow.names == MANIFEST.names)
+
+
+def _listed(dataset: Dataset, path: str, manifest: pq.ParquetFile) -> list[DecisionPart]:
+    parts = [DecisionPart(dataset.storage.uri, **entry) for entry in manifest.read(use_threads=False).to_pylist()]
+    if not parts or not all(re.fullmatch(rf"{FOLDER}/\w+\.parquet", part.file or "") for part in parts):
+        raise DatasetError(f"{dataset}: {path} is damaged, as it must list files of {FOLDER}/: decide it again")
+    return parts
+
+
+def _file(dataset: Dataset, name: str) -> str:
+    if saved := saved_name(dataset, check_name(name)):
+        return f"decisions/{saved}.parquet"
+    check_is_dataset(dataset)
+    there = ", ".join(names(dataset)) or "none yet; make one with `clipmill decide`"
+    raise DatasetError(f"{dataset} has no decision called {name!r}; there are: {there}")
+
+
+def _record(dataset: Dataset, name: str) -> bytes:
+    """The YAML text in a decision's Parquet file. Raises KeyError when it holds none."""
+    storage = dataset.storage
+    storage.fs.invalidate_cache()  # of an object store: another process may have replaced the file by a longer one
+    with storage.fs.open(storage.path(f"decisions/{name}.parquet"), "rb") as file:
+        metadata: dict[bytes, bytes] = pq.read_schema(file).metadata or {}
+    return metadata[_RECORD]
+
+
+def bounds_of(scores: Scores, decision: dict[str, Any]) -> list[Bound]:
+    """The recorded bounds of a decision, as they were resolved then, with the rules as they were given."""
+    given = {score: entry["rule"] for score, entry in decision["rules"].items()}
+    found, crop = [], decision.get("crop") == "auto"
+    read_for(scores, list(given), crop)
+    for rule in parse_rules(given, scores=scores.filterable).rules:
+        score = judged_score(scores, rule.score, crop)
+        resolved, measured = decision["rules"][rule.score]["resolved"], scores.measured[score.name]
+        low, high = resolved.get("min"), resolved.get("max")  # may have crossed where a share met a bound
+        found.append(Bound(rule, low, high, measured.scored, measured.unscored, crop))
+    return found
+
+
+def outdated(scores: Scores, bounds: Sequence[Bound], decision: dict[str, Any]) -> bool:
+    """Whether a decision's recorded bounds say something else of the clips of now than it recorded."""
+    if decision["clips"]["candidates"] != scores.clips:
+        return True
+    return decision.get("digest") not in (None, decisions.digest(scores, bounds))  # None: of an older clipmill
+
+
+def locked(dataset: Dataset) -> AbstractContextManager[None]:
+    """Keep other threads and processes from changing any decision. Raises DatasetError if there is no dataset."""
+    check_is_dataset(dataset)
+    return exclusive(dataset.storage)
+
+
+def with_choices(dataset: Dataset, rules: Rules, name: str, seen: Rules | None = None) -> Rules:
+    """The rules as they would be saved under this name: with the manual choices of the decision that they replace.
+
+    `seen`: that decision's rules when these were copied from them.
+    """
+    try:
+        entry = read_decision(dataset, name)["rules"].get(BY_HAND.name)
+    except DatasetError:  # there is none, or it is replaced because it cannot be read
+        entry = None
+    saved = Rules((parse_rule(BY_HAND.name, entry["rule"]),)) if entry else Rules()
+    return merged(rules, choices_of(saved), choices_of(seen or Rules()))
+
+
+def write_decision(
+    dataset: Dataset, scores: Scores, rules: Rules, name: str, seen: Rules | None = None
+) -> dict[str, Any]:
+    """Apply rules to every clip and save the decision, `with_choices`. Returns its record.
+
+    Raises:
+        RulesError: the rules are wrong, or ask for a score that this dataset does not have.
+        DatasetError: there is no such dataset, or the name is no file name.
+    """
+    check_name(name)
+    # Those of a page's controls have never been read, and must be readable later.
+    rules = parse_rules(rules.as_data(), scores=scores.filterable)
+    with locked(dataset):
+        return save(dataset, scores, decisions.resolve(scores, with_choices(dataset, rules, name, seen)), name)
+
+
+def save(dataset: Dataset, scores: Scores, bounds: Sequence[Bound], name: str) -> dict[str, Any]:
+    """Save what bounds say of every clip. Returns the record. The caller holds `locked`."""
+    if isinstance(scores, ScoreTable):
+        schema, rows = decided_rows(scores, bounds)
+    else:
+        schema, rows = MANIFEST, iter(pa.Table.from_pylist(write_parts(scores, bounds), MANIFEST).to_batches())
+    record = {"name": name} | decisions.summary(scores, bounds)
+    store(dataset, record, schema, rows)
+    return record
+
+
+def decided_rows(scores: ScoreTable, bounds: Sequence[Bound]) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
+    """The schema and the rows of a decision's file."""
+    if (fraction := fraction_of(bounds)) is None:
+        return decisions.TABLE, decisions.decided(scores, bounds)
+    return decisions.TABLE.append(COLUMN), with_split(decisions.decided(scores, bounds, extra=VIDEO_COLUMNS), fraction)
+
+
+def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Iterable[pa.RecordBatch]) -> None:
+    """Replace a decision's files. The caller holds `locked`, and has since before it read the decision."""
+    name = record["name"]
+    written = yaml.safe_dump(record, sort_keys=False, allow_unicode=True).encode()
+    schema = schema.with_metadata({**schema.metadata, _RECORD: written})
+    remove_copy = partial(dataset.storage.remove, f"decisions/{name}.yaml")
+    write_parquet(dataset, f"decisions/{name}.parquet", schema, rows, ready=remove_copy)
+    copy_record(dataset, name)
+    remove_unlisted_parts(dataset)
+
+
+def remove_unlisted_parts(dataset: Dataset) -> None:
+    """Delete the rows that no decision lists: of replaced ones, and of interrupted saves. The caller holds `locked`."""
+    storage = dataset.storage
+    if not (spent := {f"{FOLDER}/{name}" for name in storage.list(FOLDER)}):
+        return
+    for name in names(dataset):
+        with suppress(DatasetError):
+            spent -= {part.file for part in decision_parts(dataset, name)}
+    storage.each(storage.remove, spent)
+    storage.remove_leftovers(FOLDER)
+
+
+def copy_record(dataset: Dataset, name: str) -> None:
+    """Write the YAML file from the Parquet file; again, if an earlier release, which takes no lock, replaced that."""
+    written = None
+    while (record := _record(dataset, name)) != written:
+        dataset.storage.write(f"decisions/{name}.yaml", record)
+        written = record
+
+
+def write_parquet(
+    dataset: Dataset,
+    name: str,
+    schema: pa.Schema,
+    batches: Iterable[pa.RecordBatch],
+    ready: Callable[[], None] = lambda: None,
+    *,
+    repetitive: list[str] | bool = True,
+) -> None:
+    """Stream record batches into one Parquet file of the dataset; a failure leaves what was there.
+
+    `ready` is called once the file is whole, just before it takes its name. `repetitive`: the columns that get a
+    dictionary; for others, trying one doubles the time.
+    """
+    with dataset.storage.new_file(name) as file:
+        with pq.ParquetWriter(file, schema, compression="zstd", use_dictionary=repetitive) as writer:
+            for batch in batches:
+                writer.write_batch(batch)
+        file.flush()  # a full disk is to be noticed while what was there still is
+        ready()

@@ -1,0 +1,92 @@
+"""Rules as a person gives them: a mapping, a YAML file or the name of a preset.
+
+A mapping or file with `extends: NAME` starts from the rules of that decision, or if there is none, of that preset.
+"""
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from curation.data_files import read_yaml
+from curation.dataset.as_written import shown
+from curation.dataset.schema import BY_HAND
+from curation.decisions import presets
+from curation.decisions.by_part import Scores
+from curation.decisions.choices import choices_of, with_changes
+from curation.decisions.masking import OVERLAYS
+from curation.decisions.rules import EXTENDS, NO_MASKS, Rules, RulesError, is_decision, parse_rules
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.files import names, read_decision, saved_name
+
+GivenRules = Rules | Mapping[str, Any] | str | Path
+Say = Callable[[str], object]
+
+
+def read_rules(given: GivenRules, dataset: Dataset, scores: Scores, say: Say) -> Rules:
+    """The rules for this dataset. `say` is told which of a preset's were left out. Raises RulesError or OSError."""
+    if isinstance(given, Path) or (isinstance(given, str) and given.endswith((".yaml", ".yml"))):
+        try:
+            return rules_of_data(read_yaml(Path(given).read_bytes()), dataset, scores, say)
+        except ValueError as error:
+            raise RulesError(f"{given}: {error}") from None
+    if isinstance(given, str):
+        return preset_rules(given, scores, say)
+    return rules_of_data(given, dataset, scores, say)
+
+
+def preset_rules(name: str, scores: Scores, say: Say) -> Rules:
+    """A preset's rules, as far as the dataset has their scores."""
+    rules, left_out = presets.fitted(name, scores)
+    if left_out:
+        say(f"preset {name}: left out, because no clip of this dataset has the score: {', '.join(left_out)}")
+    if partly := presets.partly_measured(rules.as_data()["rules"], scores, crop=rules.crop):
+        say(f"preset {name}: {presets.PARTLY_APPLIED}: {', '.join(partly)}")
+    return rules
+
+
+def rules_of_data(data: Any, dataset: Dataset, scores: Scores, say: Say, base: Rules | None = None) -> Rules:
+    """Rules from their YAML data, on top of what they extend, or else of `base`."""
+    if isinstance(data, Mapping) and EXTENDS in data:
+        if base is not None:
+            raise RulesError(f"{EXTENDS}: these rules extend {shown(data[EXTENDS])} already; leave the preset out")
+        base = _extended(data[EXTENDS], dataset, scores, say)
+        data = {key: value for key, value in data.items() if key != EXTENDS}
+    own = parse_rules(data, scores=scores.filterable)
+    return own if base is None else _on_top(base, own, _as_written(data))
+
+
+def _extended(name: Any, dataset: Dataset, scores: Scores, say: Say) -> Rules:
+    if isinstance(name, str) and saved_name(dataset, name):
+        return parse_rules(read_decision(dataset, name), scores=scores.filterable)
+    if name in presets.names():
+        return preset_rules(name, scores, say)
+    there = ", ".join(dict.fromkeys([*names(dataset), *presets.names()]))
+    raise RulesError(f"{EXTENDS}: no decision or preset is called {shown(name)}; there are: {there}")
+
+
+def _as_written(data: Any) -> Mapping[str, Any]:
+    """The rules and `crop` by name, in data that `parse_rules` takes."""
+    if not data:
+        return {}
+    if is_decision(data):
+        return dict(data["rules"], crop=data.get("crop"))
+    return {**data, **(data.get("rules") or {})}
+
+
+def _on_top(base: Rules, own: Rules, written: Mapping[str, Any]) -> Rules:
+    """A rule replaces the base's on the same score, and an empty one removes it. Manual choices add up."""
+    crop = (base.crop or own.crop) if written.get("crop") is None else own.crop
+    rules = {rule.score: rule for rule in base.rules}
+    if base.crop and not crop:
+        del rules["crop_loss"]
+    if not crop or written.get(OVERLAYS) in NO_MASKS:
+        rules.pop(OVERLAYS, None)
+    for name in (name for name, rule in written.items() if rule is None):
+        rules.pop(name, None)
+    for rule in own.rules:
+        adds_choices = rule.score == BY_HAND.name and choices_of(own)
+        is_default = rule.score == "crop_loss" and written.get("crop_loss") is None  # it came with `crop: auto`
+        if not ((adds_choices or is_default) and rule.score in rules):
+            rules[rule.score] = rule
+    combined = Rules(tuple(rules.values()), crop)
+    return with_changes(combined, choices_of(own)) if choices_of(own) else combined

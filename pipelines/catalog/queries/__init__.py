@@ -1,0 +1,1 @@
+"""A dataset opened for queries: its snapshot in DuckDB, its scores, and their one cache."""

@@ -1,0 +1,95 @@
+"""The one cache of open datasets. All selections of a dataset in a process share its `Catalog`."""
+
+import os
+import threading
+import weakref
+from pathlib import Path
+from typing import Any
+
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.queries.snapshot import Snapshot, current_files, table_files
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.tables.sample import SAMPLED_ABOVE, Sample, compacted
+
+
+class Catalog:
+    """An open dataset: its edits, and a snapshot of its tables that is replaced when their files change.
+
+    Attributes:
+        lock: held by whoever runs a query on a snapshot. Take it before the lock on decisions, never after.
+    """
+
+    def __init__(self, dataset: Dataset) -> None:
+        self._start(dataset)
+
+    def _start(self, dataset: Dataset) -> None:
+        self.dataset = dataset
+        self.edits = Edits(dataset)
+        self.lock = threading.RLock()
+        self._snapshot: Snapshot | None = None
+
+    def now(self) -> Snapshot:
+        """The tables as they are now. Raises DatasetError or SchemaError."""
+        with self.lock:
+            known = self._snapshot
+            # Without any file, the stamps do not tell an empty dataset from a deleted one.
+            if known is None or not known.files or known.files != current_files(self.dataset, self.edits):
+                known = self._snapshot = Snapshot(self.dataset, self.edits, self.lock)
+            return known
+
+    def close(self) -> None:
+        """Free the snapshot's memory; `now` reads it again."""
+        self._snapshot = None
+
+    def restart(self) -> None:
+        """In a forked process: the parent's threads, which its connections and locks wait for, are not here."""
+        _INHERITED.append(self._snapshot)  # never freed, because closing a connection joins those threads
+        self._start(Dataset(self.dataset.storage.uri))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return open_catalog, (self.dataset.storage.uri,)
+
+
+class SampledCatalog(Catalog):
+    """A dataset's catalog for pages: its snapshots are of a `Sample` if the dataset is huge, else those of `whole`."""
+
+    def __init__(self, whole: Catalog) -> None:
+        self.whole, self.dataset, self.edits, self.lock = whole, whole.dataset, whole.edits, whole.lock
+        self._snapshot = None
+        self._made_of: tuple[Any, ...] = ()
+
+    def now(self) -> Snapshot:
+        with self.lock:
+            files = table_files(self.dataset)
+            stamps = {name: files[name] for name in compacted(files)}
+            if sum(name.startswith("clips/") for name in stamps) <= SAMPLED_ABOVE:
+                self._snapshot = None
+                return self.whole.now()
+            known, made_of = self._snapshot, (stamps, self.edits.refresh().corrections_stamp)
+            if known is None or made_of != self._made_of:
+                sample = known.sample if known and stamps == self._made_of[0] else Sample(self.dataset, stamps)
+                known = self._snapshot = Snapshot(self.dataset, self.edits, self.lock, sample)
+                self._made_of = made_of
+            return known
+
+    def close(self) -> None:
+        super().close()
+        self.whole.close()
+
+
+_OPEN: weakref.WeakValueDictionary[tuple[str, str], Catalog] = weakref.WeakValueDictionary()
+_INHERITED: list[Snapshot | None] = []
+
+
+def open_catalog(dataset: str | Path | Dataset) -> Catalog:
+    """The dataset's catalog, which lives as long as somebody holds it. Nothing is read yet."""
+    where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
+    return _OPEN.setdefault((where.storage.uri, str(where)), Catalog(where))  # messages name it as it was typed
+
+
+def _after_fork() -> None:
+    for catalog in list(_OPEN.values()):
+        catalog.restart()
+
+
+os.register_at_fork(after_in_child=_after_fork)

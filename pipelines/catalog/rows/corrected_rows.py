@@ -1,0 +1,253 @@
+"""The rows of `clips/` with the manual corrections applied: what every reader of a dataset sees.
+
+In the journal (`pipelines.catalog.rows.journal`), a clip's field `footage` is a `Footage` as JSON, or `JOINED` for a
+stored clip that has become part of another one. Its field `crop` is a JSON list of left, top, right and bottom.
+"""
+
+import hashlib
+import json
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, Self
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.clips.clean_range import clean_range, range_columns
+from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
+from curation.clips.delivery import plan_delivery
+from curation.dataset.extra_columns import conformed
+from curation.dataset.segment import PRUNED
+from curation.scorers.built_in import SCORERS
+from curation.scoring.column import SCORED_ON
+from curation.scoring.dependencies import columns_of
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.rows.corrected_columns import fitting, read_column_values
+from pipelines.catalog.rows.corrected_scores import read_scores
+from pipelines.catalog.rows.corrected_times import retimed_repairs, retimed_speech, source_frames
+from pipelines.catalog.rows.journal import CROP, FOOTAGE, Edits
+from pipelines.catalog.tables.lookup import rows_of_clips
+
+JOINED = "joined"
+_OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
+"""Scores that no correction makes stale: a trimmed copy is still a copy."""
+_RECTANGLES = {"picture_area": "crop", "crop_area": "clean"}
+_IN_STORED_FRAME = {*_RECTANGLES, *(each.name for area in _RECTANGLES for each in columns_of(SCORERS)[area].beside)}
+_OF_AUDIO = set(columns_of([each for each in SCORERS if each.audio and not each.frames]))
+
+Row = dict[str, Any]
+
+
+def read_footage(value: str | None) -> Footage | None:
+    """From the journal's field `footage`; None for a clip that has its stored frames, or is `JOINED`."""
+    return None if value in (None, JOINED) else Footage(**json.loads(value or ""))
+
+
+def split_origins(edits: Edits) -> dict[str, str]:
+    """For each clip that ever had a footage, a stored clip of the same video."""
+    found = {}
+    for change in edits.changes:
+        for row in edits.read_change(f"{change.number:08d}.parquet").to_pylist() if change.is_correction else ():
+            if row["field"] == FOOTAGE and (footage := read_footage(row["value"])):
+                found[row["clip_id"]] = next(iter(footage.clips))
+    return found
+
+
+class CorrectedRows:
+    """The corrections of a dataset, as of now. False if there are none.
+
+    Attributes:
+        stored_ids: by the id of each corrected clip, those of the stored clips that it is made of.
+        joined_parts: as `ScoreTable.joined_parts`.
+    """
+
+    def __init__(self, dataset: Dataset, edits: Edits | None = None) -> None:
+        footages, crops = (edits or Edits(dataset)).refresh().values(FOOTAGE, CROP)
+        columns = read_column_values(dataset)
+        self._replaced = pa.array([*footages.keys() | crops.keys() | columns.keys()], pa.string())
+        self.stored_ids: dict[str, list[str]] = {}
+        self.joined_parts: list[tuple[str, Row]] = []
+        if not self:
+            return
+        shown = (key for key in (*footages, *crops, *columns) if footages.get(key) != JOINED)
+        clips = {key: read_footage(footages.get(key)) for key in shown}
+        made_of = {key: list(footage.clips) if footage else [key] for key, footage in clips.items()}
+        schema, measured = dataset.clip_schema(), read_scores(dataset)
+        stored_ids = {each for ids in made_of.values() for each in ids}
+        stored = {row["clip_id"]: row for row in rows_of_clips(dataset, schema, stored_ids)}
+        self.stored_ids = {key: ids for key, ids in made_of.items() if stored.keys() >= set(ids)}
+        self.joined_parts = [
+            (key, stored[part])
+            for key in self.stored_ids
+            if (footage := clips[key])
+            for part, _, _ in footage.ranges()
+            if footages.get(part) == JOINED
+        ]
+        rows = []
+        for key, ids in self.stored_ids.items():
+            parts = [stored[each] for each in ids]
+            is_corrected = key in footages or key in crops
+            row = (
+                _corrected(key, parts, clips[key], crops.get(key), measured.get(key, {})) if is_corrected else parts[0]
+            )
+            joined = columns.get(key, {})
+            rows.append(row | {name: fitting(joined[name], schema.field(name).type) for name in joined.keys() & row})
+        self._rows = pa.Table.from_pylist(rows, schema)
+
+    def __bool__(self) -> bool:
+        return bool(len(self._replaced))
+
+    def made_of(self, clip_ids: pa.ChunkedArray) -> pa.ChunkedArray:
+        """Ids of the stored clips that these clips need."""
+        is_corrected = pc.is_in(clip_ids, self._replaced)
+        parts = [each for key in clip_ids.filter(is_corrected).to_pylist() for each in self.stored_ids.get(key, ())]
+        return pa.chunked_array([*clip_ids.filter(pc.invert(is_corrected)).chunks, pa.array(parts, pa.string())])
+
+    def changes(self, clip_ids: pa.ChunkedArray) -> bool:
+        """Whether `applied` changes a table with these clips."""
+        firsts = pa.array([ids[0] for ids in self.stored_ids.values()], pa.string())
+        return bool(pc.any(pc.is_in(clip_ids, pa.concat_arrays([self._replaced, firsts]))).as_py())
+
+    def applied(self, stored: pa.Table) -> pa.Table:
+        """Any columns of some stored clips, `clip_id` among them, as they are after the corrections.
+
+        A corrected clip stands where its first stored clip does.
+        """
+        if not self:
+            return stored
+        firsts = pa.array([ids[0] for ids in self.stored_ids.values()], pa.string())
+        places = pc.index_in(firsts, stored["clip_id"].combine_chunks())
+        rows, places = self._rows.filter(places.is_valid()), np.asarray(places.drop_null())
+        stays = np.flatnonzero(~np.asarray(pc.is_in(stored["clip_id"], self._replaced)))
+        starts = np.concatenate([np.zeros(len(stays), np.int64), np.asarray(rows["start_pts"])])
+        both = pa.concat_tables([stored.take(stays), conformed(rows, stored.schema)])
+        return both.take(np.lexsort((starts, np.concatenate([stays, places]))))
+
+
+def corrected_clips(dataset: Dataset, columns: Sequence[str]) -> pa.Table:
+    """`Dataset.clips` after the corrections."""
+    return CorrectedRows(dataset).applied(dataset.clips(["clip_id", *columns]))
+
+
+def leaves_clean_range(dataset: Dataset, clip_id: str, footage: Footage) -> bool:
+    """Whether `crop: auto` would leave out some or all frames of a clip, if it had this footage."""
+    stored = {row["clip_id"]: row for row in rows_of_clips(dataset, dataset.clip_schema(), set(footage.clips))}
+    parts = [stored[each] for each in footage.clips]
+    row = _corrected(clip_id, parts, footage, None, read_scores(dataset).get(clip_id, {}))
+    is_outside = row["crop_area"] == 0 and any(map(clean_range, parts))
+    return is_outside or clean_range(row) is not None
+
+
+def _corrected(
+    clip_id: str, parts: list[Row], footage: Footage | None, crop: str | None, measured: Mapping[str, Row]
+) -> Row:
+    """`measured`: the clip's scores by the key of the correction that they saw, the latest last."""
+    rectangle = json.loads(crop) if crop else None
+    key = _State.of(parts[0], footage, crop).key
+    row = dict(next((each for each in parts if each["clip_id"] == clip_id), parts[0]), clip_id=clip_id)
+    states = {name: _State.parsed(name).usable(scores) for name, scores in measured.items()}
+    for scores in states.values():  # until it is scored again, the latest values are the nearest
+        row |= scores
+    earlier = [[states[name] | {"start_s": _State.parsed(name).start_s, "duration_s": math.inf}] for name in states]
+    row |= _retimed(parts, footage) if footage else {}
+    row |= retimed_speech([parts, *reversed(earlier)], row["start_s"], row["duration_s"])
+    if footage:
+        row |= retimed_repairs(_used(parts, footage), row)
+    row |= (current := states.get(key, {}))
+    if rectangle:  # it replaces the automatic repair, in time as well
+        row |= dict(zip(MANUAL_CROP, rectangle, strict=True)) | range_columns(None)
+        row |= dict.fromkeys((name for name in current if name.endswith(SCORED_ON)), _crop_seen(row))
+    if footage and footage.is_joined and row["continuity"] is not None:
+        row["continuity"] = 1.0  # a person has said that there is no cut
+    stale = _made_stale(_scores_in(row) - _scores_in(current), footage, rectangle)
+    pointers = [{name: each[name] for name in PART} for each in parts]
+    stored_s = sum(each["duration_s"] for each in parts)
+    return row | {CORRECTION: Correction(footage, pointers, stored_s, key, sorted(stale)).as_json()}
+
+
+class _State(NamedTuple):
+    """What the key of a correction says. `start_s`: in the source."""
+
+    start_s: float
+    is_cropped: bool
+    digest: str
+
+    @classmethod
+    def of(cls, first: Row, footage: Footage | None, crop: str | None) -> Self:
+        digest = hashlib.blake2b(json.dumps([footage, crop]).encode(), digest_size=8).hexdigest()
+        return cls(first["start_s"] + (footage.start_s if footage else 0.0), crop is not None, digest)
+
+    @classmethod
+    def parsed(cls, key: str) -> Self:
+        start_s, is_cropped, digest = key.split("_")
+        return cls(float(start_s), is_cropped == "1", digest)
+
+    @property
+    def key(self) -> str:
+        return f"{self.start_s:.6f}_{self.is_cropped:d}_{self.digest}"
+
+    def usable(self, scores: Row) -> Row:
+        """Scorers are shown a manual crop as a whole frame, so rectangles that they find in it do not count."""
+        return {name: value for name, value in scores.items() if not (self.is_cropped and name in _IN_STORED_FRAME)}
+
+
+def _made_stale(scores: set[str], footage: Footage | None, rectangle: list[float] | None) -> set[str]:
+    if footage is None and rectangle == WHOLE_FRAME:  # `scored_on` tells which of them saw a crop
+        return set()
+    unchanged = _OF_STORED_CLIP | (_RECTANGLES.keys() if rectangle else set()) | (set() if footage else _OF_AUDIO)
+    return scores - unchanged
+
+
+def _scores_in(row: Row) -> set[str]:
+    """The scores that were measured, with or without success."""
+    named = (name.removesuffix("_model") for name, model in row.items() if name.endswith("_model") and model)
+    return {name for name in named if f"{name}_error" in row}
+
+
+def _retimed(parts: list[Row], footage: Footage) -> Row:
+    """The columns that follow from a clip's footage."""
+    first, duration_s = parts[0], footage.end_s - footage.start_s
+    is_pruned = any(each["media_file"] == PRUNED for each in parts)
+    row = {
+        "start_pts": first["start_pts"] + round(footage.start_s / first["time_base"]),
+        "end_pts": first["start_pts"] + round(footage.end_s / first["time_base"]),
+        "start_s": first["start_s"] + footage.start_s,
+        "duration_s": duration_s,
+        "start_frame": first["start_frame"] + source_frames(first, footage.start),
+        "frames": footage.frames,
+        "rate_fps": footage.frames / duration_s,
+        "has_audio": any(each["has_audio"] for each in parts),
+        "copied_s": 0.0,
+        "media_file": PRUNED if is_pruned else first["media_file"],
+        # Its fraction of the bytes, which keeps `bits_per_pixel`. No offset: only `stored_parts` finds them.
+        "media_size": sum(each["media_size"] for each in parts) * footage.frames // footage.stored_frames,
+    } | dict.fromkeys(("media_offset", "thumbnail_offset", "thumbnail_size"))
+    if footage.is_joined:
+        row |= _common_rectangles(_used(parts, footage))
+    return row
+
+
+def _used(parts: list[Row], footage: Footage) -> list[Row]:
+    """The stored clips that a clip has frames of."""
+    used = {clip_id for clip_id, _, _ in footage.ranges()}
+    return [each for each in parts if each["clip_id"] in used]
+
+
+def _common_rectangles(parts: list[Row]) -> Row:
+    """What lies inside the bars, and inside the clean rectangle, in all of these clips."""
+    row: Row = {}
+    for area, prefix in _RECTANGLES.items():
+        names = [f"{prefix}_{side}" for side in ("left", "top", "right", "bottom")]
+        sides = np.array([[each[name] for name in names] for each in parts], np.float64)
+        if np.isfinite(sides).all():
+            left, top, right, bottom = np.append(sides[:, :2].max(axis=0), sides[:, 2:].min(axis=0)).tolist()
+            row |= dict(zip(names, (left, top, right, bottom), strict=True))
+            row[area] = max(0.0, right - left) * max(0.0, bottom - top)
+    return row
+
+
+def _crop_seen(row: Row) -> str | None:
+    """`scored_on` for a manual crop."""
+    delivery = plan_delivery(row, None)
+    return ",".join(map(str, delivery.box)) if delivery.is_cropped else None

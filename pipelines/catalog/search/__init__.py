@@ -1,0 +1,1 @@
+"""Finding and selecting clips: by columns, words, images and the examples of concepts."""

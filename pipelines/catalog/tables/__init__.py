@@ -1,0 +1,1 @@
+"""The stored files of a dataset: media, lookups, samples, locks and its id."""

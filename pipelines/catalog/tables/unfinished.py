@@ -1,0 +1,36 @@
+"""The files that say that a change of a dataset has begun and not ended."""
+
+import json
+from typing import NamedTuple
+
+from pipelines.catalog.dataset import Dataset, DatasetError
+
+REMOVAL = ".removal.json"
+"""The plan of a removal: see `pipelines.changes.removal.remove`."""
+WRITES = "edits/unfinished.json"
+"""The choices that are being written: see `pipelines.catalog.choices.clip_changes`."""
+HELD = "edits/held.json"
+"""A `Held`, which is there while a job or a merge changes the clips of videos with choices."""
+JOB, MERGE = "curate", "merge"
+
+
+class Held(NamedTuple):
+    """Says which command is at work, and has a digest of the tables that the choices have last followed."""
+
+    command: str
+    tables: str = ""
+
+
+def read_held(dataset: Dataset) -> Held | None:
+    try:
+        return Held(**json.loads(dataset.storage.read(HELD)))
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
+def check_finished(dataset: Dataset) -> None:
+    """Raise DatasetError while a removal or a merge is unfinished, since the clips may not yet be as people decided."""
+    if dataset.storage.exists(REMOVAL):
+        raise DatasetError(f"{dataset}: `clipmill remove` is running or did not finish; run its command again")
+    if (held := read_held(dataset)) and held.command == MERGE:
+        raise DatasetError(f"{dataset}: `clipmill merge` is running or did not finish; run its command again")

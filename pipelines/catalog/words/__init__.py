@@ -1,0 +1,1 @@
+"""Clips, numbers and reasons as people read them."""

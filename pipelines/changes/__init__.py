@@ -1,0 +1,1 @@
+"""Changes to finished datasets: merge, remove, prune, join columns and define concepts."""

@@ -1,0 +1,49 @@
+"""Join columns that were computed elsewhere to a dataset's clips, by `clip_id`."""
+
+import json
+from collections.abc import Callable
+
+import pyarrow as pa
+
+from curation.dataset.parts import NAME as PARTS
+from curation.moved import former
+from pipelines.catalog.choices.clip_changes import settle
+from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
+from pipelines.catalog.footage.record import restate
+from pipelines.catalog.footage.rule import COLUMN
+from pipelines.job.errors import Refused
+from pipelines.job.store.joined_columns import (
+    JOINED_HERE,
+    Joined,
+    columns_joined_here,
+    follow_footage,
+    listed_ids,
+    write_columns,
+)
+from pipelines.job.store.output import locked
+
+__getattr__ = former(__name__, "pipelines.job.store.joined_columns")
+
+
+def join(dataset: Dataset, table: pa.Table, show: Callable[[int, int], None] = lambda *_: None) -> Joined:
+    """Add the table's columns to the clips that it lists. Other clips keep what an earlier join gave them, or null.
+
+    `show` is told how many clips of how many are written. An interrupted join changes nothing.
+
+    Raises:
+        DatasetError: the table cannot be joined, or a job is writing to the dataset.
+    """
+    check_is_dataset(dataset)
+    try:
+        with locked(dataset.storage):
+            settle(dataset)
+            follow_footage(dataset)
+            done = write_columns(dataset, table, show)
+            for name in done.columns:
+                restate(dataset, COLUMN + name, listed_ids(table))
+            if dataset.storage.exists(PARTS):
+                names = sorted(columns_joined_here(dataset).union(done.columns))
+                dataset.storage.write(JOINED_HERE, json.dumps(names).encode())
+            return done
+    except Refused as error:
+        raise DatasetError(str(error)) from None

@@ -1,0 +1,327 @@
+"""Join datasets into one, which has its own tables and leaves the media where it is.
+
+    checks -> removals -> sources, clips -> [commit] -> deduplication, [copy] -> choices -> decisions, [shards], report
+
+The parts only get a note that the merged dataset depends on them. The tables are replaced in one step, and all later
+steps can be repeated, so a merge can be killed at any time and is finished by the same command.
+"""
+
+import os
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from itertools import product
+
+import pyarrow as pa
+
+from curation.dataset.entries import CAPTION
+from curation.dataset.parts import NAME, Parts, read_parts, write_parts
+from curation.dataset.storage import TEMPORARY_PREFIX, Storage
+from curation.decisions.rules import RulesError
+from curation.decisions.score_table import SchemaError
+from curation.fetch.location import local_uri
+from curation.weights.versions import have_one_scale
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.queries.snapshot import table_files
+from pipelines.catalog.search.examples import copy_files
+from pipelines.catalog.words.formatting import some_of
+from pipelines.changes.merging import _additions
+from pipelines.changes.merging._choices import PartChoices
+from pipelines.changes.merging._clips import StagedClips, stage_clips
+from pipelines.changes.merging._copy import with_own_media
+from pipelines.changes.merging._members import Member, open_members, reading
+from pipelines.changes.merging._rules import PartRules
+from pipelines.changes.merging._sources import MergedSources
+from pipelines.changes.removal.remove import finish_removal, remove_only_here
+from pipelines.job.curate import Show, finish, score_concepts, written
+from pipelines.job.errors import Refused
+from pipelines.job.execution.workplace import Workplace
+from pipelines.job.second_pass import deferred
+from pipelines.job.sources.removed import NAME as REMOVED
+from pipelines.job.sources.removed import add_removed, read_removed
+from pipelines.job.spec import Spec, parse_spec
+from pipelines.job.spec.changes import resolve
+from pipelines.job.spec.concepts import with_concepts_of
+from pipelines.job.spill import enough_room
+from pipelines.job.status.live import Progress, describe, told
+from pipelines.job.store.commit import compact, finish_compaction, replace_tables
+from pipelines.job.store.dependents import register
+from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.job.store.output import locked
+
+_QUIET_S = 3.0
+
+
+@dataclass(frozen=True)
+class Options:
+    """Those of `clipmill merge`. `copy` and `shards` also hold for later merges into the same dataset."""
+
+    copy: bool = False
+    shards: bool = False
+    partial: bool = False
+    mixed_models: bool = False
+
+
+@dataclass(frozen=True)
+class Merged:
+    """`copies`: how often a video was found again in another part."""
+
+    dataset: Dataset
+    spec: Spec
+    parts: Parts
+    videos: int
+    copies: int
+    warnings: list[str]
+
+
+@dataclass(frozen=True)
+class _Run:
+    """What the steps of one merge share. `before`: the parts of the last one."""
+
+    members: Sequence[Member]
+    left_out: tuple[str, ...]
+    dataset: Dataset
+    before: Parts
+    options: Options
+    progress: Progress
+    show: Show
+
+    def step(self, stage: str) -> None:
+        self.progress.stage = stage
+        self.show(self.progress)
+
+    def count(self, stage: str, done: int = 0, tasks: int = 1) -> None:
+        """In steps of a tenth, since a log gets a line for each."""
+        if not done:
+            self.step(stage)
+        elif self.progress.elapsed_s > _QUIET_S:
+            self.step(f"{stage} ({10 * done // tasks * 10} %)")
+
+    def warn(self, line: str) -> None:
+        self.progress.warnings.append(line)
+
+
+def merge(
+    names: Sequence[str], output: str, options: Options, address: str | None = None, show: Show = lambda progress: None
+) -> Merged:
+    """Merge these datasets, and those of an earlier merge into `output`.
+
+    Raises:
+        Refused: a part is missing, unfinished or unreadable, or does not fit the others.
+        JobFailed: the merged dataset cannot be written.
+        pipelines.job.execution.cluster.ClusterError: Ray cannot be reached.
+    """
+    progress = Progress()
+    with reading(output):
+        dataset = Dataset(output)
+    with written(dataset), _claimed(dataset.storage) as before:
+        members, left_out = open_members(names, dataset.storage, before, options.partial, progress.warnings)
+        run = _Run(members, left_out, dataset, before, options, progress, show)
+        spec = _spec(run)
+        try:
+            with Workplace(spec, address, dataset, progress), enough_room():
+                return _merge(run, spec)
+        except (DatasetError, RulesError, SchemaError) as error:
+            raise Refused(str(error)) from None
+
+
+def _merge(run: _Run, spec: Spec) -> Merged:
+    dataset, progress = run.dataset, run.progress
+    finish_compaction(dataset)
+    finish_removal(dataset, run.step)
+    rules = PartRules(run.members, dataset, progress.warnings)
+    sources = _chosen_sources(run)
+    choices = PartChoices(run.members, dataset, sources, progress.warnings)
+    progress.sources, progress.clips, copies = sources.totals()
+    parts = _write_tables(run, sources, spec, before_commit=choices.hold)
+    progress.sources_done = progress.sources
+
+    def decided() -> None:
+        rules.remember()
+        choices.release()
+
+    with told(dataset.storage, lambda ended: describe(progress, ended)):
+        _compact(run, spec, parts.copied)
+        progress.warnings += register(dataset)
+        for member, name in product(run.members, spec.concepts):
+            copy_files(member.dataset, dataset, name)
+        run.step("carrying over edits and decisions")
+        carried = rules.carry_over(spec, choices.follow())
+        score_concepts(spec, dataset, progress, run.show)
+        finish(spec, dataset, progress, run.show, carried, on_decided=decided)
+    return Merged(dataset, spec, parts, progress.sources, copies, progress.warnings)
+
+
+@contextmanager
+def _claimed(storage: Storage) -> Iterator[Parts]:
+    """Lock the output, and give the parts of its last merge. A first merge that is refused leaves nothing behind."""
+    is_new = not storage.exists()
+    if storage.is_local:
+        os.makedirs(storage.path(), exist_ok=True)
+    try:
+        with locked(storage):
+            with reading(storage.root):
+                before = read_parts(storage)
+            if before is None and _has_files(storage):
+                raise Refused(f"{storage.root} is not empty and is no merged dataset; choose another output folder")
+            if before is None:
+                write_parts(storage, Parts())
+            try:
+                yield before or Parts()
+            except Refused:
+                if before is None and not storage.exists("job.yaml"):
+                    storage.each(storage.remove, [*(f"clips/{name}" for name in storage.list("clips")), REMOVED, NAME])
+                    for table in ("clips", "sources") if storage.is_local else ():
+                        shutil.rmtree(storage.path(table), ignore_errors=True)
+                raise
+    except Refused:
+        if is_new and storage.is_local:
+            with suppress(OSError):
+                os.rmdir(storage.path())
+        raise
+
+
+def _has_files(storage: Storage) -> bool:
+    paths = storage.fs.ls(storage.path(), detail=False) if storage.exists() else []
+    return any(not os.path.basename(path).startswith((TEMPORARY_PREFIX, ".lease")) for path in paths)
+
+
+def _spec(run: _Run) -> Spec:
+    """The merged dataset's own, which `clipmill score` may have changed; for a new one, the first part's."""
+    members, dataset, first = run.members, run.dataset, run.members[0].spec
+    for section in ("cuts", "clips", "gates"):
+        if others := [each for each in members if getattr(each.spec, section) != getattr(first, section)]:
+            run.warn(f"{some_of(others)}: curated with other settings in `{section}` than {members[0]}")
+    data = first.model_dump(mode="json")
+    data["shards"]["write"], data["resources"]["cpus"] = False, None
+    if dataset.storage.exists("job.yaml"):
+        with reading(dataset):
+            data = resolve(str(dataset), ()).model_dump(mode="json")
+    data["input"] |= {"uris": list({uri: None for each in members for uri in each.spec.input.uris}), "partition": None}
+    data["output"] = local_uri(str(dataset))
+    data["shards"]["write"] |= run.options.shards
+    data["models"]["near_duplicates"] |= any(each.spec.models.near_duplicates for each in members)
+    with reading(dataset):
+        spec = with_concepts_of(parse_spec(data, f"{dataset}/job.yaml"), (each.spec for each in members))
+    for name, concept in spec.concepts.items():
+        if others := [each for each in members if each.spec.concepts.get(name, concept) != concept]:
+            run.warn(f"{some_of(others)}: another definition of the concept {name}, which is not used")
+    if deferred(spec) and any({"drop_lowest", "drop_highest"} & rule.keys() for rule in spec.decision.rules.values()):
+        run.warn(
+            "each part chose the clips for its expensive scores by its own percentiles, so kept clips may lack them; "
+            "`clipmill score` with --decision adds them"
+        )
+    return spec
+
+
+def _chosen_sources(run: _Run) -> MergedSources:
+    """Without the videos that any part has removed; these leave the merged dataset's shards and edits too."""
+    members, dataset, before = run.members, run.dataset, run.before
+    removed = read_removed(dataset.storage)
+    for member in members:
+        with reading(member):
+            removed += read_removed(member.dataset.storage)
+    remove_only_here(dataset, removed, run.step)
+    add_removed(dataset.storage, removed)
+    run.step("comparing sources")
+    sources = MergedSources(members, dataset, removed)
+    keys = {member.part.key for member in members}
+    if (gone := [part.uri for part in before.parts if part.key not in keys]) and (lost := len(sources.lost_ids())):
+        way_out = f"merge {dataset} and the other parts into a new folder" if before.copied else "start a new folder"
+        raise Refused(
+            f"{some_of(gone)}: not found, and {lost} videos of {dataset} are in no other part; "
+            f"if it has moved, name its new place; else {way_out}"
+        )
+    if holding := [f"{member} ({number})" for member, number in zip(members, sources.removed, strict=True) if number]:
+        run.warn(
+            f"videos in {dataset.storage.url(REMOVED)} are left out, but still in {some_of(holding)}; "
+            "`clipmill remove` on the merged dataset deletes them there"
+        )
+    if renamed := sources.renamed():
+        run.warn(f"different videos have the same path, so their source_id is appended: {some_of(renamed)}")
+    return sources
+
+
+def _write_tables(
+    run: _Run, sources: MergedSources, spec: Spec, before_commit: Callable[[], None] = lambda: None
+) -> Parts:
+    members, dataset, storage = run.members, run.dataset, run.dataset.storage
+    copied = run.before.copied or run.options.copy
+    try:
+        staged = stage_clips(members, dataset, sources, copied, run.count)
+        source_files = sources.stage(dataset)
+        for member, files, expected in zip(members, staged.files, sources.clips, strict=True):
+            rows = sum(file.rows for file in files.values())
+            if table_files(member.dataset) != member.files:
+                raise Refused(f"{member} changed while it was being read; merge again when it has finished")
+            if rows < expected:
+                raise Refused(f"{member} is damaged: clips/ has {rows} rows, and sources/ counts {expected} clips")
+        run.progress.warnings += _check_models(members, staged, spec, run.options.mixed_models)
+    except Refused:
+        finish_compaction(dataset)  # deletes what is staged
+        raise
+    both = {part.key: part for part in (*run.before.parts, *(member.part for member in members))}
+    # Until the tables are replaced, the old rows and the new ones must find their media.
+    write_parts(storage, Parts(tuple(both.values()), copied, run.before.left_out or run.left_out))
+    storage.write("job.yaml", spec.as_yaml().encode())
+    before_commit()
+    storage.remove(_additions.NAME)
+    replace_tables(dataset, staged.names, source_files)
+    _additions.remember(dataset, members, staged.files)
+    models = (_additions.models_of(list(files.values())) for files in staged.files)
+    parts = tuple(replace(member.part, models=its) for member, its in zip(members, models, strict=True))
+    write_parts(storage, merged := Parts(parts, copied, run.left_out))
+    return merged
+
+
+def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, may_mix: bool) -> list[str]:
+    """What a user must know of the scores. Raises Refused if a column has several models' and that is not allowed."""
+
+    def named(numbers: set[int]) -> str:
+        return some_of(members[number] for number in sorted(numbers))
+
+    mixed, outdated, lacking = [], [], dict[str, list[str]]()
+    for column, models in staged.scored.items():
+        if column in spec.embedded_concepts():  # the merge scores them anew
+            continue
+        if len(models) > 1 and have_one_scale(models):
+            outdated.append(column)
+        elif len(models) > 1:
+            origins = (f"{model} for {named(numbers)}" for model, numbers in sorted(models.items()))
+            mixed.append(f"{column} is from {' and from '.join(origins)}")
+        if column != CAPTION and (without := staged.giving.difference(*models.values())):
+            lacking.setdefault(named(without), []).append(column)
+    said = f"scores of different models cannot be compared: {some_of(mixed, '; ')}"
+    if mixed and not may_mix:
+        raise Refused(
+            f"{said}. Give the parts the same models with `clipmill score`, or merge with --mixed-models and score "
+            "the result"
+        )
+    warnings = [
+        f"the clips of {names} lack {some_of(columns)}, so rules on these treat them as not scored; "
+        "`clipmill score` adds scores"
+        for names, columns in lacking.items()
+    ]
+    if outdated:
+        warnings.append(f"some clips have {some_of(outdated)} from an earlier version; `clipmill score` updates them")
+    return [said, *warnings] if mixed else warnings
+
+
+def _compact(run: _Run, spec: Spec, copy: bool) -> None:
+    run.step("deduplicating")
+    duplicates = near_duplicates_of(spec, run.dataset, show=run.count)
+    done = 0
+
+    def copied(clips: pa.Table) -> pa.Table:
+        nonlocal done
+
+        def show(fraction: float) -> None:
+            run.count("copying media", done + int(fraction * len(clips)), max(run.progress.clips, done + len(clips)))
+
+        clips = with_own_media(run.dataset, duplicates(clips), show)
+        done += len(clips)
+        return clips
+
+    run.step("compacting")
+    compact(run.dataset, copied if copy else duplicates)

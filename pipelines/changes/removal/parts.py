@@ -1,0 +1,95 @@
+"""What a removal from a merged dataset has to do with its parts."""
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.dataset.media import is_in_part
+from curation.dataset.parts import Parts, read_parts
+from curation.dataset.segment import PRUNED
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.tables.unfinished import REMOVAL
+from pipelines.job.sources.removed import COLUMNS, Removed, is_removed
+from pipelines.job.store.commit import Complete, compact
+from pipelines.job.store.dependents import media_in_use, register
+from pipelines.job.store.files import read_columns
+from pipelines.job.store.small_sources import LOCATION_COLUMNS, with_new_locations
+
+JOURNAL = REMOVAL
+
+
+def parts_holding(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, list[str] | None]:
+    """By the place of each part that has any of these videos, or an unfinished removal, its names of them.
+
+    None for a part that cannot be found.
+    """
+    found: dict[str, list[str] | None] = {}
+    for place in _places(dataset).values():
+        try:
+            part = Dataset(place)
+            if not part.storage.exists("job.yaml"):
+                found[place] = None
+            elif (uris := uris_of(part, videos)) or part.storage.exists(JOURNAL) or parts_holding(part, videos):
+                found[place] = uris
+        except (OSError, ValueError, ImportError):  # the removal from the other datasets must not depend on it
+            found[place] = None
+    return found
+
+
+def uris_of(dataset: Dataset, videos: Sequence[Removed]) -> list[str]:
+    """Under which names a dataset has the videos that another one removes."""
+    tables = dataset.source_parts(COLUMNS) if videos else ()
+    return [uri for table in tables for uri in table.filter(is_removed(table, videos))["source_uri"].to_pylist()]
+
+
+def uses_parts(dataset: Dataset) -> bool:
+    """Whether the media of any clip lie in a part."""
+    return bool(_places(dataset)) and any(map(is_in_part, media_in_use(dataset)))
+
+
+def follow_parts(dataset: Dataset) -> None:
+    """Point a merged dataset's rows to where its parts have their clips now. The caller holds its lock."""
+    if uses_parts(dataset):
+        compact(dataset, relocated(dataset))
+    if _places(dataset):
+        register(dataset)
+
+
+def relocated(dataset: Dataset) -> Complete:
+    """For `compact`: follow the clips that their part has moved into other tars, or pruned."""
+    places = _places(dataset)
+    there = {f"{key}/{name}" for key, place in places.items() for name in _media_of(place)}
+
+    def rows_in(key: str, clip_ids: pa.ChunkedArray) -> Iterator[dict[str, Any]]:
+        if not any(name.startswith(f"{key}/") for name in there):  # the part is not found
+            return
+        part = Dataset(places[key])
+        for name in part.part_files("clips"):
+            for rows in read_columns(part.storage, name, LOCATION_COLUMNS):
+                yield from rows.filter(pc.is_in(rows["clip_id"], clip_ids)).to_pylist()
+
+    def complete(clips: pa.Table) -> pa.Table:
+        gone = [name for name in pc.unique(clips["media_file"]).to_pylist() if is_in_part(name) and name not in there]
+        lost = clips["clip_id"].filter(pc.is_in(clips["media_file"], pa.array(gone, pa.string())))
+        moved = [
+            row if row["media_file"] == PRUNED else row | {"media_file": f"{key}/{row['media_file']}"}
+            for key in sorted({name.partition("/")[0] for name in gone} & places.keys())
+            for row in rows_in(key, lost)
+        ]
+        moved.sort(key=lambda row: row["media_file"] != PRUNED)  # of two parts, the one that has the clip counts
+        return with_new_locations(clips, moved) if moved else clips
+
+    return complete
+
+
+def _media_of(place: str) -> set[str]:
+    try:
+        return media_in_use(Dataset(place))
+    except (OSError, ValueError, ImportError):
+        return set()
+
+
+def _places(dataset: Dataset) -> dict[str, str]:
+    return {part.key: part.location(dataset.storage) for part in (read_parts(dataset.storage) or Parts()).parts}

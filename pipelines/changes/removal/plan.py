@@ -1,0 +1,211 @@
+"""What a removal will delete: found by reading, before anything changes."""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
+from operator import itemgetter
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.dataset.parts import NAME as PARTS
+from curation.dataset.segment import PRUNED
+from curation.dataset.video_identity import video_ids
+from curation.fetch.member import member_of
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.footage.former_clips import former_clips
+from pipelines.catalog.rows.corrected_rows import CorrectedRows, split_origins
+from pipelines.catalog.rows.journal import Edits
+from pipelines.changes.removal import shards
+from pipelines.changes.removal._tables import Source, Tables
+from pipelines.changes.removal.media import with_strays
+from pipelines.export.trainers.locations import holding
+from pipelines.job.sources.inputs import absolute
+from pipelines.job.sources.removed import COLUMNS, Removed, aliases_of, identities, is_removed, read_removed
+from pipelines.job.spill import enough_room
+
+
+@dataclass(frozen=True)
+class Deletion:
+    """What `remove` or `prune` deletes, or with `dry_run` would delete.
+
+    Attributes:
+        sources: URIs of the removed videos, their duplicates included.
+        clips, seconds, bytes: of the clips whose media is deleted.
+        shards: of `remove`, by folder, how many of these clips its shards hold.
+        exports: of `remove`, by exported folder, how many of them it still holds. These folders are not changed.
+        decisions: of `prune`, by decision that was not named, how many of these clips it keeps.
+        similar: of `remove`, by URI of another video, how many of its clips are near-duplicates of these. They stay.
+        done_before: of `remove`, an earlier run has removed these videos, and nothing is left to delete.
+        parts: of `remove` from a merged dataset, by part, how many clips are deleted there; -1 if it was not found.
+        merged: by dataset that was merged from this one, how many clips `remove` deletes there, or `prune` spares for
+            it; -1 if it was not found.
+        namesakes: of `remove`, URIs of other videos that had the same path before a merge. They stay.
+    """
+
+    sources: tuple[str, ...] = ()
+    clips: int = 0
+    seconds: float = 0.0
+    bytes: int = 0
+    shards: dict[str, int] = field(default_factory=dict)
+    exports: dict[str, int] = field(default_factory=dict)
+    decisions: dict[str, int] = field(default_factory=dict)
+    similar: dict[str, int] = field(default_factory=dict)
+    done_before: bool = False
+    parts: dict[str, int] = field(default_factory=dict)
+    merged: dict[str, int] = field(default_factory=dict)
+    namesakes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Removal:
+    """The videos to remove. `seconds`: of each of their clips; `media`: the files that hold these."""
+
+    videos: list[Removed]
+    seconds: dict[str, float]
+    media: list[str]
+    deletion: Deletion
+
+
+def plan_removal(dataset: Dataset, asked: Sequence[str]) -> Removal:
+    """Raises DatasetError for a name that matches no video, or several by accident."""
+    with enough_room(DatasetError):
+        return _plan(dataset, Tables(dataset), asked)
+
+
+def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
+    edits = Edits(dataset).refresh()
+    origins = split_origins(edits) if edits.corrected else {}
+    videos, former = _with_former_clips(dataset, _videos(dataset, tables, asked, origins), origins)
+    uris = {each.source_uri for each in videos}
+    theirs = tables.clips("source_id", {each.source_id for each in videos})
+    named = _with_corrected(theirs, origins, CorrectedRows(dataset, edits))
+    seconds = former | dict(zip(named["clip_id"].to_pylist(), named["duration_s"].to_pylist(), strict=True))
+    of_uri: dict[str, set[str]] = {uri: set() for uri in uris}
+    uri_of = {each.source_id: each.source_uri for each in videos}
+    for row in named.select(["clip_id", "source_id"]).to_pylist():
+        of_uri[uri_of[row["source_id"]]].add(row["clip_id"])
+    for stem, stale in tables.only_in_shards(origins):  # such as those of a file that was replaced after the export
+        for sample in shards.origins(dataset.storage, stem, set(stale)):
+            if sample.get("source_uri") in uris:
+                seconds[sample["clip_id"]] = sample["duration_s"]
+                of_uri[sample["source_uri"]].add(sample["clip_id"])
+    videos = [each._replace(clip_ids=tuple(sorted(of_uri[each.source_uri].union(each.clip_ids)))) for each in videos]
+    exports = holding(dataset, {clip for each in videos for clip in each.clip_ids})
+    done = not seconds and not tables.sources("source_uri", uris)
+    in_shards, similar = tables.in_shards(seconds), tables.similar(theirs)
+    deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, similar, done)
+    if dataset.storage.exists(PARTS):
+        namesakes = {row.source_uri for uri in uris for row in tables.containing(f"{uri}#")} - uris
+        deletion = replace(deletion, namesakes=tuple(sorted(namesakes)))
+    strays = with_strays(dataset.storage, tables.bytes_by_tar(), seconds)
+    media = {*pc.unique(theirs["media_file"].drop_null()).to_pylist(), *strays}
+    return Removal(videos, seconds, sorted(media), deletion)
+
+
+def _videos(dataset: Dataset, tables: Tables, asked: Sequence[str], origins: Mapping[str, str]) -> list[Removed]:
+    """Those that the names mean, with their copies. `origins`: see `split_origins`."""
+    earlier = read_removed(dataset.storage)
+
+    def known(rows: Iterable[Source]) -> list[Removed]:
+        return [*(Removed(row.source_uri, row.source_id) for row in sorted(set(rows), key=itemgetter(0))), *earlier]
+
+    clips = tables.clips("clip_id", {origins.get(name, name) for name in asked})
+    source_of = dict(zip(clips["clip_id"].to_pylist(), clips["source_id"].to_pylist(), strict=True))
+    rows = tables.sources("source_uri", {*asked, *map(absolute, asked)})
+    exact = known([*rows, *tables.sources("source_id", {*asked, *source_of.values()})])
+    uris = set[str]()
+    for name in asked:
+        paths, ids = {name, absolute(name)}, {name, source_of.get(origins.get(name, name), name)}
+        found = {each.source_uri for each in exact if each.source_uri in paths or each.source_id in ids}
+        uris |= found or _named(dataset, name, known(row for path in paths for row in tables.containing(path)))
+    uris |= {row.duplicate_of for row in tables.sources("source_uri", uris) if row.duplicate_of}
+    named = [each for each in known(tables.sources("source_uri", uris)) if each.source_uri in uris]
+    aliases = _sources_of(dataset, named)
+    with_aliases = (Removed("", source_id, aliases=its) for source_id, its in aliases.items())
+    aliases = _sources_of(dataset, [*named, *with_aliases])  # these find the other spans of the same files
+    ids = {*aliases, *(each.source_id for each in named if each.source_id)}
+    uris |= {row.source_uri for row in tables.sources("source_id", ids)}
+    uris |= {row.source_uri for row in tables.sources("duplicate_of", uris)}
+    every = (
+        each for each in known(tables.sources("source_uri", uris)) if each.source_uri in uris or each.source_id in ids
+    )
+    return [each._replace(aliases=each.aliases or aliases.get(each.source_id or "", ())) for each in every]
+
+
+def _sources_of(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, tuple[str, ...]]:
+    """Return the aliases of each source that is of one of these videos, by `source_id`."""
+    found = {}
+    for table in dataset.source_parts(COLUMNS):
+        rows = table.filter(is_removed(table, videos))
+        columns = [each.to_pylist() for each in (rows["source_id"], *aliases_of(rows))]
+        for source_id, *aliases in zip(*columns, strict=True):
+            if source_id:
+                found[source_id] = tuple(filter(None, aliases))
+    return found
+
+
+def _with_former_clips(
+    dataset: Dataset, videos: list[Removed], origins: Mapping[str, str]
+) -> tuple[list[Removed], dict[str, float]]:
+    """Return the videos with the clips that they had before they were cut anew, and 0 seconds for each of these.
+
+    What their paths held before counts too, unless the dataset still has that video under another name.
+    """
+    own = identities(videos)
+    former = former_clips(dataset, own, [each.source_uri for each in videos])
+    elsewhere = _present(dataset, set(former["video"].to_pylist()) - own)
+    rows = [row for row in former.to_pylist() if row["video"] not in elsewhere]
+    clip_ids = {row["clip_id"] for row in rows}
+    clip_ids |= {clip_id for clip_id, origin in origins.items() if origin in clip_ids}
+    first, *others = videos
+    aliases = {*first.aliases, *(row["video"] for row in rows)}
+    first = first._replace(clip_ids=tuple(clip_ids.union(first.clip_ids)), aliases=tuple(sorted(aliases)))
+    return [first, *others], dict.fromkeys(clip_ids, 0.0)
+
+
+def _present(dataset: Dataset, videos: Collection[str]) -> set[str]:
+    wanted = pa.array(videos, pa.string())
+    columns = map(video_ids, dataset.source_parts(COLUMNS) if videos else ())
+    return {video for column in columns for video in column.filter(pc.is_in(column, wanted)).to_pylist()}
+
+
+def _with_corrected(stored: pa.Table, origins: Mapping[str, str], corrections: CorrectedRows) -> pa.Table:
+    """`clip_id`, `source_id` and `duration_s` of every id that these clips' videos may use; a later row counts.
+
+    A part of a split that was undone is among them: its edits, choices and exported files can outlive it.
+    """
+    stored = stored.select(["clip_id", "source_id", "duration_s"])
+    sources = stored["source_id"].take(pc.index_in(pa.array(origins.values(), pa.string()), stored["clip_id"]))
+    former = pa.table([list(origins), sources, [0.0] * len(origins)], stored.schema)
+    return pa.concat_tables([former.drop_null(), stored, corrections.applied(stored)])
+
+
+def totals(clips: pa.Table) -> tuple[int, float, int]:
+    """Number, seconds and stored bytes of these clips."""
+    stored = clips.filter(pc.field("media_file") != PRUNED)
+    size = sum(pc.sum(stored[name]).as_py() or 0 for name in ("media_size", "thumbnail_size"))
+    return clips.num_rows, round(pc.sum(clips["duration_s"]).as_py() or 0.0, 6), size
+
+
+def _named(dataset: Dataset, name: str, known: list[Removed]) -> set[str]:
+    """URIs of the videos that a file name, archive or pattern means."""
+    exact = {name, absolute(name)}
+    found = {each.source_uri for each in known if each.source_uri.partition("::")[0].endswith(f"/{name}")}
+    if len(found) > 1:
+        raise DatasetError(f"{name} matches {len(found)} videos; give the whole path: {', '.join(sorted(found)[:3])}")
+    if not found:  # an archive, or a folder of frames: all that it holds
+        archives = {member.archive for each in known if (member := member_of(each.source_uri))}
+        archives = archives & exact or {each for each in archives if each.endswith(f"/{name}")}
+        if len(archives) > 1:
+            raise DatasetError(f"{name} matches {len(archives)} archives or folders; give the whole path")
+        found = {each.source_uri for each in known if each.source_uri.partition("::")[2] in archives}
+    if not found and ("*" in name or "?" in name):
+        patterns = [each.replace("[", "[[]") for each in (*exact, f"*/{name}")]
+        found = {each.source_uri for each in known if any(fnmatchcase(each.source_uri, one) for one in patterns)}
+    if not found:
+        raise DatasetError(
+            f"{dataset} has no video {name!r}; give its path or URL as in sources/, its file name, a pattern with *, "
+            "its source_id or the clip_id of one of its clips"
+        )
+    return found

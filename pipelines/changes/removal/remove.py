@@ -1,0 +1,235 @@
+"""Remove videos from a dataset.
+
+A journal is written first. Every later step can be repeated, and they come in an order that leaves a whole dataset
+after each: what refers to a clip goes before the clip. The next `remove`, `prune` or `curate` finishes the journal.
+"""
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.dataset.parts import canonical_uri
+from curation.dataset.schema import SOURCES
+from curation.dataset.segment import parquet_bytes
+from curation.dataset.steps import discard_steps
+from curation.dataset.storage import Storage
+from pipelines.catalog.choices.clip_changes import changing, finish_change
+from pipelines.catalog.dataset import SCORED, Dataset, DatasetError, check_is_dataset
+from pipelines.catalog.footage.former_clips import forget_clips
+from pipelines.catalog.footage.record import write_records
+from pipelines.catalog.rows.journal import forget
+from pipelines.catalog.search.vectors import delete_cached
+from pipelines.changes.removal import decisions, shards
+from pipelines.changes.removal.media import Show, moved_out
+from pipelines.changes.removal.parts import JOURNAL as JOURNAL
+from pipelines.changes.removal.parts import follow_parts, parts_holding, uris_of
+from pipelines.changes.removal.plan import Deletion, Removal, plan_removal
+from pipelines.export.shards.card import exported_clips, renew_card
+from pipelines.job.errors import Refused
+from pipelines.job.sources.removed import Removed, add_removed, identities
+from pipelines.job.spec import SpecError
+from pipelines.job.spec.changes import resolve
+from pipelines.job.store.commit import Complete, compact, finish_compaction
+from pipelines.job.store.dependents import dependents
+from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.job.store.lookups import RowsByFile
+from pipelines.job.store.output import locked
+
+Confirm = Callable[[Deletion], bool]
+_at_work: ContextVar[frozenset[str]] = ContextVar("at_work", default=frozenset())
+"""The datasets whose removal has led here. It goes from a merged dataset to its parts, and from a part to others."""
+
+
+@contextmanager
+def opened(path: str | Path, dry_run: bool, show: Show) -> Iterator[Dataset]:
+    """The dataset; unless `dry_run`, locked, and with an interrupted removal finished. Raises DatasetError."""
+    dataset = Dataset(path)
+    check_is_dataset(dataset)
+    try:
+        if dry_run:
+            yield dataset
+            return
+        with locked(dataset.storage):
+            finish_removal(dataset, show)
+            finish_change(dataset)
+            yield dataset
+    except Refused as error:
+        raise DatasetError(str(error)) from None
+
+
+def remove_videos(path: str | Path, asked: Sequence[str], dry_run: bool, confirm: Confirm, show: Show) -> Deletion:
+    """Plan the removal, and carry it out if `confirm` agrees. Raises DatasetError."""
+    if not asked or not all(asked):
+        raise DatasetError("name at least one video to remove")
+    with opened(path, dry_run, show) as dataset:
+        show("looking for the clips")
+        plan = plan_removal(dataset, asked)
+        deletion = _with_parts(dataset, plan.videos, plan.deletion)
+        deletion = _with_merged(
+            [dataset, *(Dataset(place) for place, n in deletion.parts.items() if n >= 0)], plan.videos, deletion
+        )
+        if confirm(deletion) and not (dry_run or deletion.done_before):
+            _carry_out(dataset, plan, show, in_parts=True)
+    return deletion
+
+
+def remove_only_here(dataset: Dataset, videos: Sequence[Removed], show: Show) -> None:
+    """Take the videos that another dataset has removed out of this one, but not its parts. The caller has the lock."""
+    if uris := uris_of(dataset, videos):
+        _carry_out(dataset, plan_removal(dataset, uris), show, in_parts=False)
+
+
+def _with_parts(dataset: Dataset, videos: Sequence[Removed], deletion: Deletion) -> Deletion:
+    """The deletion, with what it comes to in the parts of a merged dataset."""
+    for place, uris in parts_holding(dataset, videos).items():
+        if uris is None:
+            deletion = replace(deletion, parts=deletion.parts | {place: -1})
+            continue
+        part = Dataset(place)
+        its = _with_parts(part, videos, plan_removal(part, uris).deletion if uris else Deletion())
+        parts, exports = deletion.parts | {place: its.clips} | its.parts, deletion.exports | its.exports
+        deletion = replace(deletion, parts=parts, exports=exports, done_before=False)
+    return deletion
+
+
+def _with_merged(changed: list[Dataset], videos: Sequence[Removed], deletion: Deletion) -> Deletion:
+    """The deletion, with what it comes to in the other datasets that were merged from the `changed` ones."""
+    seen = {canonical_uri(each.storage) for each in changed}
+    for dataset in changed:
+        for each in dependents(dataset.storage):
+            if not each.is_found:
+                deletion = replace(deletion, merged=deletion.merged | {each.place: -1})
+            elif (uri := canonical_uri((other := Dataset(each.place)).storage)) not in seen:
+                seen.add(uri)
+                changed.append(other)
+                if uris := uris_of(other, videos):
+                    its = plan_removal(other, uris).deletion
+                    merged, exports = deletion.merged | {each.place: its.clips}, deletion.exports | its.exports
+                    deletion = replace(deletion, merged=merged, exports=exports, done_before=False)
+    return deletion
+
+
+def _carry_out(dataset: Dataset, plan: Removal, show: Show, in_parts: bool) -> None:
+    journal = {"videos": plan.videos, "seconds": plan.seconds, "media": plan.media, "parts": in_parts}
+    journal["exports"] = sorted({folder.split("/")[1] for folder in plan.deletion.shards})
+    dataset.storage.write(JOURNAL, json.dumps(journal | {"report": decisions.reported(dataset)}).encode())
+    finish_removal(dataset, show)
+
+
+def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
+    """Carry out the journal, if there is one. The caller holds the dataset's lock.
+
+    Raises:
+        DatasetError: after all else is done, if a part or a merged dataset could not be changed.
+    """
+    storage = dataset.storage
+    if not storage.exists(JOURNAL):
+        return
+    token = _at_work.set(_at_work.get() | {canonical_uri(storage)})
+    try:
+        failures = _finish(dataset, json.loads(storage.read(JOURNAL)), show)
+    finally:
+        _at_work.reset(token)
+    if failures:
+        others = "all its parts, or the datasets that were merged from it"
+        raise DatasetError(f"removed from {dataset}, but not from {others} ({failures[0]}); run this again later")
+
+
+def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
+    """Returns what went wrong in other datasets."""
+    storage = dataset.storage
+    videos = [Removed(*each) for each in journal["videos"]]
+    add_removed(storage, videos)
+    show("updating decisions")
+    decisions.drop_rows(dataset, journal["seconds"])
+    shards.purge(storage, journal["seconds"], show)
+    forget(dataset, list(journal["seconds"]))
+    forget_clips(dataset, journal["seconds"])
+    with changing(dataset):
+        write_records(dataset, dict.fromkeys(identities(videos)))
+    show("updating tables")
+    _drop_videos(dataset, videos, journal["media"], show)
+    failures = _remove_from_parts(dataset, videos, show) if journal.get("parts") else []
+    follow_parts(dataset)
+    failures += _remove_from_merged(dataset, videos, show)
+    delete_cached(dataset)
+    discard_steps(storage)  # those of an interrupted job hold frames of its long videos
+    for name in journal["exports"]:
+        exported = RowsByFile(dataset, exported_clips(storage, name))
+        renew_card(dataset, name, ((part, exported.of(part.name)) for part in exported.parts))
+    decisions.refresh(dataset, journal["report"], show)
+    for folder in ("", "decisions", "sets", "statistics"):
+        storage.remove_leftovers(folder)
+    storage.remove(JOURNAL)
+    return failures
+
+
+def _remove_from_parts(dataset: Dataset, videos: Sequence[Removed], show: Show) -> list[str]:
+    """Returns what went wrong: a part may be locked by its job, or read-only."""
+    failures = []
+    for place, uris in parts_holding(dataset, videos).items():
+        if uris is None or canonical_uri(Storage(place)) in _at_work.get():
+            continue
+        show(f"removing from {place}")
+        try:
+            with opened(place, False, show) as part:
+                if uris := uris_of(part, videos):  # an interrupted removal, which is finished now, may have taken them
+                    _carry_out(part, plan_removal(part, uris), show, in_parts=True)
+                else:
+                    failures += _remove_from_parts(part, videos, show)
+                    follow_parts(part)
+        except (DatasetError, OSError) as error:
+            failures.append(str(error))
+    return failures
+
+
+def _remove_from_merged(dataset: Dataset, videos: Sequence[Removed], show: Show) -> list[str]:
+    """The datasets that were merged from this one lose the videos too, and find their other clips again."""
+    failures = []
+    for each in dependents(dataset.storage):
+        if not each.is_found or canonical_uri(Storage(each.place)) in _at_work.get():
+            continue
+        show(f"removing from {each.place}")
+        try:
+            with opened(each.place, False, show) as merged:
+                if uris_of(merged, videos):
+                    remove_only_here(merged, videos, show)
+                else:
+                    follow_parts(merged)
+                    failures += _remove_from_merged(merged, videos, show)
+        except (DatasetError, OSError) as error:
+            failures.append(str(error))
+    return failures
+
+
+def _drop_videos(dataset: Dataset, videos: list[Removed], media: list[str], show: Show) -> None:
+    storage = dataset.storage
+    finish_compaction(dataset)
+    waiting = tuple(f"{SCORED}{each.source_id}" for each in videos)
+    storage.each(storage.remove, [f"clips/{name}" for name in storage.list("clips") if name.startswith(waiting)])
+    # The last row of a URI counts: this one file takes all of the videos' clips from every reader at once.
+    rows = pa.Table.from_pylist([{"source_uri": each.source_uri, "status": "removed"} for each in videos], SOURCES)
+    live = [int(name[10:-8]) for name in dataset.part_files("sources") if name.startswith("part-live-")]
+    storage.write(f"sources/part-live-{max(live, default=-1) + 1:06d}.parquet", parquet_bytes(rows))
+    duplicates = _duplicates(dataset)
+    compact(dataset, lambda clips: moved_out(storage, duplicates(clips), media, show))
+    storage.each(storage.remove, [f"media/{name}" for name in media])  # also one that only damaged clips point to
+    for name in dataset.part_files("sources"):
+        table = dataset.read_table(f"sources/{name}")
+        if pc.any(gone := pc.equal(table["status"], "removed")).as_py():
+            storage.write(f"sources/{name}", parquet_bytes(table.filter(pc.invert(gone))))
+
+
+def _duplicates(dataset: Dataset) -> Complete:
+    """Clips that were duplicates of a removed one no longer are."""
+    try:
+        return near_duplicates_of(resolve(str(dataset), ()), dataset)
+    except SpecError:  # a takedown must not depend on job.yaml
+        return lambda clips: clips

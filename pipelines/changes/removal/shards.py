@@ -1,0 +1,159 @@
+"""Take clips out of exported shards, whatever decision, layout and shard size these were written with.
+
+Only a shard that holds such a clip is rewritten, and nothing is encoded. While that happens, its index and the
+folder's index.json are set aside under other names: a reader finds a whole tar, and no index that contradicts it.
+"""
+
+import json
+import tarfile
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from typing import IO, Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from curation.dataset import shard_summary
+from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.segment import add_member, parquet_bytes
+from curation.dataset.storage import Storage
+from pipelines.changes.removal.media import Show, key, members
+from pipelines.export.shards.layout import GROUPS, SOURCES
+from pipelines.export.shards.summary import write_summary
+
+_ASIDE = ".removing"
+_MEMBERS = ("mp4", "json", "txt")
+
+
+def folders(storage: Storage) -> list[str]:
+    """Every folder below shards/."""
+    storage.fs.invalidate_cache()
+    found = storage.fs.find(storage.path("shards")) if storage.exists("shards") else []
+    return sorted({path.removeprefix(f"{storage.path()}/").rpartition("/")[0] for path in found})
+
+
+def contents(storage: Storage, folder: str) -> Iterator[tuple[str, list[str]]]:
+    """Each shard of a folder, without `.tar`, and the ids of its clips."""
+    stems = [f"{folder}/{name[:-4]}" for name in storage.list(folder) if name.endswith(".tar")]
+    for start in range(0, len(stems), 256):
+        some = stems[start : start + 256]
+        yield from zip(some, storage.each(lambda stem: _clip_ids(storage, stem), some), strict=True)
+
+
+def _clip_ids(storage: Storage, stem: str) -> list[str]:
+    if (index := _index(storage, f"{stem}.index.parquet")) is not None:
+        return list(index["clip_id"].to_pylist())
+    return list(dict.fromkeys(key(member) for member, _ in members(storage, f"{stem}.tar")))
+
+
+def _index(storage: Storage, name: str) -> pa.Table | None:
+    """None if it is missing or damaged."""
+    try:
+        data = arrow_file(storage.read(name))
+    except FileNotFoundError:
+        return None
+    try:
+        return pq.read_table(data)
+    except (ValueError, OSError):
+        return None
+
+
+def origins(storage: Storage, stem: str, clip_ids: Collection[str]) -> Iterator[dict[str, Any]]:
+    """The JSON of these samples of a shard."""
+    for _, data in members(
+        storage, f"{stem}.tar", lambda member: member.name.endswith(".json") and key(member) in clip_ids
+    ):
+        try:
+            yield from [json.loads(data)] if data else []
+        except ValueError:
+            continue
+
+
+def purge(storage: Storage, clip_ids: Collection[str], show: Show) -> None:
+    """Rewrite the shards that hold these clips. After a kill, the same call finishes the work."""
+    doomed = set(clip_ids)
+    for folder in folders(storage):
+        storage.remove_leftovers(folder)
+        ending = f".index.parquet{_ASIDE}"
+        stems = {f"{folder}/{name.removesuffix(ending)}" for name in storage.list(folder) if name.endswith(ending)}
+        stems |= {stem for stem, ids in contents(storage, folder) if not doomed.isdisjoint(ids)}
+        errors = _index(storage, f"{folder}/errors.parquet")
+        listed = errors is not None and not doomed.isdisjoint(errors["clip_id"].to_pylist())
+        if stems or listed:
+            _set_aside(storage, f"{folder}/index.json")
+            storage.remove(f"{folder}/{shard_summary.NAME}")
+            storage.remove(f"{folder}/{GROUPS}")
+        for stem in sorted(stems):
+            show(f"rewriting {stem}.tar")
+            _rewrite(storage, stem, doomed)
+        if errors is not None and listed:
+            errors = errors.filter(pc.invert(pc.is_in(errors["clip_id"], pa.array(doomed, pa.string()))))
+            _replace(storage, f"{folder}/errors.parquet", errors)
+        _restore_summary(storage, folder, 0 if errors is None else errors.num_rows)
+
+
+def _set_aside(storage: Storage, name: str) -> None:
+    if storage.exists(name):
+        storage.rename(name, name + _ASIDE)
+
+
+def _replace(storage: Storage, name: str, table: pa.Table) -> None:
+    if table.num_rows:
+        storage.write(name, parquet_bytes(table))
+    else:
+        storage.remove(name)
+
+
+def _rewrite(storage: Storage, stem: str, doomed: set[str]) -> None:
+    name = f"{stem}.index.parquet"
+    storage.remove(f"{stem}.samples.parquet")  # the trainer's own index
+    _set_aside(storage, name)
+    offsets: dict[str, int] = {}
+    if storage.exists(f"{stem}.tar") and any(key(each) not in doomed for each, _ in members(storage, f"{stem}.tar")):
+        with storage.new_file(f"{stem}.tar") as file:
+            offsets = _copy_others(storage, stem, doomed, file)
+    if not offsets:
+        storage.remove(f"{stem}.tar")
+    elif (index := _index(storage, name + _ASIDE)) is not None:
+        _replace(storage, name, _updated(index, offsets, int(storage.fs.size(storage.path(f"{stem}.tar")))))
+    storage.remove(name + _ASIDE)
+
+
+def _copy_others(storage: Storage, stem: str, doomed: set[str], file: IO[bytes]) -> dict[str, int]:
+    """Returns the first byte of each member in the new tar."""
+    offsets = {}
+    with tarfile.open(fileobj=file, mode="w", format=tarfile.USTAR_FORMAT) as tar:
+        for member, data in members(storage, f"{stem}.tar", lambda member: key(member) not in doomed):
+            if key(member) not in doomed:
+                offsets[member.name] = add_member(tar, member.name, data)[0]
+    return offsets
+
+
+def _updated(index: pa.Table, offsets: dict[str, int], size: int) -> pa.Table:
+    """A shard's index for its new tar. It names no plan, so the next export looks at the shard again."""
+    rows = [row for row in index.to_pylist() if all(f"{row['clip_id']}.{kind}" in offsets for kind in _MEMBERS)]
+    for row in rows:
+        row |= {f"{kind}_offset": offsets[f"{row['clip_id']}.{kind}"] for kind in _MEMBERS}
+    notes = {name: text for name, text in index.schema.metadata.items() if name not in (b"clipmill_plan", SOURCES)}
+    seconds = sum(round(row["duration_s"] * 1e6) for row in rows) / 1e6
+    entry = json.loads(notes[b"clipmill_shard"]) | {"nsamples": len(rows), "filesize": size, "seconds": seconds}
+    return pa.Table.from_pylist(rows, index.schema.with_metadata(notes | {b"clipmill_shard": json.dumps(entry)}))
+
+
+def _restore_summary(storage: Storage, folder: str, errors: int) -> None:
+    name = f"{folder}/index.json"
+    if not storage.exists(name + _ASIDE):
+        return
+    summary, shards = json.loads(storage.read(name + _ASIDE)), []
+    for shard in summary["shardlist"]:
+        if (index := _index(storage, f"{folder}/{shard['index']}")) is not None:
+            now = json.loads(index.schema.metadata[b"clipmill_shard"])
+            shards.append({each: now.get(each, value) for each, value in shard.items()})
+    summary |= {"shardlist": shards, "clips": sum(shard["nsamples"] for shard in shards), "errors": errors}
+    summary["seconds"] = round(sum(shard["seconds"] for shard in shards), 6)
+    summary["bytes"] = sum(shard["filesize"] for shard in shards)
+    with suppress(KeyError):  # the indexes of an early release, which had none
+        write_summary(storage, folder, shards)
+    storage.write(name, (json.dumps(summary, indent=1) + "\n").encode())
+    storage.remove(name + _ASIDE)

@@ -1,0 +1,87 @@
+"""The filters that a person has changed in a job's decision stay when the job runs again.
+
+Each filter is followed on its own. Where both the person and the spec have changed one, the spec counts.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from curation.dataset.schema import BY_HAND
+from curation.decisions.by_part import Scores
+from curation.decisions.rules import RulesError, parse_rules
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.words.formatting import some_of
+from pipelines.job._preset_rules import Gaps
+from pipelines.job.spec import Spec
+from pipelines.job.store.job_filters import JobFilters, asked_filters, read_job_filters, write_job_filters
+
+
+def filters_in(record: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the rules of a decision's record, and `crop`, without its manual choices."""
+    rules = {score: entry["rule"] for score, entry in record["rules"].items() if score != BY_HAND.name}
+    return rules | {"crop": record.get("crop", "off")}
+
+
+def saved_rules(dataset: Dataset, name: str) -> dict[str, Any] | None:
+    """The rules of a decision as it was made last, which may be others than the job's; None without one."""
+    try:
+        return filters_in(read_decision(dataset, name))
+    except DatasetError:
+        return None
+
+
+class SavedChanges:
+    """The filters of the job's decision that are no longer as the job has saved them."""
+
+    def __init__(self, spec: Spec, dataset: Dataset, scores: Scores, gaps: Gaps) -> None:
+        self._storage, self._name, self._asked = dataset.storage, spec.decision.name, asked_filters(spec)
+        self._before: dict[str, Any] = {}
+        self._kept: dict[str, Any] = {}  # None stands for a filter that was removed
+        self._overruled: dict[str, Any] = {}
+        last, now = read_job_filters(dataset.storage), saved_rules(dataset, self._name)
+        if now is None:
+            return
+        if last is None:  # someone may have saved a decision during the first run
+            last = JobFilters(self._name, {}, {"crop": "off"})
+        if last.decision != self._name:
+            return
+        self._before = _as_saved(spec, last.asked, scores) if last.saved is None else last.saved
+        if last.saved is None and (last.asked.keys() - now.keys()).intersection(gaps.in_all_clips):
+            # No release could apply these rules, so the decision is that of a still earlier spec.
+            self._overruled = {name: rule for name, rule in now.items() if rule != self._before.get(name)}
+            return
+        if last.saved is None and not scores.clips:
+            return  # a decision on no clip has lost the rules on scores that nothing had
+        for name in now | self._before:
+            if now.get(name) != self._before.get(name):
+                keys = ("crop", name) if name == "crop_loss" else (name,)  # `crop` brings that rule
+                is_as_before = all(self._asked.get(key) == last.asked.get(key) for key in keys)
+                (self._kept if is_as_before else self._overruled)[name] = now.get(name)
+
+    def applied_to(self, rules: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the job's rules with these changes."""
+        return {name: rule for name, rule in {**rules, **self._kept}.items() if rule is not None}
+
+    def remember(self, record: Mapping[str, Any]) -> list[str]:
+        """Note the job's own part of the decision that it has just saved. Returns what the user should know."""
+        now = filters_in(record)
+        own = now | {name: self._before.get(name) for name in self._kept}
+        write_job_filters(self._storage, JobFilters(self._name, self._asked, own))
+        replaced = [f"{name} (was {rule or 'off'})" for name, rule in self._overruled.items() if rule != now.get(name)]
+        effects = {
+            "kept the saved filters that differ from the job's": list(self._kept),
+            "the job's filters have changed, and replace the saved ones": replaced,
+        }
+        return [f"decision {self._name}: {effect}: {some_of(names)}" for effect, names in effects.items() if names]
+
+
+def _as_saved(spec: Spec, asked: Mapping[str, Any], scores: Scores) -> dict[str, Any]:
+    """Return the filters as a decision records them."""
+    saved = {"crop": asked["crop"]}
+    for name in sorted(asked, key=lambda name: name != "crop"):  # `crop` brings a rule, which a later one replaces
+        with suppress(RulesError):  # the decision cannot have a rule on a score that the dataset lacks
+            parsed = parse_rules({"rules": {name: asked[name]}, "on_error": spec.on_error}, scores=scores.filterable)
+            saved |= parsed.as_data()["rules"]
+    return saved

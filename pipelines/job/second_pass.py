@@ -1,0 +1,83 @@
+"""What `curate` scores after all clips are stored.
+
+Expensive scores can wait for the rules on the cheap ones. A gate cannot do that for a rule such as "drop the lowest
+25 %", whose threshold is known only at the end. And a scorer may be new or changed since an earlier run. Last,
+transcripts are matched to the language of their video.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+import pyarrow as pa
+
+from curation.decisions.by_part import Scores
+from curation.decisions.columns import filterable
+from curation.decisions.decide import TABLE, decided, resolve
+from curation.decisions.rules import Rules, parse_rules
+from curation.decisions.sampling_rules import BALANCE
+from curation.scoring.dependencies import columns_of
+from curation.scoring.plan import expensive_columns, given_by, only
+from pipelines.catalog.clips import open_clips
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.files import with_choices
+from pipelines.job._preset_rules import find_gaps, without_gaps
+from pipelines.job._stored_clips import mismatched_transcripts, unscored_clips
+from pipelines.job.saved_rules import SavedChanges
+from pipelines.job.spec import Spec
+from pipelines.job.store.unscored import Unscored
+
+
+def deferred(spec: Spec) -> set[str]:
+    """The columns that only those clips get that the other rules keep."""
+    asked = spec.scores.expensive
+    if asked == "kept" or (asked, spec.models.profile) == ("auto", "small"):
+        return expensive_columns(spec.scoring_tasks())
+    return {name for name, concept in spec.concepts.items() if concept.only_kept}
+
+
+def second_pass(
+    spec: Spec, dataset: Dataset, score_concepts: Callable[[], None], *, resumed: bool
+) -> Iterator[Unscored]:
+    """The clips to score. Each set is looked for when the one before it has been scored.
+
+    `score_concepts` is called once: when no more clips will be embedded, and before any rule is applied.
+    """
+    tasks, later = spec.scoring_tasks(), deferred(spec)
+    custom = columns_of([*spec.imported_scorers.values(), *spec.question_scorers()]).keys() - later
+    if resumed and custom:
+        gated = custom.intersection(spec.gates)  # a clip that passes its gate now lacks the later scores
+        yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)
+    score_concepts()
+    if later:
+        scores = open_clips(dataset).catalog.now().scores
+        gaps = find_gaps(spec, scores)
+        fitted = without_gaps(spec, gaps)
+        every = SavedChanges(spec, dataset, scores, gaps).applied_to(fitted.decision.rules)
+        cheap = {name: rule for name, rule in every.items() if not _is_in(name, later)}
+        cheap.pop(BALANCE, None)  # it draws from what all other rules keep, the expensive ones too
+        rules = with_choices(dataset, job_rules(fitted, scores, cheap), spec.decision.name)
+        kept = pa.Table.from_batches(decided(scores, resolve(scores, rules)), TABLE)
+        yield unscored_clips(spec, dataset, only(tasks, later), [kept])
+    if resumed and spec.scores.expensive == "all":
+        yield unscored_clips(spec, dataset, only(tasks, expensive_columns(tasks) - later), None)
+    if mismatched := mismatched_transcripts(spec, dataset, spec.crop_limit()):
+        yield mismatched
+
+
+def job_rules(spec: Spec, scores: Scores, rules: Mapping[str, Any] | None = None) -> Rules:
+    """The rules of the job's decision, or these instead.
+
+    Those on deferred scores come last, so that a clip is charged to the rule that dropped it, not to a missing score.
+    """
+    later, known = deferred(spec), {each.name for each in scores.filterable}
+    unwritten = {each.name for each in filterable(spec.extra_schema())} - known  # in a dataset without a scored clip
+    asked = spec.decision.rules if rules is None else rules
+    ordered = {
+        name: asked[name] for name in sorted(asked, key=lambda name: _is_in(name, later)) if name not in unwritten
+    }
+    data = {"rules": ordered, "on_error": spec.on_error, "crop": spec.decision.crop}  # a `crop` among the rules wins
+    return parse_rules(data, scores=scores.filterable)
+
+
+def _is_in(name: str, columns: set[str]) -> bool:
+    return name.replace(".", "_").removesuffix("_error").removesuffix("_model") in columns
