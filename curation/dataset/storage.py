@@ -22,6 +22,8 @@ from curation.fetch.location import file_system, local_uri
 
 TEMPORARY_PREFIX = ".tmp-"
 """Names that a killed writer may leave behind; no reader looks at them and `remove_leftovers` deletes them."""
+DESKTOP_FILES = ("._", ".DS_Store", "Thumbs.db", "desktop.ini")
+"""How the names begin that macOS and Windows add to folders on their own. They are ignored everywhere."""
 
 _T = TypeVar("_T")
 _AT_ONCE = 16  # requests to an object store
@@ -164,7 +166,8 @@ class Storage:
             str(entry["name"]).rstrip("/").rpartition("/")[2]: tuple(entry.get(key) for key in _STAMP)
             for entry in entries if entry["type"] == "file"
         }  # fmt: skip
-        return {name: found[name] for name in sorted(found) if name and not name.startswith(TEMPORARY_PREFIX)}
+        ignored = (TEMPORARY_PREFIX, *DESKTOP_FILES)
+        return {name: found[name] for name in sorted(found) if name and not name.startswith(ignored)}
 
     def folders(self, folder: str) -> Sequence[str]:
         """Names of the folders directly inside `folder`; none when it does not exist."""

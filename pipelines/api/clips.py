@@ -99,8 +99,9 @@ class Clips(catalog.Clips):
 
         Args:
             trainer: as for `clipmill export --for`.
-            options: `model`, `caption`, `caption_template`, `piece_captions`, `trigger`, `even_motion` and `batch_size`
-                as in that command; `lengths` in frames; `size` or `exact_size` as (width, height).
+            options: `model`, `caption`, `caption_template`, `piece_captions`, `trigger`, `even_motion`, `batch_size`
+                and `restore_deleted` as in that command; `lengths` in frames;
+                `size` or `exact_size` as (width, height).
 
         Raises:
             ValueError: the export is not possible; the message says why.

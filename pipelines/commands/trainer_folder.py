@@ -41,7 +41,9 @@ _OPTIONS = {
         default=None,
         help="Caption each piece of a clip with the job's captioner [default: where a template is used].",
     ),
-    "trigger": click.option("--trigger", default="", metavar="WORD", help="Prefix for every caption."),
+    "trigger": click.option(
+        "--trigger", default="", metavar="WORD", help="Prefix for every caption that lacks it; replaces [trigger]."
+    ),
     "frames": click.option(
         "--frames", metavar="N,N,...", help="Clip lengths in frames [default: those that fit, of 2 s or more]."
     ),
@@ -70,6 +72,9 @@ _OPTIONS = {
     ),
     "split": click.option(
         "--split", type=click.Choice(["train", "validation"]), help="Of a decision with splits [default: train]."
+    ),
+    "restore_deleted": click.option(
+        "--restore-deleted", is_flag=True, help="With --for: write the videos again that you deleted from the folder."
     ),
     "dry_run": click.option("--dry-run", is_flag=True, help="Show the buckets, and write nothing."),
 }
@@ -121,6 +126,7 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         piece_captions=chosen.get("piece_captions"),
         job_models=job_models,
         max_sizes=chosen.get("max_sizes"),
+        restore_deleted=chosen.get("restore_deleted", False),
     )
     folder = chosen["output"] or None
     if chosen["dry_run"] or folder is None:
@@ -168,6 +174,9 @@ def _outcome(written: "Written", folder: str) -> str:
         said.append(f"{count(written.of_others)} from other datasets stay")
     if written.captions_kept:
         said.append(f"{count(written.captions_kept)} captions left as you changed them")
+    if written.captions_restored:
+        said.append(f"{count(written.captions_restored)} deleted captions written again")
+    said += [f"your caption {name} fits no video now and is not used" for name in written.captions_unused]
     if written.uncaptioned:
         said.append(f"{count(written.uncaptioned)} pieces could not be captioned and have their clip's caption")
     said += [f"your changed file is now {name}" for name in written.set_aside]

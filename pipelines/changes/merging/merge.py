@@ -17,7 +17,7 @@ import pyarrow as pa
 
 from curation.dataset.entries import CAPTION
 from curation.dataset.parts import NAME, Parts, read_parts, write_parts
-from curation.dataset.storage import TEMPORARY_PREFIX, Storage
+from curation.dataset.storage import DESKTOP_FILES, TEMPORARY_PREFIX, Storage
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
@@ -184,7 +184,7 @@ def _claimed(storage: Storage) -> Iterator[Parts]:
 
 def _has_files(storage: Storage) -> bool:
     paths = storage.fs.ls(storage.path(), detail=False) if storage.exists() else []
-    return any(not os.path.basename(path).startswith((TEMPORARY_PREFIX, ".lease")) for path in paths)
+    return any(not os.path.basename(path).startswith((TEMPORARY_PREFIX, ".lease", *DESKTOP_FILES)) for path in paths)
 
 
 def _spec(run: _Run) -> Spec:

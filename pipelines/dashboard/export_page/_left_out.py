@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.plan import (
+    DELETED,
     MASKED,
     NO_CAPTION,
     NO_SHARED_SIZE,
@@ -61,9 +62,11 @@ def _seconds(clips: list[LeftOut]) -> float:
 def _fix(plan: ExportPlan, reason: str, clips: list[LeftOut]) -> Fix:
     if reason == NO_CAPTION:
         return Fix("Click a clip to type its caption.")
+    if reason == DELETED:
+        return Fix("To get them back, run the command below with --restore-deleted.")
     if reason == MASKED:
         readers = " and ".join(name for name, trainer in TRAINERS.items() if trainer.reads_masks)
-        return Fix(f"Of the trainers here, {readers} do.")
+        return Fix(f"Of the trainers here, {readers} do, but not for ltx-video.")
     if reason.startswith(TOO_SHORT):
         return _shorter_length(plan, clips)
     if reason.startswith(TINY):

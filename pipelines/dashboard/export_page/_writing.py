@@ -64,6 +64,7 @@ class Writing:
         if written.uncaptioned:
             sentences.append(f"The captioner failed on {_files(written.uncaptioned)}, which keep their captions.")
         sentences += [f"The file that you changed is now {name}." for name in written.set_aside]
+        sentences += [f"Your caption {name} fits no video now and is not used." for name in written.captions_unused]
         step = TRAINERS[self._preview.order.trainer].next_step(folder)
         return {"message": " ".join(sentences), "failed": bool(unread), "next": step}
 

@@ -5,6 +5,7 @@ https://github.com/ostris/ai-toolkit: `DatasetConfig` in toolkit/config_modules.
 `resolution` is the side of a square whose area no frame exceeds. In a batch where only some clips have audio, it
 gives the others audio latents of zeros to learn, or goes by the first clip (data_transfer_object/data_loader.py).
 It loads a video's image in `mask_path` only if latents are cached (`load_and_process_image` in dataloader_mixins.py).
+Wan's image-to-video models read the first frame from the pixels, which a cached batch has only if those are cached too.
 """
 
 import math
@@ -31,14 +32,17 @@ def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Mode
             "shrink_video_to_frames": True,
             "do_audio": model.makes_audio,
         }
-        | _mask_keys(mask_folder(folder, bucket))
+        | _mask_keys(mask_folder(folder, bucket), model)
         for bucket in buckets
     ]
     return {"datasets.yaml": yaml.safe_dump({"datasets": entries}, sort_keys=False, allow_unicode=True)}
 
 
-def _mask_keys(masks: Path | None) -> dict[str, object]:
-    return {"mask_path": str(masks), "cache_latents_to_disk": True} if masks else {}
+def _mask_keys(masks: Path | None, model: Model) -> dict[str, object]:
+    if masks is None:
+        return {}
+    keys: dict[str, object] = {"mask_path": str(masks), "cache_latents_to_disk": True}
+    return keys | {"cache_tensors_to_disk": True} if model.name == WAN.name else keys
 
 
 TRAINER = Trainer(

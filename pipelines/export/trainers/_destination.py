@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from curation.dataset.file_lock import file_locked
-from curation.dataset.storage import Storage
+from curation.dataset.storage import DESKTOP_FILES, Storage
 from pipelines.catalog.dataset import DatasetError
 
 _PARTIAL = ".partial-"  # in the folder itself: trainers take every file beside the clips for a clip
@@ -40,13 +40,14 @@ class Destination:
     def entries(self) -> list[str]:
         """Files and folders at the top, without the leftovers of a killed export."""
         paths = self.storage.fs.ls(self.storage.path(), detail=False) if self.storage.exists() else []
-        return sorted(name for name in map(os.path.basename, paths) if name and not name.startswith((_PARTIAL, _LOCK)))
+        ignored = (_PARTIAL, _LOCK, *DESKTOP_FILES)
+        return sorted(name for name in map(os.path.basename, paths) if name and not name.startswith(ignored))
 
     def clips(self, folders: Iterable[str]) -> list[str]:
         """The mp4 files in these folders, without the suffix."""
         ls = self.storage.list
         if self.storage.is_local:  # also symbolic links
-            return [f"{each}/{path.stem}" for each in folders for path in sorted((self / each).glob("*.mp4"))]
+            return [f"{each}/{path.stem}" for each in folders for path in sorted((self / each).glob("[!.]*.mp4"))]
         return [f"{each}/{name[:-4]}" for each in folders for name in ls(each) if name.endswith(".mp4")]
 
     def text(self, name: str) -> str | None:

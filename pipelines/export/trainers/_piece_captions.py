@@ -16,7 +16,7 @@ from curation.weights.registry import Choice, check, load
 from pipelines.catalog.dataset import DatasetError
 from pipelines.export.trainers._destination import Destination
 from pipelines.export.trainers._template import Piece
-from pipelines.export.trainers.plan import ExportPlan, Planned
+from pipelines.export.trainers.plan import ExportPlan
 
 Files = Mapping[str, dict[str, str]]
 """`Record.files`, which keeps what the captioner wrote."""
@@ -41,7 +41,7 @@ class PieceCaptions:
             name: (clip, piece)
             for clip in plan.clips
             if clip.anew
-            for name, piece in zip(_names(clip), clip.pieces(plan.model), strict=True)
+            for name, piece in zip(clip.names, clip.pieces(plan.model), strict=True)
             if not piece.is_whole
         }
         self.missing = {name for name in self._anew if self._stored(name, files) is None}
@@ -69,7 +69,7 @@ class PieceCaptions:
         plan, failed = self._plan, 0
         texts: dict[str, str] = {}
         for clip in plan.clips:
-            texts.update(zip(_names(clip), plan.captions(clip), strict=True))
+            texts.update(zip(clip.names, plan.captions(clip), strict=True))
         for name, (_, piece) in self._anew.items():
             if plan.template and (own := self._stored(name, files)):
                 texts[name] = plan.template.caption(piece, own)
@@ -102,10 +102,6 @@ class PieceCaptions:
 
 def _model_columns(kind: str) -> list[str]:
     return [f"caption_{each}_model" for each in (("spatial", "temporal", kind) if kind == "merged" else (kind,))]
-
-
-def _names(clip: Planned) -> list[str]:
-    return [f"{bucket.name}/{name}" for name, bucket in clip.files]
 
 
 def _read(out: Destination, name: str, piece: Piece) -> ClipInput | None:

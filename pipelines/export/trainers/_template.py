@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from curation.scorers.transcript import words
 from pipelines.catalog.dataset import DatasetError
 from pipelines.export.trainers import _facts
+from pipelines.export.trainers.captions import has_trigger, with_placeholder_filled
 from pipelines.export.trainers.target import PLAIN_TEMPLATE, QUOTED_DIALOGUE, Model
 
 OF_MODEL = "model"
@@ -49,7 +50,9 @@ class Template:
         self._parts = _parsed(text)
         self._trigger = " ".join(trigger.split())
         if self._trigger and "trigger" not in self.fields:
-            self._parts = _parsed(f"{{trigger}}, {text}")
+            text = f"{{trigger}}, {text}"
+            self._parts = _parsed(text)
+        self._trigger_is_prefix = not re.search(r"\w\s*\{trigger\}", text)  # not as in "a video of {trigger}"
         self._dialogue = model.dialogue if model else QUOTED_DIALOGUE
         self._content = [name for name in self.fields if needs_content and name not in _NO_CONTENT]
 
@@ -75,7 +78,10 @@ class Template:
 
     def caption(self, piece: Piece, description: str) -> str:
         """In one line; "" if there is nothing to say. `description` is the value of `{caption}`."""
+        description = with_placeholder_filled(description, self._trigger)
         values = self._values(piece, description)
+        if self._trigger_is_prefix and "caption" in self.fields and has_trigger(description, self._trigger):
+            values["trigger"] = ""
         if self._content and not any(_shown(values.get(name), "") for name in self._content):
             return ""
         text, after_empty = "", False

@@ -1,6 +1,7 @@
 """Which caption goes with a clip of a training set: one of the data set's own, a person's from a list, or none but the
 trigger word."""
 
+import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -13,10 +14,11 @@ from pipelines.export.trainers._caption_list import CaptionList
 
 Captioner = Callable[[Mapping[str, Any]], str]
 """From a clip's row to its caption, in one line; "" when it has none."""
+_PLACEHOLDER = "[trigger]"  # ai-toolkit's convention
 
 
 def captioner(which: str | None, trigger: str = "") -> Captioner:
-    """The caption that `which` names, with the trigger word before it.
+    """The caption that `which` names, with the trigger word before it unless it has the word already.
 
     Args:
         which: source, merged, short, long, spatial or temporal; none (the trigger word is all); a list with columns
@@ -34,9 +36,20 @@ def captioner(which: str | None, trigger: str = "") -> Captioner:
 
     def caption(row: Mapping[str, Any]) -> str:
         text = " ".join((chosen(row) or "").split())  # trainers take a further line for a further caption
-        return f"{trigger}, {text}" if trigger and text else text
+        text = with_placeholder_filled(text, trigger)
+        return f"{trigger}, {text}" if trigger and text and not has_trigger(text, trigger) else text
 
     return caption
+
+
+def with_placeholder_filled(text: str, trigger: str) -> str:
+    """Without a trigger word `[trigger]` stays, for a trainer that fills it in."""
+    return text.replace(_PLACEHOLDER, trigger) if trigger else text
+
+
+def has_trigger(text: str, trigger: str) -> bool:
+    """Whether the text has it as a whole word, in any case. Scripts such as Chinese put no spaces around it."""
+    return bool(re.search(rf"(?<![a-z0-9_]){re.escape(trigger)}(?![a-z0-9_])", text, re.IGNORECASE))
 
 
 def generated_kind(which: str | None, row: Mapping[str, Any]) -> str | None:

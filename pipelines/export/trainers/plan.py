@@ -41,6 +41,7 @@ _COLUMNS = (
 _OPTIONAL_COLUMNS = (*_framing.COLUMNS, "loudness", *(f"caption_{kind}_model" for kind in CAPTIONS))
 NO_CAPTION = "no caption"
 MASKED = "masked, and this trainer does not read loss masks"
+DELETED = "deleted from this folder; --restore-deleted writes them again"
 TOO_SHORT = "shorter than"
 TRIMMED = "trimmed at both ends to fit the lengths"
 _ENOUGH = 0.01  # of a frame: durations are sums of rounded numbers
@@ -117,6 +118,11 @@ class Planned:
             for each in self.stretches
         ]
 
+    @property
+    def names(self) -> list[str]:
+        """The paths of its files in the folder, without their suffixes."""
+        return [f"{bucket.name}/{name}" for name, bucket in self.files]
+
 
 def _repaired_stem(clip_id: str, delivery: Delivery) -> str:
     return f"{clip_id}-crop{delivery.key}"
@@ -152,6 +158,8 @@ class ExportPlan:
     """By role, the models that write `Planned.anew`."""
     at_pauses: bool = False
     """Whether pieces with dialogue end between sentences. In the folder of an earlier release they stay in place."""
+    deleted: dict[str, Planned] = field(default_factory=dict)
+    """The files that are left out because a person has deleted them from the folder, each with its clip."""
 
     def captions(self, clip: Planned) -> list[str]:
         """Of the clip's files, before any is captioned anew."""
@@ -172,9 +180,9 @@ class ExportPlan:
     def masks(self) -> dict[str, Still]:
         """The mask of each converted file, which may be empty, by its path in the folder without the suffix."""
         return {
-            f"{bucket.name}/{name}": clip.masks.get(stretch, ())
+            name: clip.masks.get(stretch, ())
             for clip in self.clips
-            for stretch, (name, bucket) in zip(clip.stretches, clip.files, strict=False)
+            for stretch, name in zip(clip.stretches, clip.names, strict=False)
         }
 
     @property

@@ -10,6 +10,8 @@ from pathlib import Path
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name
+from pipelines.export.trainers._destination import Destination
+from pipelines.export.trainers._folder_edits import leave_out_deleted
 from pipelines.export.trainers._notes import notes
 from pipelines.export.trainers._owners import clip_id_of, removed_clips
 from pipelines.export.trainers._piece_captions import roles_for
@@ -55,6 +57,8 @@ class Order:
     """Gives the models of the dataset's job by role, for `piece_captions`: `pipelines.job.spec.changes.job_models`."""
     max_sizes: int | None = None
     """The number of sizes, for fuller buckets. Clips may then lose up to 45 % of their image in place of 10 %."""
+    restore_deleted: bool = False
+    """Write the videos again that a person has deleted from the folder."""
 
 
 def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> ExportPlan:
@@ -85,7 +89,7 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
             sizing=_sizing(order, trainer, model, record) if model else None,
             template=template,
             known_lengths=tuple(record.lengths),
-            reads_masks=trainer.reads_masks,
+            reads_masks=trainer.reads_masks and (model is None or model.takes_masks),
         )
     except NothingKept as error:  # after any other error, the corrected command removes those clips
         if removed_clips(dataset).isdisjoint(map(clip_id_of, record.files)):
@@ -95,6 +99,8 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         replace(clip, even_motion=order.even_motion, silent=trainer.needs_audio and not clip.row["has_audio"])
         for clip in found.clips
     ]
+    if folder and not order.restore_deleted:
+        leave_out_deleted(Destination(folder), record.files, found)
     if template and "caption" in template.fields and order.piece_captions is not False:
         _plan_piece_captions(found, dataset, order)
     found.notes = [*notes(found, trainer), *found.notes]

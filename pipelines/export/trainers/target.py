@@ -24,6 +24,11 @@ class Bucket(NamedTuple):
         """Of its folder, and in tables."""
         return "clips" if self == AS_CUT else f"{self.width}x{self.height}x{self.frames}"
 
+    @classmethod
+    def named(cls, name: str) -> "Bucket":
+        """The bucket of a folder."""
+        return AS_CUT if name == AS_CUT.name else cls(*map(int, name.split("x")))
+
 
 AS_CUT = Bucket(0, 0, 0)
 """Where clips go that keep their sizes and lengths."""
@@ -65,6 +70,8 @@ class Model:
     """`{dialogue}` if the language is unknown, and if it is known."""
     advice: str = ""
     """A setting that this model needs in the trainer's own configuration, which the export does not write."""
+    takes_masks: bool = True
+    """False if a trainer that reads loss masks for its other models fails on them for this one."""
 
     def fitting(self, frames: int) -> int:
         """The longest length that a clip of so many frames has; 1 is a picture."""

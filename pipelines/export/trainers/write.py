@@ -8,11 +8,10 @@
 
 The record comes before the clips, so that whatever stops the work, the next run knows which files are the export's: it
 writes what is missing, and removes what the decision no longer keeps. Nothing else in the folder is touched, nor is a
-caption that a person has changed; it goes along when its clip is cut to other lengths, unless it holds spoken words.
+caption that a person has changed: see `_folder_edits.py`.
 """
 
 import csv
-import hashlib
 import io
 import json
 from collections.abc import Callable, Mapping
@@ -29,6 +28,7 @@ from pipelines.catalog.tables.media import stored_media
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.export.limits import rendering_limits
 from pipelines.export.trainers._destination import Destination
+from pipelines.export.trainers._folder_edits import LEAVING, TRIMMED, inherited_captions, mark, trimmed_frames
 from pipelines.export.trainers._input_columns import write_input_columns
 from pipelines.export.trainers._masks import mask_name, write_masks
 from pipelines.export.trainers._owners import Owner, clip_id_of
@@ -36,7 +36,7 @@ from pipelines.export.trainers._piece_captions import PieceCaptions
 from pipelines.export.trainers._shared_sizes import Sizing
 from pipelines.export.trainers.plan import ExportPlan, LeftOut, Planned
 from pipelines.export.trainers.sizes import Size
-from pipelines.export.trainers.target import AS_CUT, Bucket, Trainer
+from pipelines.export.trainers.target import Bucket, Trainer
 from workers.rendering import rendered
 from workers.tasks import each, threads
 from workers.watchdog import Limits
@@ -66,12 +66,12 @@ class Record:
     def buckets(self) -> list[Bucket]:
         """Those that have a clip, the largest and longest first."""
         names = {name.partition("/")[0] for name in self.files}
-        return sorted((_bucket(name) for name in names), reverse=True)
+        return sorted(map(Bucket.named, names), reverse=True)
 
     @property
     def sizes(self) -> dict[str, Size]:
         """Of each clip, by its id."""
-        return {clip_id_of(name): _bucket(name.partition("/")[0])[:2] for name in self.files}
+        return {clip_id_of(name): Bucket.named(name.partition("/")[0])[:2] for name in self.files}
 
 
 @dataclass
@@ -90,6 +90,10 @@ class Written:
     """Pieces that have the caption of their clip, because the captioner failed on them."""
     of_others: int = 0
     """Clips that other datasets have exported into the folder."""
+    captions_unused: list[str] = field(default_factory=list)
+    """Edited captions of removed files that no new file took over. They stay under these names."""
+    captions_restored: int = 0
+    """Captions that were deleted without their videos, and are written again."""
 
 
 class FinalCaption(NamedTuple):
@@ -164,19 +168,26 @@ def _write(
     record.lengths = list(plan.lengths) if plan.at_pauses else []
     owner, done = Owner(dataset), Written(left_out=list(plan.left_out))
     before = dict(record.files)
-    changed = _changed(out, before, plan)
-    wanted = {f"{bucket.name}/{name}": clip for clip in plan.clips for name, bucket in clip.files}
-    own = owner.own(before, {clip.row["source_uri"] for clip in plan.clips})
+    inherited = inherited_captions(out, before, plan)
+    wanted = {name: clip for clip in plan.clips for name in clip.names}
+    planned = wanted | plan.deleted
+    leaving = owner.own(before, {clip.row["source_uri"] for clip in planned.values()}) - planned.keys()
+    here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     # The files to delete are stamped too: after an interruption, nothing else may say whose they are.
-    record.files |= {name: before[name] | owner.stamp(before[name].get("source", "")) for name in own}
-    record.files |= {name: before.get(name, {}) | owner.stamp(clip.row["source_uri"]) for name, clip in wanted.items()}
+    for name in leaving:
+        record.files[name] = before[name] | owner.stamp(before[name].get("source", "")) | {LEAVING: "yes"}
+    for name, clip in planned.items():
+        record.files[name] = file = before.get(name, {}) | owner.stamp(clip.row["source_uri"])
+        file.pop(LEAVING, None)
+        file[TRIMMED] = str(trimmed_frames(clip, plan.model))
+        if name in plan.deleted:
+            file.setdefault("caption", "")  # a finished file without its video is one that was deleted
     _save(out, record)
     write_masks(out, plan.buckets(), plan.masks())  # first, so that no video is ever there without its mask
-    here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
-    missing = [clip for clip in plan.clips if any(f"{bucket.name}/{name}" not in here for name, bucket in clip.files)]
+    missing = [clip for clip in plan.clips if not here.issuperset(clip.names)]
     show(len(plan.clips) - len(missing), len(plan.clips))
     common = ExportPlan(plan.model), dataset.storage.uri, trainer, out.storage.uri, rendering_limits(dataset)
-    calls = ((clip, *common, here & {f"{bucket.name}/{name}" for name, bucket in clip.files}) for clip in missing)
+    calls = ((clip, *common, here.intersection(clip.names)) for clip in missing)
     with closing(each(_write_task, calls, local_threads=threads())) as results:
         for number, failed in enumerate(results, len(plan.clips) - len(missing) + 1):
             if failed is not None:
@@ -192,21 +203,27 @@ def _write(
     texts, done.uncaptioned = pieces.composed(record.files)
 
     def caption(name: str) -> bool:
-        edited = changed.get(_footage(name, plan))
-        if edited is not None and "caption" not in record.files[name] and out.text(f"{name}.txt") is None:
-            out.put(f"{name}.txt", edited)
+        if name in inherited and out.text(f"{name}.txt") is None:
+            out.put(f"{name}.txt", inherited[name])
             record.files[name]["caption"] = ""  # the mark of no text: it is not ours
         return _write_caption(out, name, texts[name], record.files[name])
 
     done.there, done.written = len(here), len(present - here)
+    done.captions_restored = sum("caption" in record.files[name] and out.text(f"{name}.txt") is None for name in here)
     done.captions_kept = out.storage.each(caption, present).count(False)
-    for name in sorted(own - wanted.keys()):
-        _remove(out, name, record.files.pop(name))
-        done.removed += 1
+    _save(out, record)
+    in_use = {(clip_id_of(name), text) for name, text in out.captions(sorted(present)).items()}
+    done.removed = len(leaving.intersection(out.clips({name.partition("/")[0] for name in leaving})))
+    for name in sorted(leaving):
+        _remove(out, name, record.files.pop(name), in_use)
+    for name in plan.deleted:
+        _remove(out, name, record.files[name], in_use)
     owner.delete_removed(out, out.storage.folders(""))
-    done.of_others = len(record.files.keys() - wanted.keys())
+    done.captions_unused = [f"{name}.txt" for name in out.captions(sorted(leaving))]
+    done.of_others = len(record.files.keys() - planned.keys())
     _configure(out, record, trainer, plan, done)
-    write_input_columns(out, dataset, {name: wanted[name].row["clip_id"] for name in present}, record.files)
+    listed = record.files.keys() - plan.deleted.keys()
+    write_input_columns(out, dataset, {name: wanted[name].row["clip_id"] for name in present}, listed)
     _save(out, record)
     return done
 
@@ -214,13 +231,13 @@ def _write(
 def final_captions(plan: ExportPlan, trainer: Trainer, folder: Path | str) -> dict[str, FinalCaption]:
     """By the name of each planned file, the caption that `write` would leave it with. Raises as `open_folder`."""
     files, out = open_folder(folder, trainer, plan.model.name if plan.model else None).files, Destination(folder)
-    pieces, changed = PieceCaptions(plan, files), _changed(out, files, plan)
+    pieces, inherited = PieceCaptions(plan, files), inherited_captions(out, files, plan)
     found = {}
     for name, text in pieces.composed(files)[0].items():
         file = files.get(name, {})
         there = out.text(f"{name}.txt") if files else None
-        if there is None and "caption" not in file:
-            there = changed.get(_footage(name, plan))
+        if there is None:
+            there = inherited.get(name)
         if there is not None and _is_edited(there, text, file):
             found[name] = FinalCaption(there.strip(), is_edited=True)
         else:
@@ -248,8 +265,7 @@ def _write_clip(
     here: set[str],
 ) -> LeftOut | None:
     """Write the pieces of a clip that are not `here`. Returns why, if it cannot be had."""
-    row = clip.row
-    names = [f"{bucket.name}/{name}" for name, bucket in clip.files]
+    row, names = clip.row, clip.names
     try:
         delivery = clip.delivery(plan.model, trainer.audio(plan.model))
         missing = [number for number, name in enumerate(names) if name not in here]
@@ -262,55 +278,41 @@ def _write_clip(
     return None
 
 
-def _changed(out: Destination, files: Mapping[str, Mapping[str, str]], plan: ExportPlan) -> dict[str, str]:
-    """Captions that a person has changed, by `_footage`."""
-    texts = out.captions([name for name, file in files.items() if "caption" in file])
-    return {_footage(name, plan): text for name, text in texts.items() if _mark(text.strip()) != files[name]["caption"]}
-
-
-def _footage(name: str, plan: ExportPlan) -> str:
-    """Equal for files that one edited caption fits: those of a clip, or with spoken words, those of one time range."""
-    if plan.model is None or plan.template is None or not plan.template.has_speech:
-        return clip_id_of(name)
-    folder, _, file = name.partition("/")
-    start = next(filter(str.isdigit, file.split("-")[1:]), "")
-    return f"{clip_id_of(name)} {start} {_bucket(folder).frames}"
-
-
 def _write_caption(out: Destination, name: str, caption: str, file: dict[str, str]) -> bool:
     """Write a caption unless a person has changed it. Returns whether it is ours."""
     there = out.text(f"{name}.txt")
     if there is not None and _is_edited(there, caption, file):
         return False
-    if there is None or file.get("caption") != _mark(caption):
+    if there is None or file.get("caption") != mark(caption):
         out.put(f"{name}.txt", caption)
-        file["caption"] = _mark(caption)
+        file["caption"] = mark(caption)
     return True
 
 
 def _is_edited(there: str, caption: str, file: Mapping[str, str]) -> bool:
     """Whether the text that is there is neither the caption to write nor the one that was written last."""
-    return there.strip() != caption and _mark(there.strip()) != file.get("caption")
+    return there.strip() != caption and mark(there.strip()) != file.get("caption")
 
 
-def _remove(out: Destination, name: str, file: Mapping[str, str]) -> None:
-    """Remove a clip and its mask, and its caption unless a person has changed it."""
+def _remove(out: Destination, name: str, file: Mapping[str, str], in_use: set[tuple[str, str]]) -> None:
+    """Remove a video and its mask. An edited caption stays, unless it is `in_use`: (clip, text) of another file."""
     out.remove(f"{name}.mp4")
     out.remove(mask_name(name))
     caption = out.text(f"{name}.txt")
-    if caption is not None and _mark(caption.strip()) == file.get("caption"):
+    if caption is not None and (mark(caption.strip()) == file.get("caption") or (clip_id_of(name), caption) in in_use):
         out.remove(f"{name}.txt")
 
 
 def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportPlan, done: Written) -> None:
     """Write the trainer's own files, and the list of what is left out."""
-    for name, text in trainer.configure(out.path if out.storage.is_local else out, record.buckets, plan.model).items():
+    buckets = [bucket for bucket in record.buckets if out.clips([bucket.name])]
+    for name, text in trainer.configure(out.path if out.storage.is_local else out, buckets, plan.model).items():
         there = out.text(name)
-        if there is not None and _mark(there) not in (record.own.get(name), _mark(text)):
+        if there is not None and mark(there) not in (record.own.get(name), mark(text)):
             out.put(f"{name}.before", there)
             done.set_aside.append(f"{name}.before")
         out.put(name, text)
-        record.own[name] = _mark(text)
+        record.own[name] = mark(text)
     columns = [cells(pa.array(column)).to_pylist() for column in zip(*done.left_out, strict=True)]
     written = io.StringIO()
     csv.writer(written, lineterminator="\n").writerows([LeftOut._fields, *zip(*columns, strict=True)])
@@ -319,11 +321,3 @@ def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportP
 
 def _save(out: Destination, record: Record) -> None:
     out.put(_RECORD, json.dumps(vars(record), indent=0, ensure_ascii=False))
-
-
-def _mark(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:16]
-
-
-def _bucket(name: str) -> Bucket:
-    return AS_CUT if name == AS_CUT.name else Bucket(*map(int, name.split("x")))

@@ -18,7 +18,7 @@ from curation.dataset.file_lock import file_locked, shares_locks
 from curation.dataset.lease import Held, leased
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.steps import discard_steps
-from curation.dataset.storage import Storage
+from curation.dataset.storage import DESKTOP_FILES, Storage
 from pipelines.job.errors import Refused
 from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import roles_turned_off
@@ -89,7 +89,9 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
                 note_earlier_filters(storage, former)
             if spec.clips.min < former_min_s:
                 note_lowered(storage, former_min_s, spec.clips.min)
-        elif storage.is_local and set(os.listdir(storage.path())) - {_LOCK}:
+        elif storage.is_local and any(
+            not name.startswith((_LOCK, *DESKTOP_FILES)) for name in os.listdir(storage.path())
+        ):
             raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
         storage.write("job.yaml", spec.as_yaml().encode())
     except ValueError as error:

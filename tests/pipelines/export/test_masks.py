@@ -169,6 +169,12 @@ def export(root, folder, trainer):
     return Path(kept(root).export(folder, trainer=trainer, lengths=(5,), exact_size=(128, 96)))
 
 
+def test_diffusion_pipe_gets_no_masks_for_ltx_video(root, tmp_path):
+    folder = Path(kept(root).export(tmp_path / "out", trainer="diffusion-pipe", model="ltx-video", lengths=(9,)))
+    assert "mask_path" not in (folder / "dataset.toml").read_text()
+    assert "does not read loss masks" in (folder / "left-out.csv").read_text()
+
+
 @pytest.mark.parametrize("trainer", ["diffusion-pipe", "ai-toolkit"])
 def test_a_trainer_that_reads_masks_gets_an_image_for_each_video(root, ids, tmp_path, trainer):
     for kind in ("uncertain", "clean", "cropped"):
@@ -177,6 +183,7 @@ def test_a_trainer_that_reads_masks_gets_an_image_for_each_video(root, ids, tmp_
     if trainer == "ai-toolkit":
         (entry,) = yaml.safe_load((folder / "datasets.yaml").read_text())["datasets"]
         assert entry["cache_latents_to_disk"]
+        assert entry["cache_tensors_to_disk"]
     else:
         (entry,) = tomllib.loads((folder / "dataset.toml").read_text())["directory"]
     videos, with_overlay = sorted(folder.glob("*/*.mp4")), 0

@@ -21,8 +21,10 @@ from pipelines.commands.main import main
 from pipelines.export.trainers import lengths
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order, export_for, preview
+from pipelines.export.trainers.target import Bucket
 from pipelines.job.spec.changes import job_models
 from tests.chat_server import MODEL, ChatServer, said, serving
+from tests.media.sounds import video_with
 from tests.synthetic import Row, make_dataset
 
 SECONDS = 11
@@ -159,6 +161,27 @@ def test_every_trainer_of_the_model_is_told_to_read_the_audio(tmp_path: Path) ->
     (entry,) = json.loads((tmp_path / "diffsynth/metadata.json").read_text())
     assert entry["input_audio"] == entry["video"]
     assert "examples/minimax_h3/model_training/train.py" in (tmp_path / "diffsynth/train.sh").read_text()
+
+
+def test_simpletuner_gets_audio_datasets_that_fill_a_batch(tmp_path: Path) -> None:
+    audible, mute = (video_with(audio, tmp_path / f"{audio}.mp4", 0.2).read_bytes() for audio in ("sine", None))
+    buckets = {
+        Bucket(64, 64, 124): [mute],
+        Bucket(64, 64, 141): [audible, mute, mute],
+        Bucket(64, 64, 158): [audible] * 4,
+    }
+    for bucket, videos in buckets.items():
+        (tmp_path / bucket.name).mkdir()
+        for number, video in enumerate(videos):
+            (tmp_path / bucket.name / f"{number}.mp4").write_bytes(video)
+            (tmp_path / bucket.name / f"{number}.txt").write_text("words")
+    trainer = TRAINERS["simpletuner"]
+    (text,) = trainer.configure(tmp_path, list(buckets), trainer.model("minimax-h3")).values()
+    silent, mixed, audio, full, _ = json.loads(text)
+    assert "audio" not in silent
+    assert (mixed["repeats"], mixed["s2v_datasets"], audio["repeats"]) == (1, [audio["id"]], 3)
+    assert (audio["source_dataset_id"], audio["audio"]["sample_rate"]) == (mixed["id"], 32000)
+    assert full["audio"]["auto_split"]
 
 
 def test_settings_outside_the_exported_files_are_pointed_out(tmp_path: Path) -> None:

@@ -129,7 +129,7 @@ def test_simpletuner_gets_the_rate_that_it_assumes_and_audio_for_ltx_2(
     for path in out.glob("*/*.mp4"):
         with av.open(path) as video:
             assert bool(video.streams.audio) == has_audio
-    entry, _ = json.loads((out / "multidatabackend.json").read_text())
+    entry, *_ = json.loads((out / "multidatabackend.json").read_text())
     assert entry.get("audio") == ({"auto_split": True, "allow_zero_audio": True} if has_audio else None)
 
 
