@@ -65,6 +65,7 @@ SMOKE_RUNS = {
     "middlebury_flow MIDDLEBURY": "| rife |",
     "motion_resolution --every 100": "full resolution",
     "msra_text MSRA": "craft",
+    "text_agreement VIDEOS work --pages 1": "same side",
     "mutations --files 3": "outcomes",
     "overlay_networks VIDEOS NETWORK/a.npz": "logos found | 2 |",
     "overlay_regions VIDEOS VIDEOS": "regions are overlays",

@@ -5,6 +5,8 @@ its *weights* are a file of an installed package, a published file, a repository
 names. Names say what a model is: nothing is called CLIP, RAFT, CoCa or VideoBLIP unless it is.
 """
 
+from dataclasses import replace
+
 from curation.weights import packaged
 from curation.weights import published as _published
 from curation.weights._audio_models import AUDIO_MODELS
@@ -68,15 +70,21 @@ MINILM = HubWeights(
     package=packaged.MINILM,
 )
 
+_FAST_TEXT = Implementation(
+    "text",
+    "fast",
+    "curation.scorers.text.fast_text:FastTextArea",
+    (packaged.PP_OCR_DETECTOR, packaged.PP_OCR_RECOGNIZER),
+    "PP-OCRv6 small detector at 384x216, small print at 768x432; its recognizer confirms large boxes",
+    batched=False,
+    gpu=False,
+)
+
 _ALL = (
-    Implementation(
-        "text",
-        "fast",
-        "curation.scorers.text.fast_text:FastTextArea",
-        (packaged.PP_OCR_DETECTOR, packaged.PP_OCR_RECOGNIZER),
-        "PP-OCRv6 small detector at 384x216; its recognizer confirms large boxes",
-        batched=False,
-        gpu=False,
+    _FAST_TEXT,
+    replace(_FAST_TEXT, name="fast_v2", doc="`fast`, also for a dataset that has the scores of `fast_v1`"),
+    replace(
+        _FAST_TEXT, name="fast_v1", options={"small_print": False}, doc="`fast` of earlier releases: misses small print"
     ),
     Implementation(
         "text",

@@ -3,7 +3,7 @@
     python -m tests.benchmarks.text_agreement VIDEOS WORK [--pages 100] [--seed 1] [--fonts FOLDER]
 
 The pages are credits, documents, code, slides and chats, encoded as H.264 at 360p to 4K, with letters of 2 to 6 % of
-the height. Of each video in VIDEOS the middle frame is used. Each detector sees the frame as it does in a job.
+the height. Of each video in VIDEOS the middle keyframe is used. Each detector sees the frame as it does in a job.
 WORK keeps the pages and CRAFT's answers.
 """
 
@@ -38,19 +38,21 @@ class Sample(NamedTuple):
     rough: np.ndarray
 
 
-def write_pages(folder: Path, count: int, seed: int, fonts: list[Path]) -> list[Path]:
-    """Videos of one frame. A hundred hold each kind with each size of letters and each amount of text."""
+def write_pages(folder: Path, count: int, seed: int, fonts: list[Path]) -> dict[Path, float]:
+    """Videos of one frame, with the area of their lines. A hundred hold each kind, size of letters and amount."""
     folder.mkdir(parents=True, exist_ok=True)
-    scenes, paths = film_frames("bikes.mp4", 8, step=30), []
+    scenes, paths = film_frames("bikes.mp4", 8, step=30), {}
     for number in range(count):
         rng = random.Random(f"{seed} {number}")
         kind, letters, filled = list(STYLES)[number % 5], _LETTERS[number // 5 % 5], _FILLED[~(number // 25 % 4)]
         size, font = rng.choice(_SIZES), rng.choice([None, *map(str, fonts)])
-        paths.append(folder / f"{seed}-{number}-{kind}-{letters}-{filled}-{size[1]}.mp4")
-        if not paths[-1].exists():
+        path = folder / f"{seed}-{number}-{kind}-{letters}-{filled}-{size[1]}.mp4"
+        if not (drawn := path.with_suffix(".drawn")).exists():
             behind = rng.choice(scenes) if kind in ("credits", "chat") and rng.random() < 0.5 else None
-            image, _ = page(kind, size, letters, filled, seed=rng.getrandbits(32), font_file=font, behind=behind)
-            _encode(image, paths[-1])
+            image, covered = page(kind, size, letters, filled, seed=rng.getrandbits(32), font_file=font, behind=behind)
+            _encode(image, path)
+            drawn.write_text(str(covered))
+        paths[path] = float(drawn.read_text())
     return paths
 
 
@@ -63,7 +65,8 @@ def _encode(image: np.ndarray, path: Path) -> None:
 
 def middle_frame(path: Path) -> Sample:
     info = probe(path)
-    frames, number = FilmFrames(info), info.frames // 2
+    frames, keys = FilmFrames(info), np.flatnonzero(info.keyframe)
+    number = keys[len(keys) // 2]
     luma = ClipLuma(info, np.array([number]), np.zeros(0))
     with collecting(frames, [luma]):
         frames.prefetch(np.zeros(0, np.int64), [info.pts[number]], KEY_FRAMES.short_side)
@@ -86,6 +89,12 @@ def craft_area(craft: TextFinder, path: Path, sample: Sample, work: Path) -> flo
     return float(kept.read_text())
 
 
+def agreement(areas: list[float], wanted: list[float]) -> list[object]:
+    found, is_above = np.greater(areas, _THRESHOLD), np.greater(wanted, _THRESHOLD)
+    counts = is_above, is_above & ~found, found & ~is_above
+    return [len(areas), *map(np.count_nonzero, counts), f"{(found == is_above).mean():.1%}"]
+
+
 def main() -> None:
     parser = new_parser(__doc__)
     parser.add_argument("videos", type=Path)
@@ -93,23 +102,23 @@ def main() -> None:
     parser.add_argument("--pages", type=int, default=100)
     parser.add_argument("--seed", type=int, default=1, help="the detectors were tuned on 0")
     parser.add_argument("--fonts", type=Path, help="a folder of .ttf files, besides Pillow's own font")
-    parser.add_argument("--detectors", default="fast", help="with commas between them")
+    parser.add_argument("--detectors", default="fast,fast_v1", help="with commas between them")
     options = parser.parse_args()
     fonts = sorted(options.fonts.glob("*.ttf")) if options.fonts else []
     pages = write_pages(options.work, options.pages, options.seed, fonts)
     craft, rows = finder("craft_all"), []
-    for title, paths in (("pages", pages), ("videos", sorted(options.videos.glob("*.mp4")))):
+    for title, paths in (("pages", list(pages)), ("videos", sorted(options.videos.glob("*.mp4")))):
         samples = [middle_frame(path) for path in paths]
-        wanted = np.array([craft_area(craft, *each, options.work) for each in zip(paths, samples, strict=True)])
-        is_above = wanted > _THRESHOLD
+        truths = {"CRAFT": [craft_area(craft, *each, options.work) for each in zip(paths, samples, strict=True)]}
+        if title == "pages":
+            truths["the drawn lines"] = list(pages.values())
         for name in options.detectors.split(","):
             detector = finder(name)
-            frames = [each.rough if name.startswith("fast") else each.exact for each in samples]
             with timed() as cost:
-                found = np.array([area(detector, frame) for frame in frames]) > _THRESHOLD
-            counts = len(paths), is_above.sum(), (is_above & ~found).sum(), (found & ~is_above).sum()
-            rows.append([title, name, *counts, f"{(found == is_above).mean():.1%}", f"{cost.cpu_s / len(paths):.3f}"])
-    header = ["input", "detector", "frames", "above 7 % for CRAFT", "missed", "only here", "same side", "CPU s a frame"]
+                areas = [area(detector, each.rough if name.startswith("fast") else each.exact) for each in samples]
+            for truth, wanted in truths.items():
+                rows.append([title, name, truth, *agreement(areas, wanted), f"{cost.cpu_s / len(paths):.3f}"])
+    header = ["input", "detector", "against", "frames", "above 7 %", "missed", "false", "same side", "CPU s a frame"]
     print_table(header, rows)
 
 

@@ -1,4 +1,5 @@
 """The default text detector: PP-OCR at a small size, run only on those frames of a clip that show something new.
+A frame with small print is seen at four times that size.
 
 The constants were chosen on the tuning part of tests/benchmarks/clean_text.py, which compares it with CRAFT.
 """
@@ -10,6 +11,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scorers.text._small_print import FINE_PX, fine_boxes, has_lines, has_small_print
 from curation.scorers.text.text_area import Polygon, PPOCRTextArea, reduced_to
 from curation.scorers.text.text_look import LOOK_PX
 from curation.scoring.openvino_cpu import compiled_file
@@ -17,6 +19,7 @@ from curation.weights.packaged import PP_OCR_RECOGNIZER
 
 _GLANCE_PX = 224 * 128  # a third of the cost
 _LINE_PX, _LONGEST_PX = 48, 320  # what the recognizer takes
+_SURE_BOX = 0.5  # mean probability of text in a box
 _SURE = 0.85  # probability of a character; patterns, faces and wheels are read as less probable ones
 _VERTICAL = 2  # height over width of a line of two characters; a face is less
 _MARGIN = 0.04  # of a line's height on each side: PP-OCR's boxes cut off ascenders and descenders
@@ -27,7 +30,10 @@ class _In16Bits(PPOCRTextArea):
 
 
 class FastTextArea(_In16Bits):
-    """`detect` takes the frames of one clip. `large`: see `boxes`."""
+    """`detect` takes the frames of one clip. `large`: see `boxes`.
+
+    Without `small_print` it is the first version, which datasets that have its scores keep.
+    """
 
     name = "pp_ocr_v6_small_fast"
 
@@ -39,16 +45,24 @@ class FastTextArea(_In16Bits):
         threads: int = 1,
         canvas_px: int = LOOK_PX,
         large: float = 0.1,
+        small_print: bool = True,
     ) -> None:
-        super().__init__(weights=weights, threads=threads, canvas_px=canvas_px, surely=0.5)
+        super().__init__(weights=weights, threads=threads, canvas_px=canvas_px, surely=_SURE_BOX)
         self._glance = _In16Bits(weights=weights, threads=threads, canvas_px=_GLANCE_PX)
-        self._large = large
+        self._fine = _In16Bits(weights=weights, threads=threads, canvas_px=FINE_PX, surely=_SURE_BOX)
+        self._large, self._sees_small_print = large, small_print
+        self.name += self.name_ending(small_print=small_print)
         self._recognizer = str(weights[1] if weights and len(weights) > 1 else PP_OCR_RECOGNIZER.path()), threads
+
+    @staticmethod
+    def name_ending(*, small_print: bool = True, **_: object) -> str:
+        return "@2" if small_print else ""
 
     def boxes(self, frame: NDArray[np.uint8]) -> list[Polygon]:
         """Most false boxes are large, so a line higher than `large` of the frame's short side must be readable."""
         found = []
-        for box in super().boxes(frame):
+        is_fine = self._sees_small_print and has_small_print(frame)
+        for box in fine_boxes(self._fine, frame) if is_fine else super().boxes(frame):
             centre, (width, height), angle = cv2.minAreaRect(box)
             if abs(angle) > 45:
                 width, height, angle = height, width, angle - 90 * np.sign(angle)
@@ -68,8 +82,11 @@ class FastTextArea(_In16Bits):
             if frame is middle or _looks_the_same(frame, middle):
                 found.append(known)
             else:
-                found.append(self.boxes(frame) if known or self._glance.suspects(frame) else [])
+                found.append(self.boxes(frame) if known or self._may_have_text(frame) else [])
         return found
+
+    def _may_have_text(self, frame: NDArray[np.uint8]) -> bool:
+        return (self._sees_small_print and has_lines(frame)) or self._glance.suspects(frame)
 
     def _is_readable(
         self, frame: NDArray[np.uint8], centre: tuple[float, float], width: float, height: float, angle: float

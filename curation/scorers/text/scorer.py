@@ -77,7 +77,7 @@ class Text(BuiltIn):
         return TextFinder(detector, batch=choice.batch or 12, look=look)
 
     def frames_with_models(self, choices: Mapping[str, Any]) -> Frames:
-        return Frames(whole=True, exact=choices["text"].implementation.name != "fast")
+        return Frames(whole=True, exact=not choices["text"].implementation.name.startswith("fast"))
 
     def setup(self, context: Context) -> None:
         self._finder = context.models["text"]

@@ -39,7 +39,7 @@ _MAYBE = 0.3  # probability above which PP-OCR's detector says that a pixel belo
 _BLANK_RANGE = 8  # a frame whose brightest and darkest value differ by less than this holds nothing to read
 
 # 512x288 and what has the same number of pixels. Drawn text of 3 % of the height is found at 512 px a row and missed at
-# 384; 640 px cost 1.8 times as much and gain only text of 2 % of the height, whose area cannot reach the 7 %.
+# 384; 640 px cost 1.8 times as much and gain only text of 2 % of the height.
 CANVAS_PX = 512 * 288
 
 

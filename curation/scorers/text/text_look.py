@@ -17,6 +17,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scorers.text._small_print import FINE_PX, fine_boxes, has_lines, has_small_print
 from curation.scorers.text.text_area import CANVAS_PX, Polygon, PPOCRTextArea, reduced_to, union_mask
 from curation.scorers.text.watermark import edges
 
@@ -25,7 +26,7 @@ SURELY = 0.6
 blurred line that covers 16 % of the frame."""
 
 LOOK_PX = 384 * 216
-"""Pixels of a frame for the look. Text that is too small for it covers little of the frame."""
+"""Pixels of a frame for the look. Text that is too small for it: see `_small_print.py`."""
 
 GLANCE_PX = 288 * 162
 """Pixels of a frame for the glance before the look, which costs half as much and ends it for most film. In 117 real
@@ -62,6 +63,7 @@ class TextLook:
         self._detector = detector or PPOCRTextArea(surely=SURELY, canvas_px=LOOK_PX)
         self._marks = marks or PPOCRTextArea(surely=SURELY)
         self._glance = PPOCRTextArea(canvas_px=GLANCE_PX)
+        self._fine = PPOCRTextArea(surely=SURELY, canvas_px=FINE_PX)
         self.name = self._detector.name
 
     def views(self, frames: Sequence[NDArray[np.uint8]]) -> list[View | None]:
@@ -71,7 +73,7 @@ class TextLook:
         Raises:
             CannotScore: `too_small`.
         """
-        boxes = [self._detector.boxes(frame) if self._glance.suspects(frame) else [] for frame in frames]
+        boxes = [self._boxes(frame) for frame in frames]
         if not all(boxes):
             lasting = _lasting(frames)
             back = np.divide(frames[0].shape[1::-1], lasting.shape[1::-1], dtype=np.float32)
@@ -87,6 +89,11 @@ class TextLook:
                 found[number] = view = same or _view(frames[number], here)
                 seen.append((mask, view))
         return found
+
+    def _boxes(self, frame: NDArray[np.uint8]) -> list[Polygon]:
+        if has_small_print(frame):
+            return fine_boxes(self._fine, frame)
+        return self._detector.boxes(frame) if has_lines(frame) or self._glance.suspects(frame) else []
 
 
 def _view(frame: NDArray[np.uint8], boxes: Sequence[Polygon]) -> View:

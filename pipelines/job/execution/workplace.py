@@ -219,7 +219,7 @@ def _loads_large_model(task: Task) -> bool:
 
 def _has_slow_model(task: Task) -> bool:
     """Whether threads would pay. With one, the fast text detector shares its network with the search for overlays."""
-    return any(choice.implementation.name != "fast" for choice in task.choices.values())
+    return any(not choice.implementation.name.startswith("fast") for choice in task.choices.values())
 
 
 def _has_gpus(pools: Pools) -> bool:

@@ -3,8 +3,11 @@
 Its clips say which these are. So `job.yaml` keeps what was asked for, and every machine comes to the same answer.
 """
 
+import logging
+import shlex
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cache
 
 import pyarrow.compute as pc
 
@@ -20,12 +23,15 @@ from pipelines.job.spec import Role, Spec, SpecError, parse_spec
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}
 _COLUMNS |= {role: f"{role}_model" for role in CHANGED_ROLES["small"]}
 _COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(SCORERS).items() if each.role in SUCCESSORS}
+_COLUMNS |= {"text": "text_area_model"}
+_FAST_V1 = "pp_ocr_v6_small_fast"
+log = logging.getLogger("clipmill.job")
 
 
 def with_former_models(spec: Spec) -> Spec:
     """The spec as it is to be run: roles that are left to the profile name the model that the clips of `spec.output`
     have scores of, where the profile had it before or has it with other packages installed. Raises OSError."""
-    spec = with_text_detector(spec)
+    spec = _with_fast_version(with_text_detector(spec))
     asked = spec.models.roles
     left = [
         role
@@ -51,6 +57,25 @@ def with_text_detector(spec: Spec) -> Spec:
     with suppress(FileNotFoundError, NotADirectoryError, ValueError, SpecError):  # `open_output` names what is wrong
         stored = parse_spec(read_yaml(Storage(spec.output).read("job.yaml")), "job.yaml").scores.text.implementation
         name = name if stored in ("off", "auto") else stored
+    return _with_text(spec, name)
+
+
+def _with_fast_version(spec: Spec) -> Spec:
+    """`fast` means the version that the dataset has scores of."""
+    is_fast = spec.scores.text.implementation == "fast"
+    if not is_fast or ("text", _FAST_V1) not in _models(Dataset(spec.output), ["text"]):
+        return spec
+    _point_out_fast_v2(spec.output)
+    return _with_text(spec, "fast_v1")
+
+
+@cache  # once is enough
+def _point_out_fast_v2(dataset: str) -> None:
+    command = shlex.join(["clipmill", "score", dataset, "--set", "scores.text=fast_v2"])
+    log.warning("this dataset keeps its text detector, which misses dense small text; to measure again: %s", command)
+
+
+def _with_text(spec: Spec, name: str) -> Spec:
     text = spec.scores.text.model_copy(update={"implementation": name})
     return spec.model_copy(update={"scores": spec.scores.model_copy(update={"text": text})})
 

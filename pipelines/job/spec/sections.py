@@ -171,9 +171,12 @@ Gpus = Annotated[float | Literal["auto"], BeforeValidator(_checked_gpus)]
 
 
 class TextStage(_Section):
-    implementation: Annotated[Literal["off", "auto", "fast", "craft", "craft_all", "ppocr"], Off] = "auto"
+    implementation: Annotated[
+        Literal["off", "auto", "fast", "fast_v1", "fast_v2", "craft", "craft_all", "ppocr"], Off
+    ] = "auto"
     """OCR model. `auto`: the dataset's; for a new one `fast`, or `craft` with the profile paper. `fast`: PP-OCR at a
-    small size. `craft`: CRAFT where PP-OCR sees text. `craft_all`: CRAFT always. `ppocr`: PP-OCR always. Or `off`."""
+    small size, in the dataset's version: `fast_v1` or `fast_v2`. `craft`: CRAFT where PP-OCR sees text. `craft_all`:
+    CRAFT always. `ppocr`: PP-OCR always. Or `off`."""
     cpus: float = Field(default=1.0, gt=0)
     """CPUs per actor."""
     gpus: Gpus = "auto"

@@ -1,0 +1,54 @@
+"""Dense small text counts in the text area, in whichever frame of a clip it shows."""
+
+from pathlib import Path
+
+import cv2
+import numpy as np
+import pytest
+
+from curation.scorers.text._small_print import has_small_print
+from curation.scorers.text.fast_text import FastTextArea
+from curation.scorers.text.text_area import union_ratio
+from curation.scorers.text.text_look import TextLook
+from curation.weights.registry import load, name_of
+from pipelines.job.spec import parse_spec
+from pipelines.job.spec.former_models import with_former_models
+from tests.media import film_frames
+from tests.media.pages import STYLES, page
+from tests.synthetic import make_dataset
+
+
+def small(kind: str, letters: float = 0.02) -> tuple[np.ndarray, float]:
+    """A page as the shared decode gives it."""
+    frame, drawn = page(kind, (1024, 576), letters, 0.6)
+    return cv2.resize(frame, (512, 288), interpolation=cv2.INTER_AREA), drawn
+
+
+@pytest.mark.parametrize("kind", STYLES)
+def test_letters_of_two_percent_are_measured(kind: str) -> None:
+    frame, drawn = small(kind)
+    assert 0.7 * drawn < union_ratio(FastTextArea().boxes(frame), 288, 512) < 2.2 * drawn
+
+
+@pytest.mark.parametrize("letters", [0.02, 0.04])
+def test_no_first_look_skips_a_page_at_the_start_of_a_clip(letters: float) -> None:
+    frames = [small("credits", letters)[0], *[np.zeros((288, 512, 3), np.uint8)] * 2]
+    assert [bool(boxes) for boxes in FastTextArea().detect(frames)] == [True, False, False]
+    assert TextLook().views(frames)[0] is not None
+
+
+@pytest.mark.parametrize("name", ["bigbuckbunny.mp4", "bikes.mp4"])
+def test_foliage_and_streets_get_no_second_look(name: str) -> None:
+    assert not any(map(has_small_print, film_frames(name, 3, step=20)))
+
+
+@pytest.mark.parametrize(
+    ("stored", "asked", "used"), [("", "auto", ""), ("", "fast", ""), ("", "fast_v2", "@2"), ("@2", "fast", "@2")]
+)
+def test_a_dataset_keeps_its_version_of_the_detector(tmp_path: Path, stored: str, asked: str, used: str) -> None:
+    name = "pp_ocr_v6_small_fast"
+    made = make_dataset(tmp_path, clips=2, change=lambda _, row: row.update(text_area_model=name + stored), media=False)
+    (made / "job.yaml").unlink()
+    spec = parse_spec({"input": {"uris": ["a.mp4"]}, "output": str(made), "scores": {"text": asked}}, "test")
+    choice = with_former_models(spec).choices()["text"]
+    assert name_of(choice) == load(choice).name == name + used
