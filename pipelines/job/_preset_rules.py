@@ -16,6 +16,7 @@ from curation.decisions.sampling_rules import COPIES
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Spec
 from pipelines.job.spec.changes import stored_job
+from pipelines.job.spec.presets import version_in
 
 _CROP = "crop_loss"  # the rule that `crop: auto` brings
 _SCORES = {_CROP: "crop_area", COPIES: "near_duplicate"}
@@ -37,7 +38,7 @@ class Gaps:
         command = f"clipmill score {shlex.quote(spec.output)}"
         way_out = f"To apply them to all clips, run `{command}` and then this command again"
         return [
-            f"preset {spec.decision.preset}: {effect}: {', '.join(names)}. {way_out}"
+            f"preset {spec.decision.preset_name}: {effect}: {', '.join(names)}. {way_out}"
             for effect, names in effects.items()
             if names
         ]
@@ -45,9 +46,9 @@ class Gaps:
 
 def find_gaps(spec: Spec, scores: Scores) -> Gaps:
     """The gaps for the job's preset."""
-    if spec.decision.preset == "off" or not scores.ungated:
+    if spec.decision.preset_name == "off" or not scores.ungated:
         return Gaps()
-    preset, decision = presets.read(spec.decision.preset), spec.decision
+    preset, decision = version_in(spec.output, spec.decision.preset_name, {}), spec.decision
     rules = {name: rule for name, rule in preset["rules"].items() if decision.rules.get(name) == rule}
     crops = decision.crop == "auto"
     if crops and "crop" in preset and _CROP not in decision.rules:

@@ -15,6 +15,7 @@ from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.words.formatting import some_of
 from pipelines.job._preset_rules import Gaps
 from pipelines.job.spec import Spec
+from pipelines.job.spec.sections import NEWEST
 from pipelines.job.store.job_filters import JobFilters, asked_filters, read_job_filters, write_job_filters
 
 
@@ -40,9 +41,12 @@ class SavedChanges:
         self._before: dict[str, Any] = {}
         self._kept: dict[str, Any] = {}  # None stands for a filter that was removed
         self._overruled: dict[str, Any] = {}
+        self._kept_clips: int | None = None  # before a newer preset is adopted
         last, now = read_job_filters(dataset.storage), saved_rules(dataset, self._name)
         if now is None:
             return
+        if spec.decision.preset.endswith(NEWEST):
+            self._kept_clips = read_decision(dataset, self._name)["clips"]["kept"]
         if last is None:  # someone may have saved a decision during the first run
             last = JobFilters(self._name, {}, {"crop": "off"})
         if last.decision != self._name:
@@ -74,7 +78,12 @@ class SavedChanges:
             "kept the saved filters that differ from the job's": list(self._kept),
             "the job's filters have changed, and replace the saved ones": replaced,
         }
-        return [f"decision {self._name}: {effect}: {some_of(names)}" for effect, names in effects.items() if names]
+        lines = [f"{effect}: {some_of(names)}" for effect, names in effects.items() if names]
+        if self._kept_clips is not None:
+            lines.append(
+                f"keeps {record['clips']['kept']} clips with the newest preset, and kept {self._kept_clips} before"
+            )
+        return [f"decision {self._name}: {line}" for line in lines]
 
 
 def _as_saved(spec: Spec, asked: Mapping[str, Any], scores: Scores) -> dict[str, Any]:

@@ -118,16 +118,16 @@ class Jobs:
                 503 a cluster that is down.
         """
         try:
-            spec = with_own_preset(parse_spec(data, "spec"))
+            spec = parse_spec(data, "spec")
+            name = job_name(spec.output, self.root)
+            spec = with_own_preset(spec.model_copy(update={"output": self.root.url(name)}))  # it reads the output
         except SpecError as error:
             raise JobError(422, str(error), error.faults) from None
-        name = job_name(spec.output, self.root)
         self._check_free(name)
         check_chat(spec, self.policy)
         check_scorers(spec.scorers, self._scorers)
         check_inputs(spec, self.policy)
         spec = with_cpus(spec, self._ray, self._limit)
-        spec = spec.model_copy(update={"output": self.root.url(name)})
         with self._store.lock:
             self._check_free(name)
             try:

@@ -34,6 +34,12 @@ def read(name: str) -> dict[str, Any]:
     return data
 
 
+def versions(name: str) -> list[dict[str, Any]]:
+    """The preset as each release had it, oldest first, and at last as it is now. Raises RulesError."""
+    released = read_yaml((files("curation.decisions") / "released_presets.yaml").read_bytes())
+    return [*released.get(name, {}).values(), read(name)]
+
+
 def fitted(name: str, scores: "Scores") -> tuple[Rules, list[str]]:
     """The preset's rules for this dataset, and the scores whose rules were left out because nothing measured them."""
     data = read(name)

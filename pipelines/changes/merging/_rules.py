@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from curation.dataset.schema import BY_HAND
+from curation.decisions import presets
 from curation.decisions.columns import WITHOUT_COLUMN, filterable
 from curation.decisions.rules import RulesError
 from pipelines.catalog.dataset import Dataset
@@ -22,6 +23,7 @@ from pipelines.changes.merging._carried import Carried, digest, write_carried
 from pipelines.changes.merging._members import Member, reading
 from pipelines.job.saved_rules import filters_in
 from pipelines.job.spec import Spec
+from pipelines.job.spec.presets import version_in
 
 _RULES = "rules"
 _SAVED = "saved"  # the parts' rules as the merged dataset saved them: a number of videos has become a percentage
@@ -35,7 +37,7 @@ class PartRules:
         self._theirs: dict[str, str] = {}
         self._taken: list[str] = []
         differing = set()
-        for member in members:
+        for member in _earliest_partitions_first(members):
             with reading(member):
                 for name, rules in _rules_of_part(member).items():
                     if self._theirs.setdefault(name, rules) != rules:
@@ -95,6 +97,16 @@ class PartRules:
         if conflicts:
             self._warnings.append(f"changed in a part and in {self._merged}, which keeps its own: {_named(conflicts)}")
         return taken
+
+
+def _earliest_partitions_first(members: Sequence[Member]) -> list[Member]:
+    """A job whose partitions were started on both sides of an upgrade keeps the preset that it began with."""
+    names = {member.spec.decision.preset for member in members}
+    if len(names) > 1 or names == {"off"} or any(member.spec.input.partition is None for member in members):
+        return list(members)
+    (name,) = names
+    versions = presets.versions(name)
+    return sorted(members, key=lambda member: versions.index(dict(version_in(str(member), name, {}))))
 
 
 def _named(decisions: Sequence[str]) -> str:

@@ -19,6 +19,7 @@ from curation.weights.implementations import CHANGED_ROLES, SUCCESSORS
 from curation.weights.registry import formerly
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Role, Spec, SpecError, parse_spec
+from pipelines.job.spec.earlier_job import earlier_dataset
 
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}
 _COLUMNS |= {role: f"{role}_model" for role in CHANGED_ROLES["small"]}
@@ -43,7 +44,7 @@ def with_former_models(spec: Spec) -> Spec:
         return spec
     roles = {
         role: asked.get(role, Role()).model_copy(update={"implementation": former})
-        for role, model in _models(Dataset(spec.output), left)
+        for role, model in _models(Dataset(earlier_dataset(spec)), left)
         if (former := formerly(role, model) or next(filter(model.startswith, SUCCESSORS.get(role, ())), None))
     }
     return spec.model_copy(update={"models": spec.models.model_copy(update={"roles": asked | roles})})
@@ -55,7 +56,8 @@ def with_text_detector(spec: Spec) -> Spec:
         return spec
     name = spec.choices()["text"].implementation.name
     with suppress(FileNotFoundError, NotADirectoryError, ValueError, SpecError):  # `open_output` names what is wrong
-        stored = parse_spec(read_yaml(Storage(spec.output).read("job.yaml")), "job.yaml").scores.text.implementation
+        job = read_yaml(Storage(earlier_dataset(spec)).read("job.yaml"))
+        stored = parse_spec(job, "job.yaml").scores.text.implementation
         name = name if stored in ("off", "auto") else stored
     return _with_text(spec, name)
 

@@ -205,8 +205,12 @@ class Scores(_Section):
 _PRESETS: dict[str, Any] = {"enum": ["off", *presets.names()]}
 
 
+NEWEST = "@newest"
+"""After a preset's name: take today's version, also in a dataset that was made with an earlier one."""
+
+
 def _checked_preset(name: str) -> str:
-    if name not in _PRESETS["enum"]:
+    if name.removesuffix(NEWEST) not in _PRESETS["enum"]:
         raise ValueError(f"no preset is called {name!r}; there are: {', '.join(presets.names())}")
     return name
 
@@ -221,6 +225,11 @@ class Decision(_Section):
     `overlays: mask`, here or beside `crop`, keeps clips whose overlays cannot be cropped, with a loss mask."""
     crop: Annotated[Literal["off", "auto"] | None, Off] = None
     """`auto`: filter and export without bars, logos, subtitles and repeated frames. `off` unless a preset sets it."""
+
+    @property
+    def preset_name(self) -> str:
+        """`preset` without `NEWEST`."""
+        return self.preset.removesuffix(NEWEST)
 
     @model_validator(mode="before")
     @classmethod

@@ -50,6 +50,9 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
     storage = _output(spec)
     try:
         spec = with_text_detector(spec).with_input(retry_failed=False)
+        spec = spec.model_copy(
+            update={"decision": spec.decision.model_copy(update={"preset": spec.decision.preset_name})}
+        )
         if storage.is_local:
             os.makedirs(storage.path(), exist_ok=True)
         if storage.exists(PARTS):

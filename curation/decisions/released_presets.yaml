@@ -1,0 +1,59 @@
+# Presets as releases had them, oldest first. A dataset keeps the version that it was made with.
+clean:
+  9e80cf6:
+    crop: auto
+    rules:
+      continuity: {min: 0.85}
+      black: {max: 0.1}
+      exposure: {min: 0.2}
+      graphics: {max: 0.4}
+      split_screen: {max: 0.8}
+      slideshow: {max: 0.5}
+      sharpness: {min: 0.28}
+      shake: {max: 0.7}
+      true_fps: {min: 10}
+    on_error: drop
+  1df1ced:
+    crop: auto
+    rules:
+      continuity: {min: 0.7}
+      black: {max: 0.1}
+      exposure: {min: 0.2}
+      overlay_left: {max: 0.6}
+      text_area: {max: 0.15}
+      title_card: {max: 0.7}
+      screen_recording: {max: 0.8}
+      graphics: {max: 0.85}
+      inset: {max: 0.8}
+      split_screen: {max: 0.85}
+      animated_still: {max: 0.9}
+      slideshow: {max: 0.5}
+      sharpness: {min: 0.28}
+      shake: {max: 0.7}
+      stutter: {max: 0.08}
+      true_fps: {min: 7.9}
+      scan: {not_in: [interlaced], on_error: keep}
+      copies: {keep: best}
+    on_error: drop
+  215dd8e:
+    crop: auto
+    rules:
+      continuity: {min: 0.7}
+      black: {max: 0.1}
+      exposure: {min: 0.25}
+      overlay_left: {max: 0.6}
+      text_area: {max: 0.15}
+      title_card: {max: 0.7}
+      screen_recording: {max: 0.8}
+      graphics: {max: 0.85}
+      inset: {max: 0.8}
+      split_screen: {max: 0.85}
+      animated_still: {max: 0.9}
+      slideshow: {max: 0.5}
+      sharpness: {min: 0.22}
+      shake: {max: 0.7}
+      stutter: {max: 0.08}
+      true_fps: {min: 7.9}
+      scan: {not_in: [interlaced], on_error: keep}
+      copies: {keep: best}
+    on_error: drop

@@ -1,0 +1,85 @@
+"""A release's dataset keeps the rules of its preset, and with them its clips, until it is told to adopt newer ones."""
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+
+import clipmill
+from curation.decisions import presets
+from pipelines.job.saved_rules import filters_in
+from pipelines.job.spec import parse_spec
+from pipelines.job.spec.former_models import with_former_models
+from tests.pipelines.job.in_process import in_process
+from tests.released.make_preset import CURATE, pan
+from tests.released.stored import unpacked
+from tests.released.test_stored_jobs import clip_ids, run
+
+FOLDER = Path(__file__).with_name("preset")
+RELEASES = sorted(archive.name.partition(".")[0] for archive in FOLDER.glob("*.tar.xz"))
+NEWER = "To adopt it, run the job with --preset clean@newest"
+
+
+@pytest.fixture
+def place(release: str) -> Iterator[Path]:
+    with unpacked(FOLDER / f"{release}.tar.xz") as folder, in_process():
+        yield folder
+
+
+def filters(out: Path) -> dict:
+    return filters_in(clipmill.open(out, "default").record)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_same_command_keeps_the_same_clips(place: Path) -> None:
+    out = place / "dataset"
+    kept, rules = clip_ids(out, "default"), filters(out)
+    assert set() < kept < clip_ids(out)
+    run(*CURATE, "-o", out)
+    assert (clip_ids(out, "default"), filters(out)) == (kept, rules)
+
+
+@pytest.mark.parametrize("release", ["1df1ced"])
+def test_adding_and_scoring_keep_them_too_and_adopting_says_what_changes(place: Path) -> None:
+    out = place / "dataset"
+    earlier, kept, rules = clip_ids(out), clip_ids(out, "default"), filters(out)
+    (place / "videos/new.mp4").write_bytes(pan(10, 0.3))
+    assert NEWER in run("curate", "-o", out, "--add", "--preset", "clean")
+    run("score", out)
+    assert (clip_ids(out, "default") & earlier, filters(out)) == (kept, rules)
+
+    before, newest = len(clip_ids(out, "default")), presets.read("clean")["rules"]["sharpness"]["min"]
+    said = run(*CURATE, "-o", out, "--preset", "clean@newest")
+    assert f"sharpness from min 0.28 to min {newest}" in said
+    adopted = clip_ids(out, "default")
+    assert adopted & earlier != kept
+    assert f"keeps {len(adopted)} clips with the newest preset, and kept {before} before" in said
+    assert "newer version" not in run(*CURATE, "-o", out)
+    assert (clip_ids(out, "default"), filters(out)["sharpness"]["min"]) == (adopted, newest)
+
+
+@pytest.mark.parametrize("release", ["1df1ced"])
+@pytest.mark.parametrize("folder", ["parts/1", "elsewhere/1"])
+def test_partitions_from_both_sides_of_an_upgrade_merge_with_the_earlier_rules(place: Path, folder: str) -> None:
+    said = run(*CURATE, "-o", place / folder, "--partition", "1/2")
+    assert (NEWER in said) == (folder == "parts/1")
+    run("merge", place / folder, place / "parts/0", "-o", place / "merged")
+    assert filters(place / "merged") == filters(place / "dataset")
+    assert clip_ids(place / "merged", "default") == clip_ids(place / "dataset", "default")
+
+
+def test_a_new_partition_takes_the_models_of_the_one_beside_it() -> None:
+    with unpacked(FOLDER.with_name("9e80cf6.tar.xz")) as place:
+        first = shutil.move(place / "dataset", place / "0")
+        job = yaml.safe_load((first / "job.yaml").read_text())
+        job["input"]["partition"] = "0/2"
+        (first / "job.yaml").write_text(yaml.safe_dump(job))
+
+        def models(output: Path, partition: str) -> dict[str, str]:
+            data = {"input": job["input"] | {"partition": partition}, "output": str(output)}
+            spec = with_former_models(parse_spec(data | {"models": {"profile": "offline"}}, "test"))
+            return {role: choice.implementation.name for role, choice in spec.choices().items()}
+
+        assert models(place / "1", "1/2") == models(first, "0/2") != models(place / "1", "1/3")
