@@ -37,6 +37,8 @@ FORKING := $(TESTING) $(BIN)/python -m tests.forking
 STARTED := $(shell date +%s)
 READY := .venv/.ready-$(TORCH)
 MODELS := .venv/.models
+BIOME_VERSION := 2.6.12
+BIOME := .venv/biome-$(BIOME_VERSION)/node_modules/.bin/biome
 
 .PHONY: demo test test-install test-long properties system models lint types tests fast format setup clean
 
@@ -76,7 +78,12 @@ $(MODELS): $(READY) $(wildcard curation/weights/*.py)
 	$(BIN)/clipmill models pull --role similarity --implementation conse >/dev/null && touch $@ || \
 	echo "continuing without some of them: the tests that need them will fail" >&2
 
-lint: setup
+$(BIOME): | setup
+	@command -v npm >/dev/null || { echo "the linter of the JavaScript is installed with npm: install Node.js" >&2; exit 1; }
+	@npm install --silent --no-save --no-audit --prefix .venv/biome-$(BIOME_VERSION) @biomejs/biome@$(BIOME_VERSION)
+
+lint: setup $(BIOME)
+	@$(BIOME) lint --error-on-warnings
 	@$(BIN)/ruff check .
 	@$(BIN)/ruff format --check .
 

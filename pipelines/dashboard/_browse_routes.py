@@ -30,6 +30,7 @@ from pipelines.dashboard._job_notice import job_words, read_job
 from pipelines.dashboard.datasets import OpenDataset, Registry
 from pipelines.dashboard.page import _links, head
 from pipelines.dashboard.save_dialog import replaced
+from pipelines.dashboard.static_files import static_link
 from pipelines.dashboard.view import read_view, search_in_browse, write_rules
 from pipelines.report import figures
 
@@ -117,7 +118,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         settings |= {"runsJobs": runs_jobs, "mostStripImages": MOST_IMAGES}
         template = figures.environment().get_template("dashboard/browse.html.j2")
         links = _links(registry, name, "/browse", base, home)
-        content = template.render(name=name, head=head(), links=links, settings=settings)
+        content = template.render(name=name, head=head(base), static=static_link(base), links=links, settings=settings)
         return HTMLResponse(content, 200 if registry.get(name) else 404)
 
     @router.get("/browse/clips")

@@ -32,6 +32,7 @@ from pipelines.catalog.words.display import Part, delivered_thumbnail, part_of
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.dashboard._delivered_media import DeliveredVideos
 from pipelines.dashboard.datasets import OpenDataset, Registry
+from pipelines.dashboard.static_files import static_file
 from pipelines.dashboard.view import read_view
 
 _MEDIA = re.compile(r"(\d+/)*[A-Za-z0-9][A-Za-z0-9_.-]*\.tar")
@@ -45,6 +46,7 @@ _Planned = tuple[OpenDataset, dict[str, Any], Delivery]
 def routes(registry: Registry) -> APIRouter:
     """The routes for these datasets."""
     router, videos = APIRouter(), DeliveredVideos()
+    router.add_api_route("/static/{version}/{name:path}", static_file, include_in_schema=False)
 
     def dataset(name: str) -> OpenDataset:
         found = registry.get(name)

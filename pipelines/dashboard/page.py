@@ -11,6 +11,7 @@ from curation.decisions.reasons import Bound, choices, crop_limit, has_masks, ju
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.reasons import reasons_words
 from pipelines.dashboard.datasets import OpenDataset, Registry
+from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
 
 _P = ParamSpec("_P")
@@ -61,18 +62,17 @@ def _template(source: str, **values: Any) -> str:
     return figures.environment().from_string(source).render(**values)
 
 
-def head() -> str:
+def head(base: str = "") -> str:
     """The pages' style sheet and script, for the head of the document."""
     names = ("report/figures.css.j2", "dashboard/page.css.j2")
     sheet = "\n".join(figures.environment().get_template(name).render() for name in names)
-    script = figures.environment().get_template("dashboard/page.js.j2").render()
-    return f"<style>{sheet}</style><script>{script}</script>"
+    return f'<style>{sheet}</style><script type="module" src="{static_link(base)}/page.js"></script>'
 
 
 def frame(registry: Registry, dataset: OpenDataset | None, here: str, base: str, home: str = "") -> None:
     """Head line with the name of the dataset, the pages there are of it, and the way to all datasets: always where that
     page has a name of its own (`home`), else where there are several."""
-    ui.add_head_html(head())
+    ui.add_head_html(head(base))
     ui.colors(primary="#0b7a7c", accent="#e08a2e", negative="#b83a50")
     ui.dark_mode(None)
     ui.context.client.on_exception(

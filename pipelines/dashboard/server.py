@@ -51,7 +51,7 @@ def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", 
     app.include_router(browse_routes(registry, base, home, runs_jobs), prefix=base)
     app.include_router(export_routes(registry, base, home, runs_jobs), prefix=base)
     _pages(registry, base, home)
-    pages.on_page_exception(_broken)
+    pages.on_page_exception(lambda error: _broken(error, base))
     ui.run_with(
         app,
         title="Clipmill",
@@ -92,9 +92,9 @@ def serve(
         Server(uvicorn.Config(app, host=host, port=port, log_level="warning")).run()
 
 
-def _broken(error: Exception) -> None:
+def _broken(error: Exception, base: str) -> None:
     """The page that stands where one could not be built. The trace is in the server's log."""
-    ui.add_head_html(head())
+    ui.add_head_html(head(base))
     notice(f"This page could not be built: {fault(error)}.", bad=True)
 
 

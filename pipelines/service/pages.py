@@ -4,6 +4,7 @@ They are plain documents with a little script that speaks to the HTTP interface,
 their token may do. The form is made from the JSON schema of the spec: a new key of the spec is a new field of the form.
 """
 
+from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs
 
@@ -22,6 +23,7 @@ _POLICY = {
     "Cache-Control": "no-store",
 }
 _TOKEN_BYTES = 1000
+_SCRIPT = Path(__file__).with_name("static") / "jobs.js"
 
 
 def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: bool) -> APIRouter:
@@ -47,8 +49,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
 
     @router.get("/service.js")
     def script() -> Response:
-        text = figures.environment().get_template("service/jobs.js.j2").render()
-        return Response(text, media_type="text/javascript", headers={"Cache-Control": "no-cache"})
+        return Response(_SCRIPT.read_bytes(), media_type="text/javascript", headers={"Cache-Control": "no-cache"})
 
     @router.get("/login")
     def login_page(request: Request) -> Response:

@@ -25,6 +25,7 @@ from pipelines.dashboard.export_page._preview import Preview, TooLarge
 from pipelines.dashboard.export_page._writing import Writing
 from pipelines.dashboard.files import check_parts
 from pipelines.dashboard.page import _links, head
+from pipelines.dashboard.static_files import static_link
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.drop import Dropped, drop_piece, restore_piece
 from pipelines.export.trainers.plan import NO_CAPTION, NoCaptions
@@ -101,7 +102,8 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         }
         template = figures.environment().get_template("dashboard/export_page/page.html.j2")
         links = _links(registry, name, "/export", base, home)
-        return HTMLResponse(template.render(name=name, head=head(), links=links, settings=settings, captions=CAPTIONS))
+        around = {"head": head(base), "static": static_link(base), "links": links}
+        return HTMLResponse(template.render(name=name, settings=settings, captions=CAPTIONS, **around))
 
     @router.get("/plan")
     def plan(request: Request, name: str, choices: Form) -> dict[str, Any]:

@@ -108,7 +108,16 @@ class Network:
         waiting, self._waiting, self._delayed, self._failing = self._waiting, [], (), failing
         for route in waiting:
             self._handle(route)
-        self._page.wait_for_function("() => !pending && !steps.length")
+        wait_in_browse(self._page, "!saving.pending && !keys.steps.length")
+
+
+def wait_in_browse(page: Page, condition: str) -> None:
+    """Wait for a condition on what Browse's modules `saving` and `keys` export."""
+    modules = page.evaluate_handle("""() => {
+        const main = document.querySelector('script[src$="/browse/main.js"]').src;
+        return Promise.all(["saving.js", "keys.js"].map((name) => import(new URL(name, main))));
+    }""")
+    page.wait_for_function(f"([saving, keys]) => {condition}", arg=modules)
 
 
 def exported(page: Page, clips: int) -> None:

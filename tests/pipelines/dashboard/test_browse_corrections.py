@@ -17,7 +17,7 @@ from playwright.sync_api import Page, expect
 import clipmill
 from tests import chat_server
 from tests.pipelines.catalog.test_corrections import HEIGHT, SPEC, WIDTH, exported, numbers_of, shown, write_video
-from tests.pipelines.dashboard.pages import WAIT_MS, Network, fetch
+from tests.pipelines.dashboard.pages import WAIT_MS, Network, fetch, wait_in_browse
 from tests.pipelines.export.cropping import SIDES
 from tests.pipelines.job.in_process import in_process
 
@@ -158,7 +158,7 @@ def test_a_rectangle_starts_at_the_frames_edge_and_keeps_a_locked_shape(page: Pa
         said(page, words)
         page.keyboard.press("Control+z")
         expect(page.get_by_role("button", name="Auto")).to_have_attribute("aria-pressed", "true")
-        page.wait_for_function("() => !steps.length")
+        wait_in_browse(page, "!keys.steps.length")
     page.get_by_label("Aspect ratio").select_option("1:1")
     said(page, "crop 0.125,0,0.875,1")
     drag(page, (0.875, 1.0), (0.5, 0.25))

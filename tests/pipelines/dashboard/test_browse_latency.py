@@ -9,7 +9,7 @@ import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.dashboard._browser import PAGE
-from tests.pipelines.dashboard.pages import Network
+from tests.pipelines.dashboard.pages import Network, wait_in_browse
 from tests.synthetic import exchange_scores, make_dataset
 
 LAST = PAGE - 1  # of the tiles that are loaded at first
@@ -159,7 +159,7 @@ def test_typing_goes_on_in_its_clip_while_the_view_is_loaded_again(page: Page, o
     exchange_scores(out)
     network.delay("edit")
     page.evaluate("dispatchEvent(new Event('focus'))")
-    page.wait_for_function("() => steps.length")
+    wait_in_browse(page, "keys.steps.length")
     page.keyboard.type("duck.\n")
     network.restore()
     assert (edited(out), chosen(out)) == ({1: "1. A duck."}, {})

@@ -22,7 +22,7 @@ from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes
 from pipelines.service.auth import Failures, Gate
 from pipelines.service.tokens import TokenStore
-from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, opened, serving_app
+from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, opened, serving_app, wait_in_browse
 from tests.synthetic import exchange_scores, make_dataset
 
 
@@ -244,7 +244,7 @@ def test_captions_are_edited_with_the_keyboard_and_replaced_in_a_selection(
         expect(editor).to_be_focused()
         page.keyboard.type(more)
     page.keyboard.press("Escape")
-    page.wait_for_function("() => !pending")
+    wait_in_browse(page, "!saving.pending")
     assert edited(copy) == {order[0]: "A horse number 0. Brown.", order[1]: "A cat number 1. Grey."}
     expect(page.locator(".tile").nth(2)).to_be_focused()
     for key in ("Space", "ArrowLeft", "Space", "r"):

@@ -1,17 +1,26 @@
 // The open clip's caption and transcript. Leaving a clip hands its texts to the queue at once, so a box only ever
 // holds the text of the clip that is open. `seen` is the text that the box was filled with.
-const editors = ["caption", "transcript"].map((field) => ({ field, box: $(field), seen: null }));
+import { $ } from "../dom.js";
+import { closeClip, drawInspector, openClip, opened, openedClip, openedId } from "./inspector.js";
+import { inOrder } from "./keys.js";
+import { failures, pending, send, settled } from "./saving.js";
+import { drawTile } from "./tiles.js";
+import { toast } from "./toast.js";
+import { clips, load, view } from "./view.js";
+import { clipWords } from "./words.js";
+
+export const editors = ["caption", "transcript"].map((field) => ({ field, box: $(field), seen: null }));
 const drafts = new Map(); // texts that the server does not have yet, by field and clip id
 
 const draftOf = (clip, field) => drafts.get(`${field} ${clip.id}`);
 const typed = (editor) => editor.box.value.trim();
 const hasChanged = (editor) => opened !== null && editor.seen !== null && typed(editor) !== editor.seen.replace(/\r\n?/g, "\n").trim();
-const saveTexts = () => editors.filter(hasChanged).forEach(saveText);
+export const saveTexts = () => editors.filter(hasChanged).forEach(saveText);
 
 // An empty caption restores the original; an empty transcript says that nobody speaks.
 const afterSaving = (clip, field, text) => text || (field === "caption" ? clip.details.caption.original : "");
 
-function textOf(clip, field) {
+export function textOf(clip, field) {
   const draft = draftOf(clip, field);
   return draft ? afterSaving(clip, field, draft.text) : clip.details?.[field]?.text;
 }
@@ -25,7 +34,10 @@ function newDraft(clip, field, seen) {
     clips: [clip.id],
     canRetry: true,
     words: () => `${field} “${draft.text}” of ${clipWords(clip)}`,
-    body: () => ({ action: "caption", field, clips: [clip.id], text: (draft.sent = draft.unsent.shift() ?? draft.text), seen: draft.seen }),
+    body: () => {
+      draft.sent = draft.unsent.shift() ?? draft.text;
+      return { action: "caption", field, clips: [clip.id], text: draft.sent, seen: draft.seen };
+    },
     answered: (answer) => {
       if (answer.status === 409 && !draft.unsent.length) draft.seen = answer.data.caption; // the person is told now
       if (answer instanceof Error) return;
@@ -53,7 +65,7 @@ function saveText(editor) {
   if (clips[opened]) drawTile(opened);
 }
 
-function drawTexts(clip) {
+export function drawTexts(clip) {
   for (const editor of editors) {
     const stored = clip.details[editor.field], text = textOf(clip, editor.field);
     editor.box.parentElement.hidden = !stored;
@@ -66,13 +78,13 @@ function drawTexts(clip) {
 }
 
 // A step of `inOrder`: opens a clip for typing.
-async function editText(step, index, box) {
+export async function editText(step, index, box) {
   step.typing = true;
   await openClip(index);
   (box.parentElement.hidden ? $("caption") : box).focus();
 }
 
-async function saveAndMove(step, editor, by) {
+export async function saveAndMove(step, editor, by) {
   const draft = draftOf(openedClip, editor.field), next = opened + by;
   if (failures.has(draft) && !hasChanged(editor)) send(draft);
   saveTexts();
@@ -80,13 +92,13 @@ async function saveAndMove(step, editor, by) {
   toast(`this is the ${by > 0 ? "last" : "first"} clip of the view`);
 }
 
-function discardAndClose(editor) {
+export function discardAndClose(editor) {
   editor.box.value = editor.seen;
   closeClip();
 }
 
 // Loads the view again under somebody who may be typing: the text, the caret and the focus stay with their clip.
-function reload() {
+export function reload() {
   inOrder(async (step) => {
     const id = openedId, editor = editors.find((each) => each.box === document.activeElement);
     const { value, selectionStart, selectionEnd } = editor?.box ?? {};
@@ -112,7 +124,7 @@ async function leaveWhenSaved(event) {
   if (!failures.size) location.assign(link.href);
 }
 
-function startTexts() {
+export function startTexts() {
   for (const editor of editors) {
     editor.box.parentElement.querySelector("button").onclick = () => {
       editor.box.value = openedClip.details[editor.field].original;

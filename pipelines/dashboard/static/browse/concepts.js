@@ -1,4 +1,15 @@
 // The Browse page's concepts: the panel that asks about one clip after another, while the grid shows the ranking.
+import { $, element, options } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { forTarget } from "./edits.js";
+import { opened } from "./inspector.js";
+import { media, params, request } from "./links.js";
+import { allowed, send, settled } from "./saving.js";
+import { selectedCount } from "./selection.js";
+import { toast } from "./toast.js";
+import { go, load, view } from "./view.js";
+import { capitalized, clipsWord, clipWords, clock, count, fileName, span } from "./words.js";
+
 const NO_SEARCH = { q: null, like: null, image: null, not: null, min: null, cutoff: null, sort: null };
 const SEEN_MS = 250; // nobody reacts sooner, so an earlier answer was not meant for the clip
 const PROGRESS_MS = 500;
@@ -40,7 +51,7 @@ function drawAnswerButtons() {
   for (const button of $("concept-buttons").querySelectorAll("[data-answer]")) button.disabled = seenAt === Infinity;
 }
 
-function drawConcept() {
+export function drawConcept() {
   const concept = view?.concept, panel = $("concept");
   options($("concepts"), [["", "Concepts"], ...(view?.concepts ?? []).map((name) => [name, name])], concept?.name ?? "");
   $("concepts").hidden = !view?.concepts.length;
@@ -64,13 +75,13 @@ function drawConcept() {
   return undefined;
 }
 
-function answerPills(clip) {
+export function answerPills(clip) {
   const answer = view?.concept?.answers[clip.id];
   return answer === undefined ? [] : [element("span", { className: `pill ${answer ? "yes" : "no"}` }, answer ? "yes" : "no")];
 }
 
 // A key that comes before its clip is refused, not held like others: it would answer for a clip that nobody has seen.
-function answerByKey(answer, key) {
+export function answerByKey(answer, key) {
   if (!view?.concept || key.repeat) return;
   const inGrid = selectedCount() > 0 || opened !== null; // an open clip hides the panel
   const isSeen = inGrid ? !document.body.classList.contains("busy") : key.timeStamp >= seenAt;
@@ -98,7 +109,10 @@ function askConceptName() {
     event.preventDefault();
     const name = form.elements.name.value.trim();
     const answer = await request("concept", null, { action: "create", name }).catch((error) => error);
-    if (answer instanceof Error) return void ($("concept-problem").textContent = answer.message);
+    if (answer instanceof Error) {
+      $("concept-problem").textContent = answer.message;
+      return;
+    }
     $("concept-dialog").close();
     document.activeElement.blur();
     return go({ ...NO_SEARCH, concept: name });
@@ -131,7 +145,7 @@ async function useAsFilter() {
   load({ stay: true });
 }
 
-function startConcepts() {
+export function startConcepts() {
   $("make-concept").onclick = askConceptName;
   $("concepts").onchange = (event) => {
     event.target.blur();

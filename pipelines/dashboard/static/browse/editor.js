@@ -1,21 +1,34 @@
 // The Browse page's corrections of the open clip: in and out points, split and join.
+import { clamp } from "../clamp.js";
+import { $, element } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { drawRectangle, forgetDragged } from "./crop.js";
+import { followJoin, opened, openedClip, openedId } from "./inspector.js";
+import { inOrder, steps } from "./keys.js";
+import { media, request } from "./links.js";
+import { allowed, pending, queue, refreshed, send, sendAndShow } from "./saving.js";
+import { saveTexts } from "./texts.js";
+import { toast } from "./toast.js";
+import { clips, view } from "./view.js";
+import { clipWords } from "./words.js";
+
 const player = $("player");
 const LONG_STEP = 10; // frames
 const STRIP_DELAY_MS = 250; // a clip that is only passed through is not decoded for its filmstrip
-let footage = null; // of the open clip: the edges of its stored frames in `times`, `start`, `end`, `box`, neighbours
+export let footage = null; // of the open clip: the edges of its stored frames in `times`, `start`, `end`, `box`, neighbours
 let footageLoad = null;
-let showsStored = false, frame = 0; // the stored frame under the playhead
+export let showsStored = false;
+let frame = 0; // the stored frame under the playhead
 let stripOf = null; // which stored frames the filmstrip shows
 
-const clamp = (value, low, high) => Math.min(Math.max(value, low), high);
 const lastFrame = () => footage.times.length - 2;
 const frameAt = (seconds) => clamp(footage.times.findLastIndex((time) => time <= seconds + 1e-4), 0, lastFrame());
 const playerStart = () => (showsStored ? 0 : footage.times[footage.start]);
 
 // Resolves to an Error if it cannot be had.
-function loadFootage() {
+export function loadFootage() {
   const id = openedId;
-  const asked = (footageLoad = request("footage", { clip: id }).then(
+  const asked = request("footage", { clip: id }).then(
     (answer) => {
       if (id !== openedId || (footage && (pending || asked !== footageLoad))) return; // a newer answer follows
       // Splitting and joining change which stored clips are shown, so the same moment has another number.
@@ -32,7 +45,8 @@ function loadFootage() {
       $("position").textContent = error.message;
       return error;
     },
-  ));
+  );
+  footageLoad = asked;
   return asked;
 }
 
@@ -64,8 +78,9 @@ function drawStrip(strip) {
   $("track").classList.toggle("no-audio", Boolean(strip) && !peaks.length);
 }
 
-function closeFootage() {
-  [footage, showsStored, dragged, stripOf] = [null, false, null, null];
+export function closeFootage() {
+  [footage, showsStored, stripOf] = [null, false, null];
+  forgetDragged();
   drawStrip(null);
   player.removeAttribute("src");
   player.load();
@@ -74,7 +89,7 @@ function closeFootage() {
 }
 
 // The stored clip is encoded again for the editor: then every browser plays it, and counts its frames as exports do.
-function showVideo() {
+export function showVideo() {
   const clip = clips[opened];
   if (clip?.id !== openedId) return; // its tile is on its way
   const src = showsStored ? `${SETTINGS.link}/clip/${clip.id}.mp4?${footage.stored}` : media(clip, "mp4");
@@ -106,7 +121,7 @@ function seek(number) {
 }
 
 // Runs `act` with the stored clip paused on the frame that was showing.
-async function onStored(act) {
+export async function onStored(act) {
   await needFootage();
   if (!player.paused) followPlayer();
   showStored(true);
@@ -137,12 +152,15 @@ function drawMask() {
   $("mask").firstElementChild.setAttribute("d", there.map(({ box: [x, y, width, height] }) => `M${x} ${y}h${width}v${height}h${-width}Z`).join(""));
 }
 
-function drawEditor() {
+export function drawEditor() {
   $("stage").classList.toggle("stored", showsStored);
   $("show-stored").ariaPressed = showsStored;
   $("show-exported").ariaPressed = !showsStored;
   for (const button of $("inspector").querySelectorAll(".tools :is(button, select)")) button.disabled = !footage;
-  if (!footage) return void ($("position").textContent = $("range-words").textContent = $("crop-size").textContent = "");
+  if (!footage) {
+    for (const id of ["position", "range-words", "crop-size"]) $(id).textContent = "";
+    return;
+  }
   const { times, start, end } = footage, percent = (number) => `${(100 * times[number]) / times.at(-1)}%`;
   for (const id of ["range", "shade"]) Object.assign($(id).style, { left: percent(start), right: `calc(100% - ${percent(end)})` });
   const how = footage.trimmed_for ? ` · without ${footage.trimmed_for}` : "";
@@ -156,7 +174,7 @@ function drawEditor() {
 }
 
 // Sends a correction. The footage is loaded again once no other change is waiting.
-function correct(body) {
+export function correct(body) {
   if (!allowed() || !footage) return undefined;
   saveTexts();
   const clip = openedClip;
@@ -164,7 +182,7 @@ function correct(body) {
     body: () => ({ clips: [clip.id], ...body, listing: view?.listing }),
     words: () => `${body.action} of ${clipWords(clip)}`,
     clips: [clip.id],
-    answered: (answer) => { if (answer.clip && openedId === clip.id) openedId = answer.clip; }, // a join keeps the earlier clip's id
+    answered: (answer) => { if (answer.clip) followJoin(clip.id, answer.clip); },
   };
   return body.action === "split" || body.action === "join" ? sendAndShow(change) : void send(change);
 }
@@ -177,7 +195,7 @@ function trim(start, end) {
   drawEditor();
 }
 
-async function join(side) {
+export async function join(side) {
   await needFootage();
   if (pending) { // a trim may have changed which clips touch
     await queue;
@@ -188,7 +206,7 @@ async function join(side) {
   await correct({ action: "join", clips: [openedId, footage[side]] });
 }
 
-const EDITOR_KEYS = {
+export const EDITOR_KEYS = {
   ",": () => onStored(() => seek(frame - 1)),
   ".": () => onStored(() => seek(frame + 1)),
   "<": () => onStored(() => seek(frame - LONG_STEP)),
@@ -206,10 +224,10 @@ const EDITOR_KEYS = {
 };
 
 // The key of EDITOR_KEYS that a key on the bar stands for.
-const trackKey = ({ key, shiftKey }) => ({ ArrowLeft: shiftKey ? "<" : ",", ArrowRight: shiftKey ? ">" : ".", Home: "[", End: "]", " ": "p" })[key];
+export const trackKey = ({ key, shiftKey }) => ({ ArrowLeft: shiftKey ? "<" : ",", ArrowRight: shiftKey ? ">" : ".", Home: "[", End: "]", " ": "p" })[key];
 
 // Calls `moved` until the button is released, then `done`; neither once another clip is open.
-function drag(event, moved, done) {
+export function drag(event, moved, done) {
   const target = event.currentTarget, id = openedId, isSameClip = () => footage && id === openedId;
   target.setPointerCapture(event.pointerId);
   target.onpointermove = (to) => { if (isSameClip()) moved(to); };
@@ -224,20 +242,22 @@ function dragOnTrack(event) {
   const side = SETTINGS.mayChange && event.target.dataset.side, { left, width } = $("track").getBoundingClientRect();
   let hasMoved = false;
   const follow = ({ clientX }) => seek(frameAt(((clientX - left) / width) * footage.times.at(-1)));
+  const seekToSide = () => seek(side === "start" ? footage.start : footage.end - 1);
   const moved = (to) => {
     hasMoved = true;
     follow(to);
-    if (side === "start") seek((footage.start = Math.min(frame, footage.end - 1)));
-    if (side === "end") seek((footage.end = Math.max(frame, footage.start) + 1) - 1);
+    if (side === "start") footage.start = Math.min(frame, footage.end - 1);
+    if (side === "end") footage.end = Math.max(frame, footage.start) + 1;
+    if (side) seekToSide();
     drawEditor();
   };
   showStored(true);
-  if (side) seek(side === "start" ? footage.start : footage.end - 1);
+  if (side) seekToSide();
   else follow(event);
   drag(event, moved, () => { if (side && hasMoved) trim(footage.start, footage.end); });
 }
 
-function startCorrecting() {
+export function startCorrecting() {
   const clicks = {
     "show-exported": () => showStored(false),
     "show-stored": () => showStored(true),

@@ -1,8 +1,17 @@
-// The Browse page's changes to clips (keep and drop, tags, search and replace), and which clip is open.
-let opened = null, openedId = null, openedClip = null; // the clip in the inspector: its tile's index, its id, itself
+// The Browse page's changes to clips (keep and drop, tags, search and replace).
+import { $, element } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { closeClip, drawInspector, opened } from "./inspector.js";
+import { inOrder } from "./keys.js";
+import { request } from "./links.js";
+import { allowed, send, sendAndShow, undoLast } from "./saving.js";
+import { isSelected, selectAll, selectedCount, selection } from "./selection.js";
+import { drawTile, grid } from "./tiles.js";
+import { clips, current, move, setCurrent, view } from "./view.js";
+import { clipsWord, clipWords } from "./words.js";
 
-const clipWords = (clip) => `${fileName(clip.uri)} at ${clock(clip.start)}`;
 const CHOICE_WORDS = { keep: "keep", drop: "drop", "": "leave to the rules" };
+let batch = null; // manual choices that wait for their turn: saving a large decision takes seconds
 
 // The selection, or without one the current clip.
 function target() {
@@ -11,7 +20,7 @@ function target() {
 }
 
 // A change to the `target` of now: `sendTo(body, words)`.
-function forTarget() {
+export function forTarget() {
   const chosen = target(), which = selectedCount() ? clipsWord(selectedCount()) : clipWords(clips[current]);
   return (body, words) => send({ body: () => ({ ...body, ...chosen }), words: () => `${words} ${which}`, clips: chosen.clips, canRetry: true });
 }
@@ -33,7 +42,12 @@ function newBatch() {
   return made;
 }
 
-async function choose(choice, { stay = false } = {}) {
+// Choices after another change must not overtake it.
+export function closeBatch() {
+  batch = null;
+}
+
+export async function choose(choice, { stay = false } = {}) {
   if (!allowed()) return;
   const many = selectedCount() > 0, clip = clips[current];
   if (many) forTarget()({ action: "choose", choice }, CHOICE_WORDS[choice]);
@@ -67,7 +81,7 @@ function showHistory() {
   $("history-dialog").showModal();
 }
 
-function askTag() {
+export function askTag() {
   if (!allowed()) return;
   const form = $("tag-dialog").firstElementChild, sendTo = forTarget();
   form.querySelector("h2").textContent = `Tag ${clipsWord(selectedCount() || 1)}`;
@@ -92,7 +106,7 @@ function difference([before, after]) {
   return element("p", {}, before.slice(0, head), middle("del", before), middle("ins", after), before.slice(before.length - tail));
 }
 
-function askReplace() {
+export function askReplace() {
   if (!allowed()) return;
   const form = $("replace-dialog").firstElementChild, chosen = target(), sendTo = forTarget();
   const asked = () => ({ old: form.old.value, text: form.text.value, regex: form.regex.checked, ignore_case: form.ignore_case.checked, field: form.transcripts.checked ? "transcript" : "caption", ...chosen });
@@ -101,104 +115,21 @@ function askReplace() {
   form.querySelector("h2").textContent = `Replace in the captions of ${clipsWord(selectedCount() || 1)}`;
   form.oninput = () => {
     clearTimeout(timer);
-    const mine = (timer = setTimeout(async () => {
+    const mine = setTimeout(async () => {
       if (!form.old.value) return $("preview").replaceChildren();
       const answer = await request("edit", null, { action: "preview", ...asked() }).catch((error) => error);
       if (mine !== timer) return;
       const said = answer instanceof Error ? answer.message : `Changes ${clipsWord(answer.count)}.`;
       $("preview").replaceChildren(element("b", {}, said), ...(answer.examples ?? []).map(difference));
-    }, 300));
+    }, 300);
+    timer = mine;
   };
   form.onsubmit = () => { clearTimeout(timer); sendTo({ action: "replace", ...asked() }, `replace “${form.old.value}” in`); };
   form.oninput();
   $("replace-dialog").showModal();
 }
 
-function drawInspector() {
-  const clip = clips[opened];
-  if (!clip?.details || clip.id !== openedId) return;
-  openedClip = clip;
-  const pairs = (rows) => rows.flatMap(([words, value, name = words]) => [element("dt", { title: name }, words), element("dd", {}, value)]);
-  $("clip-verdict").textContent = (clip.choice || !clip.why ? "" : "dropped: ") + (verdictOf(clip) || "kept");
-  $("clip-verdict").dataset.state = stateOf(clip);
-  $("clip-format").textContent = `${span(clip.start, clip.duration)} · ${clip.details.format}`;
-  for (const button of $("choices").children) button.ariaPressed = button.dataset.choice === clip.choice;
-  $("captions").replaceChildren(...pairs(clip.details.captions));
-  $("scores").replaceChildren(...pairs(clip.details.scores));
-  drawTexts(clip);
-}
-
-// Waits for the server only if the clip's captions are not here yet. Throws if they cannot be had.
-async function openClip(index) {
-  if (!(await reach(index))) return;
-  const failed = !clips[index].details && (await fetchPage(pageOf(index)));
-  if (!clips[index]?.details) throw failed || new Error("the list of clips has changed");
-  if (opened === index && clips[index].id === openedId) return;
-  hideInspector();
-  const clip = clips[(opened = index)];
-  openedId = clip.id;
-  setCurrent(index);
-  setParams({ clip: clip.id });
-  $("inspector").hidden = false;
-  $("clip-title").textContent = fileName(clip.uri);
-  showVideo();
-  loadFootage();
-  $("clip-link").href = clipLink(clip);
-  drawInspector();
-  grid.children[index].classList.add("open");
-  play(null);
-  grid.children[index].scrollIntoView({ block: "nearest" });
-}
-
-// After a correction or its undo, the open clip may have another tile, or be part of the clip before it.
-async function followOpened() {
-  if (opened === null || pending) return;
-  const nearby = () => [opened, opened - 1, opened + 1].find((index) => clips[index]?.id === openedId);
-  if (nearby() === undefined) await Promise.all(clips.map((_, index) => fetchPage(pageOf(index))));
-  if (opened === null) return;
-  const index = nearby() ?? clips.findIndex((clip) => clip.id === openedId);
-  if (index < 0) {
-    const before = Math.max(0, Math.min(opened, clips.length) - 1);
-    const wasTyping = editors.some((editor) => editor.box === document.activeElement);
-    hideInspector();
-    if (wasTyping) return stopTyping("this clip was changed elsewhere, and is no longer in the view", "");
-    return openClip(before);
-  }
-  if (index !== opened) {
-    grid.querySelector(".open")?.classList.remove("open");
-    grid.children[(opened = index)].classList.add("open");
-    setCurrent(index);
-    if (!$("inspector").contains(document.activeElement)) grid.children[index].focus();
-  }
-  setParams({ clip: openedId });
-  $("clip-link").href = clipLink(clips[index]);
-  drawInspector();
-  showVideo();
-}
-
-// The clip that a link names: among the first thousand of the view, else on its own page.
-async function openById(id) {
-  for (let index = 0; index < 1000 && (await reach(index)); index += 1) if (clips[index].id === id) return openClip(index);
-  toast("the clip in the link is not among the first of this view");
-}
-
-function hideInspector() {
-  saveTexts();
-  grid.querySelector(".open")?.classList.remove("open");
-  opened = openedId = openedClip = null;
-  for (const editor of editors) editor.seen = null;
-  $("inspector").hidden = true;
-  closeFootage();
-}
-
-function closeClip() {
-  const index = opened;
-  hideInspector();
-  setParams({ clip: null });
-  grid.children[index]?.focus();
-}
-
-function startEditing() {
+export function startEditing() {
   document.body.classList.toggle("read-only", !SETTINGS.mayChange);
   for (const button of $("actions").querySelectorAll("[data-choice]")) button.onclick = () => choose(button.dataset.choice);
   for (const button of $("choices").children) {

@@ -1,30 +1,22 @@
 // The Browse page's queue of changes. The page shows a change at once and sends it in its turn; one that fails stays
 // listed until it is saved or discarded.
+import { $, element } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { closeBatch } from "./edits.js";
+import { params, request, setParams } from "./links.js";
+import { saveTexts } from "./texts.js";
+import { drawTile } from "./tiles.js";
+import { toast } from "./toast.js";
+import { clips, refresh, view } from "./view.js";
+
 const SAVING_NOTICE_MS = 700;
-let queue = Promise.resolve(), pending = 0;
-let refreshed = Promise.resolve(); // the refresh after the last change
-let batch = null; // manual choices that wait for their turn: saving a large decision takes seconds
+export let queue = Promise.resolve(), pending = 0;
+export let refreshed = Promise.resolve(); // the refresh after the last change
 let scope = null; // the decision or unsaved rules that changes go to; a queued change keeps its own
-let toastTimer;
 const undos = [];
-const failures = new Set();
+export const failures = new Set();
 
-// With `untilSeen` it stays until the pointer moves: whoever started a long job may be away when it ends.
-function toast(message, { bad = false, undo = false, untilSeen = false } = {}) {
-  $("toast").hidden = false;
-  $("toast").classList.toggle("bad", bad);
-  $("toast").firstElementChild.textContent = message;
-  $("undo").hidden = !undo;
-  const hideSoon = () => {
-    document.onpointermove = null;
-    toastTimer = setTimeout(() => { $("toast").hidden = true; }, bad ? 15000 : 6000);
-  };
-  clearTimeout(toastTimer);
-  if (untilSeen) document.onpointermove = hideSoon;
-  else hideSoon();
-}
-
-function newScope() {
+export function newScope() {
   scope = { decision: params().get("decision") ?? "", rules: params().get("rules") ?? "" };
 }
 
@@ -34,9 +26,9 @@ function newScope() {
 //   clips       the ids of the tiles to mark if it fails
 //   canRetry    whether it means the same later
 //   answered(), discarded(), undone()   optional: told the answer; told that it was given up; its undo as requests
-function send(change) {
+export function send(change) {
   change.scope ??= scope;
-  batch = null;
+  closeBatch();
   pending += 1;
   forget(change);
   queue = queue.then(async () => {
@@ -96,19 +88,19 @@ function drawFailures() {
   });
   $("failures").replaceChildren(...rows);
   $("failures").hidden = !rows.length;
-  clips.forEach((_, index) => drawTile(index));
+  for (const index of clips.keys()) drawTile(index);
 }
 
-const hasFailed = (clip) => [...failures].some((change) => change.clips?.includes(clip.id));
+export const hasFailed = (clip) => [...failures].some((change) => change.clips?.includes(clip.id));
 
 // Resolves once everything typed has been sent, so that the view can change.
-async function settled() {
+export async function settled() {
   saveTexts();
   await queue;
 }
 
 // For a change that moves clips to other tiles: the keys after it wait until the page shows the result.
-async function sendAndShow(change) {
+export async function sendAndShow(change) {
   const answer = await send(change);
   if (answer instanceof Error) throw answer;
   await queue;
@@ -116,12 +108,12 @@ async function sendAndShow(change) {
   if (failed) throw failed;
 }
 
-function allowed() {
+export function allowed() {
   if (!SETTINGS.mayChange) toast("this token is read-only: editing needs the role submit", { bad: true });
   return SETTINGS.mayChange;
 }
 
-async function undoLast() {
+export async function undoLast() {
   await settled();
   const last = undos.at(-1);
   if (!last) return toast("nothing to undo in this tab; History lists earlier changes");

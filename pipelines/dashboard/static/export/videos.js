@@ -1,5 +1,6 @@
-// The pieces that are in view play. Each is rendered on request, so they are fetched one at a time: a browser has few
-// connections to a server, and the form's requests must not wait behind them.
+
+import { EXPIRED, refresh, send, shown } from "./main.js";
+
 const KEPT_VIDEOS = 60;
 const videos = new Map();  // object URLs, the least recently shown first
 const inView = new Set();
@@ -21,14 +22,14 @@ function unload(piece) {
   video.load();
 }
 
-function watch(piece) {
+export function watch(piece) {
   const video = piece.querySelector("video");
   video.onpointerenter = () => { video.controls = true; };
   video.onpointerleave = () => { video.controls = false; };
   watcher.observe(piece);
 }
 
-function unwatch(piece) {
+export function unwatch(piece) {
   watcher.unobserve(piece);
   unload(piece);
 }

@@ -1,11 +1,16 @@
 // The form is the whole state: the link holds it, and every change asks for the plan again.
-const EXPIRED = 410, TYPING_MS = 400, POLL_MS = 700, OTHER_JOB_POLL_MS = 2000, TOAST_MS = 12000;
-const $ = (id) => document.getElementById(id);
+import { $ } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { unwatch, watch } from "./videos.js";
+
+export const EXPIRED = 410;
+const TYPING_MS = 400, POLL_MS = 700, OTHER_JOB_POLL_MS = 2000, TOAST_MS = 12000;
 const form = $("choices"), fields = form.elements;
-let shown = {}, asked = 0, typingTimer, toastTimer, isWriting = false;
+export let shown = {};
+let asked = 0, typingTimer, toastTimer, isWriting = false;
 let edits = Promise.resolve();  // drops and their undos, one after the other
 
-async function send(path, query = choices(), body) {
+export async function send(path, query = choices(), body) {
   const post = body && { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
   const answer = await fetch(`${SETTINGS.link}/${path}?${new URLSearchParams(query)}`, post).catch(() => {
     throw new Error("the dashboard does not answer; is it still running?");
@@ -56,7 +61,7 @@ function markOutdated() {
   return ++asked;
 }
 
-async function refresh() {
+export async function refresh() {
   const turn = markOutdated(), query = choices();
   history.replaceState(null, "", `?${query}`);
   sessionStorage.setItem(storageKey(), query);
@@ -103,7 +108,8 @@ async function showMore() {
 // Runs an edit of the dataset after the earlier ones, and shows the plan when the last one is done.
 function edit(work) {
   markOutdated();
-  const mine = edits = edits.then(work).catch(complain);
+  edits = edits.then(work).catch(complain);
+  const mine = edits;
   mine.then(() => mine === edits && refresh());
 }
 

@@ -1,4 +1,4 @@
-"use strict";
+// The service's page of jobs: the form for a new one, and the list, which it keeps up to date.
 const list = document.getElementById("jobs"), form = document.getElementById("submit");
 const trouble = document.getElementById("trouble"), said = document.getElementById("said");
 const shown = new Map();
@@ -43,7 +43,10 @@ function spec() {
     if (!field.required && (leftEmpty || JSON.stringify(value) === JSON.stringify(fallback))) continue;
     const keys = field.name.split("."), last = keys.pop();
     let below = data;
-    for (const key of keys) below = below[key] ??= {};
+    for (const key of keys) {
+      below[key] ??= {};
+      below = below[key];
+    }
     below[last] = value;
   }
   return data;
@@ -149,7 +152,7 @@ function draw(job, progress) {
   parts.line.textContent = facts.join(" · ");
   parts.bar.hidden = !["starting", "running", "stopping"].includes(job.state);
   parts.live.hidden = ended || job.state === "queued";
-  parts.open.hidden = !(progress && progress.sources_done); // without clips its pages say what went wrong
+  parts.open.hidden = !progress?.sources_done; // without clips its pages say what went wrong
   parts.cancel.hidden = ended || !mine;
   parts.resume.hidden = !ended || job.state === "succeeded" || !mine;
   parts.retry.hidden = !ended || !mine || !progress?.failed;
@@ -163,7 +166,7 @@ async function refresh() {
     const nodes = [];
     for (const job of jobs) {
       const known = shown.get(job.id), ended = ["succeeded", "failed", "cancelled"].includes(job.state);
-      if (!known || !known.final || !ended) {
+      if (!known?.final || !ended) {
         const progress = await ask("GET", `/api/jobs/${job.id}/progress`).catch(() => null);
         draw(job, progress).final = ended;
       }

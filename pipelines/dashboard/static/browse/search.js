@@ -1,6 +1,14 @@
 // The Browse page's search: by text, by a clip or by an image, and saving what was found.
+import { $, element } from "../dom.js";
+import { opened } from "./inspector.js";
+import { params, request } from "./links.js";
+import { allowed } from "./saving.js";
+import { toast } from "./toast.js";
+import { clips, go, refresh, view } from "./view.js";
+import { clipsWord } from "./words.js";
+
 const MOST_IMAGE_MB = 50, IMAGE_SIDE_PX = 512;
-const isSearch = () => ["q", "like", "image"].some((key) => params().get(key));
+export const isSearch = () => ["q", "like", "image"].some((key) => params().get(key));
 
 // The browser reads the file, so whatever it can show will do.
 async function scaledDown(file) {
@@ -25,7 +33,7 @@ async function searchByImage(file) {
   }
 }
 
-function showSearch(chip) {
+export function showSearch(chip) {
   const query = params(), asked = JSON.parse(sessionStorage.getItem("image"));
   $("search").q.value = query.get("q") ?? "";
   $("without").not.value = query.get("not") ?? "";
@@ -59,7 +67,7 @@ function askSave() {
   $("save-dialog").showModal();
 }
 
-function startSearch() {
+export function startSearch() {
   const take = (event, files) => {
     if (!files?.length) return;
     event.preventDefault();

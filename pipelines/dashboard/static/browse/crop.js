@@ -1,9 +1,21 @@
 // The open clip's crop rectangle. Points and sides are in pixels of the stored frame; sides are left, top, right, bottom.
+import { clamp } from "../clamp.js";
+import { $ } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { correct, drag, drawEditor, footage, onStored, showsStored } from "./editor.js";
+import { inOrder, steps } from "./keys.js";
+import { allowed } from "./saving.js";
+import { toast } from "./toast.js";
+
 const HANDLE_PX = 10, SMALLEST_CROP_PX = 16;
 let dragged = null; // the rectangle under the pointer: x, y, width, height
 
 const even = (value) => 2 * Math.round(value / 2); // for 4:2:0
 const isCrop = (box) => Math.min(box[2], box[3]) >= SMALLEST_CROP_PX;
+
+export function forgetDragged() {
+  dragged = null;
+}
 
 // Width over height; null if the rectangle may have any shape.
 function lockedAspect() {
@@ -13,7 +25,7 @@ function lockedAspect() {
   return width / height;
 }
 
-function drawRectangle() {
+export function drawRectangle() {
   const [x, y, width, height] = dragged ?? footage.box, [wide, high] = footage.size;
   const handles = [[0, 0], [0, 1], [1, 0], [1, 1], [0.5, 0], [0.5, 1], [0, 0.5], [1, 0.5]];
   $("crop").setAttribute("viewBox", `0 0 ${wide} ${high}`);
@@ -100,13 +112,16 @@ function fitToAspect() {
 
 function showCursor(event) {
   if (event.buttons) return;
-  if (!showsStored) return void ($("stage").style.cursor = "");
+  if (!showsStored) {
+    $("stage").style.cursor = "";
+    return;
+  }
   const { held: [left, top, right, bottom], kind } = grip(event);
   const compass = (top ? "n" : bottom ? "s" : "") + (left ? "w" : right ? "e" : "");
   $("stage").style.cursor = { draw: "crosshair", move: "move", resize: `${compass}-resize` }[kind];
 }
 
-function startCropping() {
+export function startCropping() {
   $("stage").onpointerdown = dragRectangle;
   $("stage").addEventListener("pointermove", showCursor);
   $("aspect").onchange = () => {

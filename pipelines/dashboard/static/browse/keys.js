@@ -1,11 +1,25 @@
 // The Browse page's keyboard. Keys act in the order in which they were pressed: while one waits for the server, such
 // as for the next page of clips, those after it are held, and then reach the clip that they would have reached at once.
+import { $ } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { answerByKey } from "./concepts.js";
+import { EDITOR_KEYS, join, trackKey } from "./editor.js";
+import { askReplace, askTag, choose } from "./edits.js";
+import { closeClip, opened } from "./inspector.js";
+import { undoLast } from "./saving.js";
+import { select, selectAll, selectedCount } from "./selection.js";
+import { discardAndClose, editors, editText, saveAndMove } from "./texts.js";
+import { grid, preview } from "./tiles.js";
+import { toast } from "./toast.js";
+import { clips, current, move } from "./view.js";
+import { capitalized } from "./words.js";
+
 const WAITING = "waiting for the dashboard …", WAITING_NOTICE_MS = 700;
 const HELD_KEYS = /^(.|Enter|Escape|Backspace|Delete|Home|End|Arrow.*)$/u;
-const steps = []; // the first is running: {act, text}, where `text` is what a held key would type
+export const steps = []; // the first is running: {act, text}, where `text` is what a held key would type
 
 // `act` throws if the keys after it would no longer mean what they meant. It sets its step's `typing` if text is next.
-async function inOrder(act, { text, outlastsFailure = false } = {}) {
+export async function inOrder(act, { text, outlastsFailure = false } = {}) {
   steps.push({ act, text, outlastsFailure, typing: false });
   if (steps.length > 1) return drawHolding();
   const slow = setTimeout(() => toast(WAITING), WAITING_NOTICE_MS);
@@ -35,7 +49,7 @@ function drawHolding() {
 }
 
 // Whoever types without looking goes on typing. The dialog takes those keys, which would else be shortcuts.
-function stopTyping(why, text) {
+export function stopTyping(why, text) {
   $("stopped-why").textContent = `${capitalized(why)}.`;
   $("stopped-text").value = text;
   $("stopped-dialog").showModal();
@@ -116,7 +130,7 @@ function pressed(key) {
   }, { text });
 }
 
-function startKeys() {
+export function startKeys() {
   document.addEventListener("keydown", pressed);
   document.addEventListener("paste", (event) => {
     const text = event.clipboardData?.getData("text/plain");

@@ -1,4 +1,10 @@
 // The Browse page's choice of a column, to sort or to filter by: a short menu, and a search for the rest.
+import { clamp } from "../clamp.js";
+import { $, element, options } from "../dom.js";
+import { params } from "./links.js";
+import { isSearch } from "./search.js";
+import { columns, go, view } from "./view.js";
+
 const BY_NAME = "source name", AS_STORED = "as stored"; // orders that are no column
 const DOUBTFUL = "doubtful captions"; // least similar to their frames first
 const OTHER_COLUMN = "other column";
@@ -14,7 +20,7 @@ const sortable = () => [MANUAL[0], ...columns];
 const isRanked = () => isSearch() || params().has("concept");
 const sortAsked = () => params().get("sort") || (isRanked() ? "" : (view?.order ?? BY_NAME));
 
-function drawSort() {
+export function drawSort() {
   const sort = sortAsked(), name = sort.replace(/^-/, ""), titles = new Map(sortable().map((each) => [each.name, each.title]));
   const offered = [
     ...(isRanked() ? [["", "best match"]] : []),
@@ -89,7 +95,7 @@ function askFilter() {
   });
 }
 
-function startColumns() {
+export function startColumns() {
   $("sort").onchange = ({ target: { value } }) => (value === OTHER_COLUMN ? askSort() : sortBy(value));
   $("direction").onclick = () => go({ sort: `-${sortAsked()}`.replace("--", "") });
   $("add-filter").onclick = askFilter;

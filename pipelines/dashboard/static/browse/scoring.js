@@ -1,9 +1,17 @@
 // The Browse page's offers to caption the kept clips that have no caption, to score corrected clips again, and to add short shots.
+import { $ } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { request } from "./links.js";
+import { allowed, settled } from "./saving.js";
+import { reload } from "./texts.js";
+import { toast } from "./toast.js";
+import { count } from "./words.js";
+
 const OFFERS = { caption: "Caption the kept clips", score: "Score the corrected clips", short: "Add the short shots" };
 const SCORING_POLL_MS = 1500;
 let scoring = null, scoringTimer;
 
-async function lookAtScoring(asked = request("scoring")) {
+export async function lookAtScoring(asked = request("scoring")) {
   const now = await asked.catch(() => null), wasRunning = scoring?.job, wasUnfinished = scoring?.unfinished;
   clearTimeout(scoringTimer);
   const known = now ?? scoring;
@@ -39,7 +47,7 @@ function runScoring(action) {
 }
 
 // Asks first where a model must be added, or where the page cannot run the command.
-async function offerScoring(action) {
+export async function offerScoring(action) {
   if (!allowed()) return;
   await settled();
   const { command, note } = await request("scoring/command", { action }).catch((error) => ({ note: error.message }));
@@ -53,7 +61,7 @@ async function offerScoring(action) {
   $("scoring-dialog").showModal();
 }
 
-function startScoring() {
+export function startScoring() {
   $("job").lastElementChild.onclick = () => { $("job").hidden = true; reload(); };
   $("uncaptioned").lastElementChild.onclick = () => offerScoring("caption");
   $("stale").lastElementChild.onclick = () => offerScoring("score");

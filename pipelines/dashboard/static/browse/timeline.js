@@ -1,7 +1,13 @@
 // The Browse page's timeline of one source: its clips, cuts, short shots and other lost footage.
+import { $, element } from "../dom.js";
+import { clipLink } from "./links.js";
+import { offerScoring } from "./scoring.js";
+import { stateOf } from "./tiles.js";
+import { clock, fileName, span, verdictOf } from "./words.js";
+
 const LABELLED_FRACTION = 0.07; // of the timeline; narrower gaps have only a tooltip
 
-function drawTimeline(source) {
+export function drawTimeline(source) {
   $("timeline").hidden = !source;
   if (!source) return;
   const at = (start, duration) => `left:${(100 * start) / source.duration}%;${duration ? `width:${(100 * duration) / source.duration}%` : ""}`;

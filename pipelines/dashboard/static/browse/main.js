@@ -1,0 +1,98 @@
+// The Browse page's entry point: it connects the toolbar and the grid, starts the other modules and loads the view.
+import { $ } from "../dom.js";
+import { startColumns } from "./columns.js";
+import { startConcepts } from "./concepts.js";
+import { startCropping } from "./crop.js";
+import { startCorrecting } from "./editor.js";
+import { startEditing } from "./edits.js";
+import { openClip, opened } from "./inspector.js";
+import { inOrder, startKeys, steps } from "./keys.js";
+import { params, request, setParams } from "./links.js";
+import { newScope, queue } from "./saving.js";
+import { startScoring } from "./scoring.js";
+import { startSearch } from "./search.js";
+import { select, selectAll, selectedCount } from "./selection.js";
+import { saveTexts, startTexts } from "./texts.js";
+import { grid, play } from "./tiles.js";
+import { clips, go, load, refresh, setCurrent, update } from "./view.js";
+import { fileName } from "./words.js";
+
+function start() {
+  const tileOf = (event) => event.target.closest(".tile");
+  const openClicked = (id) => inOrder(() => openClip(clips.findIndex((clip) => clip.id === id)));
+  const submitted = (id, key) => {
+    const form = $(id), apply = () => go({ [key]: form[key].value.trim(), ...(key === "q" && { concept: null }) });
+    form.onsubmit = (event) => { event.preventDefault(); form[key].blur(); apply(); };
+    form.addEventListener("input", () => { if (!form[key].value && params().has(key)) apply(); });
+  };
+  submitted("search", "q");
+  submitted("without", "not");
+  submitted("source", "source");
+  const suggest = async (event) => {
+    const q = event.target.value;
+    if (q && [...$("sources").options].some((each) => each.value === q)) return $("source").requestSubmit();
+    const found = await request("sources", { q }).catch(() => []);
+    if (event.target.value === q) $("sources").replaceChildren(...found.map((uri) => new Option(fileName(uri), uri)));
+  };
+  for (const name of ["input", "pointerdown"]) $("source").addEventListener(name, suggest);
+  $("decision").onchange = (event) => go({ decision: event.target.value, rules: null, verdict: null });
+  $("verdict").onchange = (event) => go({ verdict: event.target.value });
+  $("select-page").onclick = () => selectAll(true);
+  $("clear").onclick = () => selectAll(false);
+  $("show-keys").onclick = () => $("keys-dialog").showModal();
+  for (const button of document.querySelectorAll("[data-close]")) button.onclick = () => button.closest("dialog").close();
+  const resize = () => grid.style.setProperty("--tile", `${$("size").value}px`);
+  $("size").value = params().get("size") ?? 200;
+  $("size").oninput = resize;
+  $("size").onchange = () => { setParams({ size: $("size").value }); update(); };
+  resize();
+
+  // Not mouseover: a tile that scrolls under a resting pointer must not take over from the keyboard.
+  grid.addEventListener("pointermove", (event) => {
+    if (steps.length || !tileOf(event) || !(event.movementX || event.movementY)) return;
+    setCurrent(Number(tileOf(event).dataset.index));
+    play(tileOf(event));
+  });
+  grid.addEventListener("pointerleave", () => {
+    if (steps.length) return;
+    play(null);
+    const index = opened ?? document.activeElement.dataset.index; // not the tile that the pointer crossed last
+    if (index !== undefined) setCurrent(Number(index));
+  });
+  grid.addEventListener("focusin", (event) => {
+    setCurrent(Number(tileOf(event).dataset.index));
+    play(tileOf(event));
+  });
+  grid.addEventListener("focusout", (event) => { if (!grid.contains(event.relatedTarget)) play(null); });
+  grid.addEventListener("click", (event) => {
+    if (!tileOf(event)) return;
+    const index = Number(tileOf(event).dataset.index), modified = event.ctrlKey || event.metaKey;
+    if (event.target.closest("a")) {
+      if (modified) return;
+      event.preventDefault();
+      go({ source: clips[index].source, q: null, like: null, image: null, concept: null, where: null, verdict: null, sort: null });
+    } else if (modified || event.shiftKey || selectedCount() || event.target.closest(".check")) select(index, event.shiftKey);
+    else openClicked(clips[index].id);
+  });
+  $("timeline").addEventListener("click", (event) => {
+    if (!clips.some((clip) => clip.id === event.target.dataset.clip)) return; // the link leads to the clip's own page
+    event.preventDefault();
+    openClicked(event.target.dataset.clip);
+  });
+  $("main").addEventListener("scroll", update, { passive: true });
+  addEventListener("resize", update);
+  addEventListener("popstate", async () => { saveTexts(); newScope(); await queue; load(); });
+  addEventListener("focus", refresh); // another tab may have made changes
+  startKeys();
+  startColumns();
+  startSearch();
+  startConcepts();
+  startEditing();
+  startTexts();
+  startCorrecting();
+  startCropping();
+  startScoring();
+  load();
+}
+
+start();
