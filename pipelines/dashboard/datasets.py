@@ -348,9 +348,13 @@ class OpenDataset:
 
     def stored(self, clip_id: str, place: int | None) -> dict[str, Any] | None:
         """Enough of a clip's row to serve its media. For the Browse page's tiles it waits for no other request."""
-        if tile := self.tiles.get(clip_id):
-            self._check_files()
-        return tile or self.clip(clip_id, place)
+        tile = self.tiles.get(clip_id)
+        if tile and self.snapshot.is_readable():
+            return tile
+        with self.lock:  # a correction that is being saved holds it
+            if not self.snapshot.is_readable():
+                self.reopen()
+            return self.clip(clip_id, place)
 
     def clip(self, clip_id: str, place: int | None = None) -> dict[str, Any] | None:
         """A clip's row, found at once where `place` is right, by a search where it is not; None if there is none."""

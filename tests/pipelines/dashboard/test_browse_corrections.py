@@ -146,6 +146,14 @@ def test_a_rectangle_is_drawn_moved_and_resized(page: Page, out: Path) -> None:
     assert shown(exported(out)[clip_id][0])[1] == (0, 128)
 
 
+def test_the_next_clips_video_is_served_though_a_crop_has_changed_the_dataset(page: Page, out: Path) -> None:
+    clips = clipmill.open(out)
+    video = page.locator("#player").evaluate("video => video.src")
+    clips.crop_clip(clips[0].clip_id, (0, 0, 1, 0.8))
+    status, _, body = fetch(video)
+    assert (status, shown(body)[0]) == (200, list(range(20, 40)))
+
+
 def test_a_rectangle_starts_at_the_frames_edge_and_keeps_a_locked_shape(page: Page) -> None:
     page.keyboard.press("c")
     expect(page.locator("#crop")).to_be_visible()
