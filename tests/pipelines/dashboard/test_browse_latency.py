@@ -68,6 +68,18 @@ def test_the_next_caption_is_typed_while_the_last_is_being_saved(page: Page, out
     expect(page.locator("#failures")).to_be_hidden()
 
 
+def test_text_typed_after_a_click_beside_the_box_is_no_shortcut(page: Page, out: Path) -> None:
+    page.locator(".frame").first.click()
+    page.locator(".controls .keys").click()
+    page.keyboard.type(" A duck.")
+    page.get_by_label("Transcript", exact=True).fill("A")
+    page.locator("#clip-format").click()
+    page.keyboard.type(" kid.\n")
+    Network(page).restore()
+    assert (edited(out), chosen(out)) == ({0: "0. A duck."}, {})
+    assert clipmill.open(out)[0].transcript == "A kid."
+
+
 def test_typing_runs_ahead_of_a_page_of_clips_that_is_not_loaded(page: Page, out: Path) -> None:
     network = Network(page)
     network.delay()

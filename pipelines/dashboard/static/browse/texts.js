@@ -124,7 +124,20 @@ async function leaveWhenSaved(event) {
   if (!failures.size) location.assign(link.href);
 }
 
+// After a click that misses a box, what is typed would be shortcuts. The box that had the focus, or the caption, gets it.
+function catchMissedClicks(panel) {
+  let box;
+  panel.addEventListener("pointerdown", () => {
+    box = editors.find((each) => each.box === document.activeElement)?.box ?? $("caption");
+  });
+  panel.addEventListener("click", ({ target }) => {
+    const isControl = target.closest("a, button, label, select, textarea");
+    if (!isControl && getSelection().type !== "Range") box?.focus({ preventScroll: true });
+  });
+}
+
 export function startTexts() {
+  catchMissedClicks($("inspector").querySelector(".controls"));
   for (const editor of editors) {
     editor.box.parentElement.querySelector("button").onclick = () => {
       editor.box.value = openedClip.details[editor.field].original;
