@@ -164,6 +164,14 @@ def test_fixes_and_drops_change_the_export_and_the_command_writes_the_same(page:
     assert contents(tmp_path / "again") == written
 
 
+def test_a_new_tab_has_the_trigger_word_unless_its_link_holds_an_export(page: Page) -> None:
+    page.get_by_role("textbox", name="Trigger word").fill("ohwx")
+    tab, address = page.context.new_page(), page.url.partition("?")[0]
+    for query, word in (("", "ohwx"), ("?frames=33", "")):
+        tab.goto(address + query)
+        expect(tab.get_by_role("textbox", name="Trigger word")).to_have_value(word)
+
+
 def test_a_running_job_is_pointed_out_and_the_plan_is_renewed_at_its_end(page: Page, dataset: Path) -> None:
     job = {"stage": "curating", "sources": 12, "sources_done": 5, "failed": 0, "clips": 4, "waiting": 7, "next": []}
     job |= {"video_s": 90.0, "elapsed_s": 30.0, "left_s": 40.0, "written": time.time() + 3600}

@@ -22,8 +22,10 @@ export async function send(path, query = choices(), body) {
 const request = async (...parts) => (await send(...parts)).json();
 const choices = () => new URLSearchParams([...new FormData(form)].filter(([, value]) => value));
 
-// Other pages link here with the decision alone. The tab keeps the form, or a trip to the editor would lose the trigger word.
+// Other pages link here with the decision alone. The tab keeps the form, or a trip to the editor would lose it.
 const storageKey = () => `export ${SETTINGS.link} ${fields.decision.value}`;
+// The trigger word is the dataset's, so the browser keeps it for other tabs, days and decisions too.
+const TRIGGER_KEY = `export trigger ${SETTINGS.link}`;
 
 function toast(message, { bad = false, undo } = {}) {
   const [words, button] = $("toast").children;
@@ -204,9 +206,11 @@ function start() {
   if (link.has("trainer")) setField("trainer", link.get("trainer"));
   fitForm();
   for (const [name, value] of link) if (fields.namedItem(name)) setField(name, value);
+  if (!hasChoices) fields.trigger.value = localStorage.getItem(TRIGGER_KEY) ?? fields.trigger.value;
   form.onsubmit = (event) => event.preventDefault();
   form.oninput = ({ target }) => {
     if (target === fields.trainer || target === fields.model) fields.frames.value = "";  // each takes other lengths
+    if (target === fields.trigger) localStorage.setItem(TRIGGER_KEY, target.value);
     fitForm();
     markOutdated();
     $("outcome").hidden = true;
