@@ -1,6 +1,7 @@
 """What the server may and may not be asked for: bytes of clips by range, and no path outside the dataset."""
 
 import asyncio
+import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -81,6 +82,13 @@ def test_a_dataset_cannot_point_the_server_at_other_files(tmp_path: Path, media_
             answer = apart.submit(asyncio.run, ask(kind)).result()
         assert answer.status_code == 404
         assert b"secret" not in answer.content
+
+
+def test_scripts_are_kept_by_the_browser_only_under_the_link_of_this_version(server: str) -> None:
+    link = re.search(r'src="(/static/\w+)/browse/main.js"', fetch(f"{server}/d/films/browse")[2].decode())[1]
+    assert "immutable" in fetch(f"{server}{link}/browse/main.js")[1]["cache-control"]
+    for path in ("/static/older/browse/main.js", f"{link}/missing.js", f"{link}/..%2fserver.py"):
+        assert fetch(server + path)[0] == 404
 
 
 def test_only_requests_that_name_this_machine_are_answered(server: str) -> None:
