@@ -4,11 +4,13 @@ A subcommand is a click command that lives beside the code it drives; naming it 
 fast and keeps this package from importing `model`.
 """
 
+import atexit
 import importlib
 import os
 import shlex
 import sys
-from typing import Any
+from contextlib import suppress
+from typing import Any, NoReturn
 
 import click
 
@@ -81,10 +83,9 @@ def again() -> str:
 def _prepare_job(ctx: click.Context) -> None:
     """Shorten the start of `curate`, which is most of a job of one short video."""
     from workers.child import started_ahead
-    from workers.garbage import collect_rarely, skip_last_collection
+    from workers.garbage import collect_rarely
 
     collect_rarely()
-    main.result_callback()(lambda _: skip_last_collection())
     options = {argument.partition("=")[0] for argument in sys.argv}
     if "--address" not in options and not is_chosen(None) and machine.cpu_count() > 1:
         ctx.with_resource(started_ahead(["workers.preload_text" if "--preset" in options else "workers.preload"]))
@@ -140,6 +141,31 @@ def main() -> None:
     """
 
 
+def run() -> None:
+    """The installed command: `main`, the exit handlers, and then the end of the process without Python's own.
+
+    Taking the modules apart is slow, and DuckDB reports every object that outlives it as leaked.
+    """
+    try:
+        main()
+    except SystemExit as end:
+        atexit.register(_leave_after_handlers, end.code)  # called first, once the other threads have ended
+        raise
+
+
+def _leave_after_handlers(code: object) -> NoReturn:
+    atexit.unregister(_leave_after_handlers)
+    atexit._run_exitfuncs()
+    _leave(code)
+
+
+def _leave(code: object) -> NoReturn:
+    for stream in filter(None, (sys.stdout, sys.stderr)):
+        with suppress(BrokenPipeError):  # as after `| head`
+            stream.flush()
+    os._exit(code if isinstance(code, int) else 0 if code is None else 1)
+
+
 def _main_and_no_more() -> None:
     """`main`, and then the end of the process without Python's own.
 
@@ -153,9 +179,7 @@ def _main_and_no_more() -> None:
         code = end.code
     if isinstance(code, str):
         click.echo(code, err=True)
-    sys.stdout.flush()
-    sys.stderr.flush()
-    os._exit(code if isinstance(code, int) else 0 if code is None else 1)
+    _leave(code)
 
 
 if __name__ == "__main__":
