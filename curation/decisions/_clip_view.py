@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import tempfile
 import uuid
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import duckdb
 import numpy as np
@@ -76,7 +76,7 @@ def view_clips(con: duckdb.DuckDBPyConnection, clips: Sequence[str] | pa.Table) 
         table = clips if isinstance(clips, pa.Table) else schema.CLIPS.empty_table()
         check_version(table.schema.metadata, "the table of clips")
         con.register("clips_arrow", _without_halves(table))
-        source, present = "clips_arrow", table.column_names
+        source = "clips_arrow"
     else:
         for path in clips:
             rows = con.execute("SELECT key, value FROM parquet_kv_metadata(?)", [path]).fetchall()
@@ -86,8 +86,7 @@ def view_clips(con: duckdb.DuckDBPyConnection, clips: Sequence[str] | pa.Table) 
         starts = zip(clips, _starts(clips), strict=False)
         place = f"MAP {{{', '.join(f'{text(path)}: {start}' for path, start in starts)}}}[_file]"
         place = f"{place}::BIGINT + file_row_number"
-        present = _columns(con, source)
-    con.execute(f"CREATE VIEW clips AS {_select(_clip_schema(clips), present, source, place)}")
+    con.execute(f"CREATE VIEW clips AS {_select(_clip_schema(clips), _columns(con, source), source, place)}")
 
 
 def _clip_schema(clips: Sequence[str] | pa.Table) -> pa.Schema:
@@ -99,18 +98,27 @@ def _starts(files: Sequence[str]) -> np.ndarray:
     return np.cumsum([0, *(pq.read_metadata(path).num_rows for path in files)])
 
 
-def _columns(con: duckdb.DuckDBPyConnection, source: str) -> list[str]:
-    """The names of a relation's columns."""
-    return [row[0] for row in con.execute(f"DESCRIBE SELECT * FROM {source}").fetchall()]
+def _columns(con: duckdb.DuckDBPyConnection, source: str) -> dict[str, str]:
+    """The SQL type of each of a relation's columns."""
+    return {row[0]: row[1] for row in con.execute(f"DESCRIBE SELECT * FROM {source}").fetchall()}
 
 
-def _select(whole: pa.Schema, present: Sequence[str], source: str, place: str, *, embeddings: bool = True) -> str:
+def _select(whole: pa.Schema, present: Mapping[str, str], source: str, place: str, *, embeddings: bool = True) -> str:
     """SQL for the rows of a relation, which has these columns, with every column of the schema, and `place`."""
-    columns = []
-    for field in whole:  # a type not listed, such as an embedding's, is read as it is
-        if field.name == "embedding" and not embeddings:
-            continue
-        value = quote(field.name) if field.name in present else "NULL"
-        cast = f"::{_SQL_TYPES[field.type]}" if field.type in _SQL_TYPES else ""
-        columns.append(f"{value}{cast} AS {quote(field.name)}")
-    return f"SELECT {', '.join(columns)}, {place} AS place FROM {source}"
+    wanted = [field for field in whole if embeddings or field.name != "embedding"]
+    names = {field.name for field in wanted}
+    # A type not listed, such as an embedding's, is read as it is.
+    types = {field.name: _SQL_TYPES[field.type] for field in wanted if field.type in _SQL_TYPES}
+    casts = {name: f"::{kind}" for name, kind in types.items() if present.get(name) != kind}
+
+    def column(name: str) -> str:
+        value = quote(name) if name in present else "NULL"
+        return f"{value}{casts.get(name, '')} AS {quote(name)}"
+
+    if [name for name in present if name in names] != [field.name for field in wanted]:
+        return f"SELECT {', '.join(column(field.name) for field in wanted)}, {place} AS place FROM {source}"
+    # Today's files need few casts, and DuckDB takes longer to parse hundreds of columns than to read a few rows.
+    others = ", ".join(quote(name) for name in present if name not in names)
+    changed = ", ".join(map(column, casts))
+    star = "*" + (f" EXCLUDE ({others})" if others else "") + (f" REPLACE ({changed})" if changed else "")
+    return f"SELECT {star}, {place} AS place FROM {source}"
