@@ -192,7 +192,8 @@ def test_a_source_shows_its_timeline(tab: Callable[..., Page], copy: Path) -> No
     expect(page.locator(".lane .cut")).to_have_count(len(wanted) - 1)
     expect(page.locator(".lane .lost")).to_have_attribute("title", re.compile(r"2\.5 s lost"))
     expect(page.locator(".short-note")).to_contain_text(re.compile(r"0\.8 s are in shots that were too short"))
-    expect(page.locator(".short-note")).to_contain_text("curate again with a lower clips.min")  # it has no job to run
+    way_out = "curate again with a lower clips.min and --add"  # it has no job to run
+    expect(page.locator(".short-note")).to_contain_text(way_out)
     page.locator(".lane a").nth(4).click()
     page.wait_for_url(f"**clip={wanted[4]}")
     page.reload()

@@ -41,6 +41,6 @@ export function drawTimeline(source) {
 function shortShotsNote(source) {
   const words = `${source.short_s.toFixed(1)} s are in shots that were too short for a clip.`;
   const offer = element("button", { type: "button", className: "link changes", onclick: () => offerScoring("short") }, "Add short shots");
-  const wayOut = source.can_add_short ? offer : element("span", {}, "To add them, curate again with a lower ", element("code", {}, "clips.min"));
+  const wayOut = source.can_add_short ? offer : element("span", {}, "To add them, curate again with a lower ", element("code", {}, "clips.min"), " and ", element("code", {}, "--add"));
   return element("p", { className: "short-note" }, element("span", {}, words), wayOut);
 }
