@@ -1,54 +1,78 @@
-"""How an actor scores the segments of a block: the loop that all scoring stages share."""
+"""The messages that a scoring stage handles together. Their segments may be of several videos."""
 
 import logging
-import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 
 from curation.dataset.extra_columns import merged_schema
+from curation.dataset.segment import Segment
 from curation.dataset.tracing import span
 from curation.scoring.finished_clip import FinishedClip
-from workers.wire import message, messages, pack, unpack
+from workers.wire import Kind, message, messages, pack, unpack
 
 
-def score_block(
-    batch: pa.Table,
-    score: Callable[[Sequence[FinishedClip]], None],
-    clock: str,
-    *,
-    key_frames: bool,
-    small_frames: bool,
-    spent: Callable[[], Mapping[str, float]] = dict,
-    fields: Sequence[pa.Field] = (),
-) -> pa.Table:
-    """The messages of a block, the clips in them scored; other messages pass.
+class _Message(NamedTuple):
+    kind: Kind
+    uri: str
+    note: dict[str, Any]
+    segment: Segment | None
 
-    Args:
-        score: fills in the columns of a segment's clips, and never raises.
-        clock: the column of `schema.SOURCES` that the stage's processor seconds count for.
-        key_frames, small_frames: whether a later stage needs these; else they are dropped here.
-        spent: what a segment has cost besides, by column of `schema.SOURCES`.
-        fields: those that the stage fills in, where `schema.CLIPS` may lack them.
+
+class Batch:
+    """The messages of a block, unpacked.
+
+    Attributes:
+        clips: those of all its segments, in order.
     """
-    answers = []
-    for kind, uri, note, clips in messages(batch):
-        if kind == "segment" and clips is not None:
-            segment = unpack(note["source_id"], note["index"], clips)
+
+    def __init__(self, block: pa.Table) -> None:
+        self._messages = [
+            _Message(kind, uri, note, None if clips is None else unpack(note["source_id"], note["index"], clips))
+            for kind, uri, note, clips in messages(block)
+        ]
+        self._segments = [(uri, note, segment) for _, uri, note, segment in self._messages if segment is not None]
+        self.clips = [clip for *_, segment in self._segments for clip in segment.clips]
+        self._to_score = [sum(clip.row.get("gate") is None for clip in each.clips) for *_, each in self._segments]
+
+    def score(self, work: Callable[[Sequence[FinishedClip]], None], stage: str) -> None:
+        """Give all clips to `work`, which fills in their columns and never raises."""
+        if not self._segments:
+            return
+        with _Warnings() as said, ExitStack() as spans:
+            for uri, note, segment in self._segments:
+                spans.enter_context(span(stage, uri, segment=note["index"], clips=len(segment.clips)))
+            work(self.clips)
+        if said.messages:
+            _, note, _ = self._segments[0]
+            note.setdefault("warnings", []).extend(said.messages)
+
+    def charge(self, costs: Mapping[str, float]) -> None:
+        """Divide costs, by column of `schema.SOURCES`, among the segments by the clips that each had to score."""
+        weights = self._to_score if any(self._to_score) else [1] * len(self._segments)
+        total = sum(weights)
+        for (_, note, _), weight in zip(self._segments, weights, strict=True):
+            timings = note.setdefault("timings", {})
+            for column, cost in costs.items():
+                timings[column] = timings.get(column, 0.0) + cost * weight / total
+
+    def blocks(self, fields: Sequence[pa.Field], *, key_frames: bool, small_frames: bool) -> list[pa.Table]:
+        """One block for each message.
+
+        Args:
+            fields: those that the stage fills in, where `schema.CLIPS` may lack them.
+            key_frames, small_frames: whether a later stage needs these; else they are dropped here.
+        """
+        for *_, segment in self._segments:
             segment.schema = merged_schema([segment.schema, pa.schema(fields)])
-            began = time.process_time()
-            name = clock.removesuffix("_s")
-            with _Warnings() as said, span(name, uri, segment=note["index"], clips=len(segment.clips)):
-                score(segment.clips)
-            note.setdefault("timings", {})[clock] = time.process_time() - began
-            note["timings"] |= {key: note["timings"].get(key, 0.0) + more for key, more in spent().items()}
-            if said.messages:
-                note.setdefault("warnings", []).extend(said.messages)
-            for clip in segment.clips:
-                clip.keep_frames(key_frames=key_frames, small_frames=small_frames)
-            clips = pack(segment)
-        answers.append(message(kind, uri, note, clips))
-    return pa.concat_tables(answers)
+        for clip in self.clips:
+            clip.keep_frames(key_frames=key_frames, small_frames=small_frames)
+        return [
+            message(kind, uri, note, None if segment is None else pack(segment))
+            for kind, uri, note, segment in self._messages
+        ]
 
 
 class _Warnings(logging.Handler):

@@ -1,32 +1,90 @@
 """All stages of a job in one process: what the local executor runs."""
 
+import time
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, Literal, NamedTuple
 
 import pyarrow as pa
 
 from workers import watchdog
 from workers.child import main as main
-from workers.wire import Kind, _blocks, messages
+from workers.wire import Kind, _blocks, messages, size_of
+
+Answer = tuple[Kind, str, dict[str, Any]] | Literal["kept", "scoring", "scored"]
+"""A message; or word that a segment waits for its batch, that the batch begins, or that it is stored."""
+
+
+class Gathering(NamedTuple):
+    """A batch is scored once it has so many clips or bytes, or its first segment has waited so long."""
+
+    clips: int
+    bytes: int
+    wait_s: float
 
 
 class StageChain:
     """Takes a block through the stages, and yields the messages that come out of the last."""
 
     def __init__(
-        self, stages: Sequence[tuple[Any, tuple[Any, ...]]], limits: watchdog.Limits | None = None, name: str = ""
+        self,
+        stages: Sequence[tuple[Any, tuple[Any, ...]]],
+        limits: watchdog.Limits | None = None,
+        name: str = "",
+        gathering: Gathering | None = None,
     ) -> None:
-        """With `limits`, this process gets a watchdog of this name."""
+        """With `limits`, this process gets a watchdog of this name. With `gathering`, batches span blocks."""
         self._first, *self._others = [actor(*arguments) for actor, arguments in stages]
+        self._gathering = gathering
+        self._kept: list[pa.Table] = []
+        self._clips, self._bytes, self._kept_since = 0, 0, 0.0
         if limits is not None:
             watchdog.start(limits, name)
 
-    def __call__(self, block: pa.Table) -> Iterator[tuple[Kind, str, dict[str, Any]]]:
+    def __call__(self, block: pa.Table | tuple[pa.Table | None, bool]) -> Iterator[Answer]:
+        """A pair is a block, if there is one, and whether its segments must be scored apart from all others."""
+        block, alone = block if isinstance(block, tuple) else (block, False)
+        if alone:
+            yield from self._score_kept()
+        if block is None:
+            return
         with watchdog.step():
             parts = _blocks(self._first(block))
         for part in watchdog.steps(parts):
-            for stage in self._others:
-                with watchdog.step():
-                    part = pa.concat_tables(_blocks(stage(part)))
-            for kind, uri, note, _ in messages(part):
-                yield kind, uri, note
+            if self._gathering is None or alone or not self._keep(part):
+                yield from self._through_stages(part)
+            else:
+                yield "kept"
+            if self._is_due():
+                yield from self._score_kept()
+
+    def _keep(self, part: pa.Table) -> bool:
+        """Keep a segment for the next batch. False for any other message."""
+        ((*_, clips),) = messages(part)
+        if clips is None:
+            return False
+        if not self._kept:
+            self._clips, self._bytes, self._kept_since = 0, 0, time.monotonic()
+        self._kept.append(part)
+        size = size_of(clips)
+        self._clips, self._bytes = self._clips + size.clips, self._bytes + size.bytes
+        return True
+
+    def _is_due(self) -> bool:
+        if self._gathering is None or not self._kept:
+            return False
+        clips, size, wait_s = self._gathering
+        return self._clips >= clips or self._bytes >= size or time.monotonic() - self._kept_since >= wait_s
+
+    def _score_kept(self) -> Iterator[Answer]:
+        if self._kept:
+            batch, self._kept = pa.concat_tables(self._kept), []
+            yield "scoring"
+            yield from self._through_stages(batch)
+            yield "scored"
+
+    def _through_stages(self, part: pa.Table) -> Iterator[Answer]:
+        for stage in self._others:
+            with watchdog.step():
+                part = pa.concat_tables(_blocks(stage(part)))
+        for kind, uri, note, _ in messages(part):
+            yield kind, uri, note

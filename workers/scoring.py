@@ -1,6 +1,7 @@
 """The actor of every scoring stage."""
 
 import logging
+import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -15,17 +16,22 @@ from curation.decisions.gates import apply_gates
 from curation.decisions.rules import Rule
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task
+from curation.scoring.prefetch import Prefetch
 from curation.scoring.runner import Runner, in_this_process
 from curation.scoring.scorer import ClipInput, Context
 from workers import watchdog
-from workers._blocks import score_block
+from workers._blocks import Batch
 from workers._isolated import Isolated
 from workers.child import CannotStart
 from workers.threads import limit_threads
 
 
 class ScorerActor:
-    """Segment messages in, the same with the columns of its tasks out; others pass."""
+    """Segment messages in, the same with the columns of its tasks out; others pass.
+
+    A call is `unpack`, `score` and `pack`. A worker with `prefetch` does the first and the last beside another batch's
+    `score`.
+    """
 
     def __init__(
         self,
@@ -55,13 +61,40 @@ class ScorerActor:
         loaded: dict[str, Any] = {}
         self._runners = [self._runner(task, context, loaded) for task in tasks]
         self.models = {column: model for each in self._runners for column, model in each.models.items()}
+        self._charged_s = time.process_time()
 
     def __call__(self, batch: pa.Table) -> pa.Table:
-        """The messages of a block."""
+        """The messages of a block. The clips of all its segments are scored together."""
+        self._charged_s = time.process_time()  # other stages may have run in this process
+        unpacked = self.unpack(batch)
+        self.score(unpacked)
+        return pa.concat_tables(self.pack(unpacked))
+
+    def prefetch_with(self, prefetch: Prefetch) -> None:
+        """Have these threads prepare the inputs of its scorers."""
+        for runner in self._runners:
+            runner.prefetch = prefetch
+
+    def unpack(self, block: pa.Table) -> Batch:
+        """Open a block, and begin to prepare its clips."""
+        batch = Batch(block)
+        for runner in self._runners:
+            runner.expect(batch.clips)
+        return batch
+
+    def score(self, batch: Batch) -> float:
+        """Score a batch. Returns the CPU time since the last one, which its segments are charged."""
+        batch.score(self.apply, self._clock.removesuffix("_s"))
+        before, self._charged_s = self._charged_s, time.process_time()
+        costs = self._spent()
+        costs[self._clock] = costs.get(self._clock, 0.0) + self._charged_s - before
+        batch.charge(costs)
+        return costs[self._clock]
+
+    def pack(self, batch: Batch) -> list[pa.Table]:
+        """One block for each message of a scored batch."""
         key, small = self._keep
-        return score_block(
-            batch, self.apply, self._clock, key_frames=key, small_frames=small, spent=self._spent, fields=self._fields
-        )
+        return batch.blocks(self._fields, key_frames=key, small_frames=small)
 
     def apply(self, clips: Sequence[FinishedClip]) -> None:
         """Score the clips, then apply the gates."""

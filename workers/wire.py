@@ -6,7 +6,7 @@ from shared memory without copying them. A source's report and every receipt are
 
 import json
 from collections.abc import Iterable, Sequence
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -48,6 +48,19 @@ _MEDIA = pa.schema(
         *(field.with_name(_CROPPED + field.name) for field in _FRAMES),
     ]
 )
+
+
+class Size(NamedTuple):
+    """Of a segment: the clips that no gate has stopped, and its bytes with the frames that travel along."""
+
+    clips: int
+    bytes: int
+
+
+def size_of(clips: pa.Buffer) -> Size:
+    """The size of what `pack` has made."""
+    table = pa.ipc.open_stream(clips).read_all()
+    return Size(table["gate"].null_count if "gate" in table.column_names else len(table), clips.size)
 
 
 def message(kind: Kind, uri: str, note: dict[str, Any], clips: pa.Buffer | None = None) -> pa.Table:

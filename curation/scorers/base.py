@@ -5,11 +5,12 @@ from typing import Any
 
 import numpy as np
 
+from curation.scoring.prefetch import PreparesInput
 from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context, Scorer
 
 
-class BuiltIn(Scorer):
-    """A scorer that takes a whole segment at once, in the actor's own process."""
+class BuiltIn(Scorer, PreparesInput):
+    """A scorer that takes many clips at once, in the actor's own process."""
 
     batch = 64
     timeout_s = None

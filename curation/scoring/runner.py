@@ -1,7 +1,7 @@
 """The one way in which a scorer is run: it gets the inputs that it declared, and a failure costs one clip's score."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -12,6 +12,7 @@ from curation.scoring.column import SCORED_ON
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.loaded import load
 from curation.scoring.plan import Task
+from curation.scoring.prefetch import Prefetch, PreparesInput
 from curation.scoring.scorer import ClipInput, Context, Frames, Scorer, follows_crop
 
 
@@ -25,6 +26,8 @@ class Runner:
         models: the columns, and what measures each.
         take_usage: see `Scorer.take_usage`.
         frames: those that it gets with the job's models; None for the ones that it declares.
+        prepare: work on a clip's input that `prefetch` takes off `score`.
+        prefetch: prepares the next batch while one is scored.
     """
 
     scorer: Scorer
@@ -33,30 +36,56 @@ class Runner:
     threads: int = 1
     take_usage: Callable[[], Mapping[str, float]] = dict
     frames: Frames | None = None
+    prepare: Callable[[ClipInput], ClipInput] | None = None
+    prefetch: Prefetch | None = None
 
     @property
     def sees_crop(self) -> bool:
         """Whether its values depend on the clip's crop, through frames or through the columns that it reads."""
         return any(column.scored_on for column in self.scorer.columns)
 
+    def expect(self, clips: Sequence[FinishedClip]) -> None:
+        """Begin to prepare the first batch of the clips that `run` gets next. Another thread may call this."""
+        self._start(self._batches(clips)[:1])
+
     def run(self, clips: Sequence[FinishedClip]) -> None:
         """Score the clips that no gate has stopped, a batch at a time. Never raises."""
-        waiting = [clip for clip in clips if clip.row.get("gate") is None]
-        for start in range(0, len(waiting), self.scorer.batch):
-            each_on_failure(self._fill_in, waiting[start : start + self.scorer.batch], self.fail)
+        batches = self._batches(clips)
+        for number, batch in enumerate(batches):
+            self._start(batches[number : number + 2])
+            each_on_failure(self._fill_in, batch, self.fail)
 
     def fail(self, clip: FinishedClip, reason: str) -> None:
         """Record why the clip has none of the columns."""
         self._write(clip, {f"{column}_error": reason for column in self.models})
+
+    def _batches(self, clips: Sequence[FinishedClip]) -> list[Sequence[FinishedClip]]:
+        waiting, size = [clip for clip in clips if clip.row.get("gate") is None], self.scorer.batch
+        return [waiting[start : start + size] for start in range(0, len(waiting), size)]
+
+    def _start(self, batches: Sequence[Sequence[FinishedClip]]) -> None:
+        if self.prefetch is not None:
+            self.prefetch.start(self, self._input, (clip for batch in batches for clip in batch))
+
+    def _input(self, clip: FinishedClip) -> ClipInput:
+        """Raises CannotDecode."""
+        wanted = self.frames or self.scorer.frames
+        given = clip_input(clip, wanted, needs_luma=self.scorer.needs_luma, threads=self.threads)
+        given = with_audio(given, self.scorer.audio)
+        return self.prepare(given) if self.prepare and self.prefetch else given
+
+    def _current_input(self, clip: FinishedClip) -> ClipInput:
+        if self.prefetch is None:
+            return self._input(clip)
+        # Earlier scorers of the stage have added columns since it was prepared.
+        return replace(self.prefetch.take(self, self._input, clip), row=dict(clip.row))
 
     def _fill_in(self, clips: Sequence[FinishedClip]) -> None:
         """Raises what the scorer raises."""
         shown = []
         for clip in clips:
             try:
-                wanted = self.frames or self.scorer.frames
-                given = clip_input(clip, wanted, needs_luma=self.scorer.needs_luma, threads=self.threads)
-                shown.append((clip, with_audio(given, self.scorer.audio)))
+                shown.append((clip, self._current_input(clip)))
             except CannotDecode as error:
                 self.fail(clip, error.reason)
         results = self.score([given for _, given in shown]) if shown else []
@@ -81,7 +110,9 @@ def in_this_process(task: Task, context: Context, models: dict[str, Any]) -> Run
     loaded = load(task, context, models)
     scorer = loaded.scorer
     batches = Batches(scorer.batch, scorer.name)
-    return Runner(scorer, partial(batches.map, loaded), task.models(), context.threads, scorer.take_usage, task.frames)
+    score = partial(batches.map, loaded)
+    prepare = scorer.prepare_input if isinstance(scorer, PreparesInput) else None
+    return Runner(scorer, score, task.models(), context.threads, scorer.take_usage, task.frames, prepare)
 
 
 def each_on_failure(

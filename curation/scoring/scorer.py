@@ -105,6 +105,7 @@ class ClipInput:
         sample_rate: of `audio`, in Hz.
         channel_layout: FFmpeg's name for the channels of `audio`, such as `stereo` or `5.1`.
         trim: the part of the clip that `frames` are from; None for all of it.
+        sampled: answers of `sample` that were decoded ahead.
     """
 
     frames: NDArray[np.uint8]
@@ -118,11 +119,14 @@ class ClipInput:
     sample_rate: int = 0
     channel_layout: str = ""
     trim: "CleanRange | None" = None
+    sampled: Mapping[Frames, tuple[NDArray[np.uint8], NDArray[np.float64]]] = field(default_factory=dict, repr=False)
 
     def sample(self, wanted: Frames, threads: int = 1) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
         """Decode other frames than the declared ones; returns them and their times. Raises CannotDecode."""
         from curation.video.clip_frames import sample_clip, sample_part  # decoders, which a declaration does not need
 
+        if wanted in self.sampled:
+            return self.sampled[wanted]
         if self.crop is None or wanted.whole:
             return sample_clip(self.data, wanted.fps, wanted.short_side, threads=threads)
         span = slice(self.trim.start, self.trim.end) if self.trim else None
@@ -176,7 +180,7 @@ class Scorer:
     gpu_memory_gb: float = 0.0
     """Above 0, it runs on a GPU where there is one. The weights of a `Column.role` are counted on top."""
     batch: int = 8
-    """Clips per call of `score`, at most; halved when the GPU runs out of memory."""
+    """Clips per call of `score`, at most, from any videos; halved when the GPU runs out of memory."""
     timeout_s: float | None = 300.0
     """Of one call of `score`. With a limit the scorer has a process of its own, which can hang or crash alone."""
     expensive: bool = False

@@ -29,6 +29,7 @@ from pipelines.job.sources.survey import Pending
 from pipelines.job.spec import Resources
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
+from pipelines.job.status.usage import Usage, side_by_side
 from pipelines.job.store.commit import Collector, Committer
 
 _ANSWER_S = 2.0  # how old the job's progress is at most, and the finished work that a coordinator's death costs
@@ -46,6 +47,7 @@ class _Answer(NamedTuple):
     wanted: int
     is_done: bool
     error: Exception | None
+    usage: Usage
 
 
 class Coordinator:
@@ -59,6 +61,7 @@ class Coordinator:
         self._low = 0  # at this backlog the driver is answered at once
         self._has_last = self._is_done = False
         self._error: Exception | None = None
+        self._executor: Any = None
         threading.Thread(target=self._run, args=(start, resources, output), daemon=True).start()
 
     def exchange(self, sources: list[Pending], is_last: bool) -> _Answer:
@@ -73,7 +76,8 @@ class Coordinator:
             wanted = min(_MOST_BACKLOG, max(_LEAST_BACKLOG, _AHEAD * (before - left))) - left
             rows, warnings, is_done = self._rows, list(self._warnings), self._is_done
             self._rows = []
-        return _Answer(pa.Table.from_pylist(rows, SOURCES), warnings, max(0, wanted), is_done, self._error)
+        usage = Usage() if self._executor is None else self._executor.usage
+        return _Answer(pa.Table.from_pylist(rows, SOURCES), warnings, max(0, wanted), is_done, self._error, usage)
 
     def _sources(self) -> Iterator[Pending]:
         while True:
@@ -91,6 +95,7 @@ class Coordinator:
             flow = SourceFlow(resources, output, Collector(), Progress())
             metrics = Metrics(Dataset(output), None)
             with closing(start(metrics.stage_state)) as executor:
+                self._executor = executor
                 for event in stream(executor, flow.items(self._sources()), resources.attempts):
                     row = flow.take(event, metrics)
                     with self._changed:
@@ -106,13 +111,18 @@ class Coordinator:
 
 @dataclass(eq=False)
 class _Share:
-    """One coordinator as the driver knows it. `held`: the sources that it was given and has not finished."""
+    """One coordinator as the driver knows it. `held`: the sources that it was given and has not finished.
+
+    `usage` includes `earlier`, that of its predecessors that died.
+    """
 
     start: StartExecutor
     handle: Any = None
     held: dict[str, Pending] = field(default_factory=dict)
     has_last: bool = False
     deaths: int = 0
+    usage: Usage = field(default_factory=Usage)
+    earlier: Usage = field(default_factory=Usage)
 
 
 class Coordinators:
@@ -130,6 +140,7 @@ class Coordinators:
     def run(self, sources: Iterator[Pending], committer: Committer, show: Callable[[], None]) -> None:
         """Curate and commit the sources. Raises Refused or JobFailed."""
         self._new = sources
+        self._progress.usage.follow(lambda: side_by_side(share.usage for share in self._shares))
         try:
             for share in self._shares:
                 self._start(share)
@@ -167,6 +178,7 @@ class Coordinators:
             self._restart(share, error)
             return
         self._progress.warn(answer.warnings)
+        share.usage = answer.usage.after(share.earlier)
         if len(answer.rows):
             share.deaths = 0
             rows = committer.add_all(answer.rows)
@@ -186,5 +198,5 @@ class Coordinators:
         ray.kill(share.handle)  # it may be alive behind a broken connection
         self._progress.warn(["a coordinator died and was restarted; its unfinished videos start again"])
         self._again.extend(share.held.values())
-        share.held = {}
+        share.held, share.earlier = {}, share.usage
         self._start(share)

@@ -308,7 +308,8 @@ def _curate_sources(
         if shares := place.shares(first, progress.later):
             from pipelines.job._coordinators import Coordinators
 
-            Coordinators(shares, spec.resources, dataset.storage.uri, progress).run(sources, committer, tell)
+            with place.metering():
+                Coordinators(shares, spec.resources, dataset.storage.uri, progress).run(sources, committer, tell)
             return
         flow = SourceFlow(spec.resources, dataset.storage.uri, committer, progress)
         known = work.pending <= FEW_SOURCES and all(size is not None for _, size in work.todo())

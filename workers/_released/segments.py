@@ -1,12 +1,13 @@
 """The scoring actor's loop, for a `Stage`."""
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 import pyarrow as pa
 
 from curation._released.stages import Stage, run
-from workers._blocks import score_block
+from workers._blocks import Batch
 
 
 def score_segments(
@@ -20,7 +21,8 @@ def score_segments(
     fields: Sequence[pa.Field] = (),
 ) -> pa.Table:
     """The messages of a block, the clips in them scored; other messages pass."""
-    score = partial(run, stage)
-    return score_block(
-        batch, score, clock, key_frames=key_frames, small_frames=small_frames, spent=spent, fields=fields
-    )
+    began, unpacked = time.process_time(), Batch(batch)
+    unpacked.score(partial(run, stage), clock.removesuffix("_s"))
+    unpacked.charge({clock: time.process_time() - began})
+    unpacked.charge(spent())
+    return pa.concat_tables(unpacked.blocks(fields, key_frames=key_frames, small_frames=small_frames))

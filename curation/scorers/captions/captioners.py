@@ -2,6 +2,8 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -50,6 +52,18 @@ class Captioners:
                 counted.update(found)
                 found.clear()
         return dict(counted)
+
+    def with_frames(self, clip: ClipInput) -> ClipInput:
+        """The clip with the frames that the captioners of whole clips would decode."""
+        sampled = {}
+        for model in self._whole.values():
+            if getattr(model, "takes", "frames") != "frames":
+                continue
+            wanted = _spread_frames(clip, model.frame_count, model.frame_short_side_px)
+            if wanted not in sampled:
+                with suppress(CannotDecode):  # `captioned` meets it again, and records the reason
+                    sampled[wanted] = clip.sample(wanted, self._threads)
+        return replace(clip, sampled=sampled)
 
     def captioned(self, clips: Sequence[ClipInput]) -> list[Row]:
         """The row of each clip with `caption_*` filled in."""
@@ -114,10 +128,14 @@ class Captioners:
 
     def _frames(self, clip: ClipInput, count: int, short_side_px: int) -> list[NDArray[np.uint8]] | CannotScore:
         try:
-            rate = count / max(clip.trim.duration_s if clip.trim else clip.row["duration_s"], 1e-3)
-            return list(clip.sample(Frames(rate, short_side_px), self._threads)[0])
+            return list(clip.sample(_spread_frames(clip, count, short_side_px), self._threads)[0])
         except CannotDecode as error:
             return CannotScore(error.reason, str(error))
+
+
+def _spread_frames(clip: ClipInput, count: int, short_side_px: int) -> Frames:
+    duration_s = clip.trim.duration_s if clip.trim else clip.row["duration_s"]
+    return Frames(count / max(duration_s, 1e-3), short_side_px)
 
 
 def _video(clip: ClipInput) -> bytes | CannotScore:

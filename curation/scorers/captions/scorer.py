@@ -60,6 +60,9 @@ class Captions(BuiltIn):
         captioners = {role.removeprefix("caption_"): model for role, model in context.models.items()}
         self._captioners = Captioners(**captioners, threads=context.threads)
 
+    def prepare_input(self, clip: ClipInput) -> ClipInput:
+        return self._captioners.with_frames(clip)
+
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return self._captioners.captioned(clips)
 

@@ -70,17 +70,18 @@ class VideoBlipCaptioner:
     def caption(self, clips: Sequence[Sequence[NDArray[np.uint8]]]) -> list[str | CannotScore]:
         """One caption per clip; a clip that cannot be captioned is its CannotScore."""
         answers: list[str | CannotScore | None] = [None] * len(clips)
-        usable = []
+        by_count: dict[int, list[int]] = {}  # padding a short clip to its neighbours' length would change its caption
         for index, frames in enumerate(clips):
             if len(frames) < 2:
                 answers[index] = CannotScore("too_short", f"{len(frames)} frame(s): a caption of motion needs two")
             elif min(min(frame.shape[:2]) for frame in frames) < _MIN_SIDE_PX:
                 answers[index] = CannotScore("too_small", "frames are too small to caption")
             else:
-                usable.append(index)
-        texts = self._batches.map(lambda batch: self._answer([clips[index] for index in batch]), usable)
-        for index, text in zip(usable, texts, strict=True):
-            answers[index] = checked_caption(text)
+                by_count.setdefault(min(self.frame_count, len(frames)), []).append(index)
+        for usable in by_count.values():
+            texts = self._batches.map(lambda batch: self._answer([clips[index] for index in batch]), usable)
+            for index, text in zip(usable, texts, strict=True):
+                answers[index] = checked_caption(text)
         return [answer for answer in answers if answer is not None]
 
     def _answer(self, clips: Sequence[Sequence[NDArray[np.uint8]]]) -> list[str]:
@@ -104,7 +105,7 @@ class VideoBlipCaptioner:
         return [text.strip() for text in texts]
 
     def _pixels(self, clips: Sequence[Sequence[NDArray[np.uint8]]]) -> Any:
-        """(B, T, 3, H, W); a clip with fewer frames than the others of its batch repeats some, evenly."""
+        """(B, T, 3, H, W) of clips that have equally many frames, or at least `frame_count`."""
         import torch
 
         count = min(self.frame_count, max(len(frames) for frames in clips))

@@ -1,6 +1,7 @@
 """Image embeddings, which search, deduplication, aesthetics and caption similarity are computed from."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -24,6 +25,10 @@ class Embedding(FrameModel):
             role="similarity",
         ),
     )
+
+    def prepare_input(self, clip: ClipInput) -> ClipInput:
+        resize = getattr(self._model, "resized", None)  # the other models resize on the device
+        return clip if resize is None else replace(clip, frames=resize(list(clip.frames)))
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         found = in_one_call(self._model.embed_images, clips)

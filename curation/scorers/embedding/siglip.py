@@ -63,16 +63,18 @@ class Siglip:
         """(N, dimension) unit vectors of N RGB frames of any sizes. Raises CannotScore: `too_small`."""
         import torch
 
-        for frame in frames:
-            check_size(frame)
-
         def run(batch: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
-            square = (self.frame_short_side_px,) * 2
-            resized = (Image.fromarray(frame).resize(square, Image.Resampling.BILINEAR) for frame in batch)
-            images = np.stack([np.asarray(image) for image in resized])
-            return self._unit_vectors(self._image_tower, torch.from_numpy(images).permute(0, 3, 1, 2) / 127.5 - 1)
+            images = torch.from_numpy(self.resized(batch)).to(self._device)
+            return self._unit_vectors(self._image_tower, images.permute(0, 3, 1, 2) / 127.5 - 1)
 
         return np.array(self._batches.map(run, frames), np.float32).reshape(-1, self.dimension)
+
+    def resized(self, frames: Sequence[NDArray[np.uint8]]) -> NDArray[np.uint8]:
+        """(N, S, S, 3): the frames at the model's size. Raises CannotScore: `too_small`."""
+        for frame in frames:
+            check_size(frame)
+        square = (self.frame_short_side_px,) * 2
+        return np.stack([Image.fromarray(frame).resize(square, Image.Resampling.BILINEAR) for frame in frames])
 
     def embed_texts(self, texts: Sequence[str]) -> NDArray[np.float32]:
         """(N, dimension) unit vectors of N texts; what is longer than the text tower's context is cut off."""

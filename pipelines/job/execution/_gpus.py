@@ -1,15 +1,50 @@
-"""Give the GPUs that no explicit setting claims to the stages with `gpus: auto`, by the memory that each needs."""
+"""The stages that run on GPUs, what each takes of one, and how many GPUs a job has."""
 
 import math
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from curation.scoring.plan import Task, by_stage
 from curation.weights.implementations import LOCAL_CAPTIONER
-from pipelines.job.execution.pools import Pools, countable, gpus_for, scoring_pools, with_pools, workers_of
+from pipelines.job.execution.growth import largest
+from pipelines.job.execution.placement import Card, Footprint, Model, Placer
+from pipelines.job.execution.pools import Pool, Pools, gpus_for, scoring_pools, with_pools, workers_of
 from pipelines.job.spec import Spec
 
 _CONTEXT_GB = 0.5  # of CUDA, in each process
+
+
+@dataclass(frozen=True)
+class GpuShare:
+    """The GPUs that an executor may place models on. They follow the cluster, whose nodes come and go.
+
+    Attributes:
+        cpus: the job's. Jobs share GPUs as they share CPUs.
+        taken: those that Ray gives to the stages whose actors and GPUs the spec both sets.
+        least: those that the spec asks for in the other stages, which the job has whatever its share.
+        place, coordinators: it is the executor of this one among so many coordinators.
+    """
+
+    cpus: float = math.inf
+    taken: float = 0.0
+    least: float = 0.0
+    place: int = 0
+    coordinators: int = 1
+
+    @classmethod
+    def of_job(cls, cpus: float | None, pools: Sequence[Pool]) -> "GpuShare":
+        """The share of a job with these pools."""
+        by_ray = [replace(pool, actors=pool.most) for pool in pools if pool.footprint is None]
+        return cls(cpus or math.inf, gpus_for(by_ray), gpus_for([pool for pool in pools if pool.footprint]))
+
+    def most(self, resources: Mapping[str, float]) -> float:
+        """In a cluster with these resources, once it has grown as far as it may."""
+        cpus, gpus = largest(resources)
+        of_job = max(self.least, gpus * min(1.0, self.cpus / (cpus or 1)) - self.taken, 0.0)
+        if self.coordinators == 1:
+            return of_job
+        each, rest = divmod(int(of_job + 1e-9), self.coordinators)
+        return max(1, each + (self.place < rest))
 
 
 def memory_gb(tasks: Sequence[Task], card_gb: float = math.inf) -> float:
@@ -35,43 +70,49 @@ def _has_own_model(task: Task) -> bool:
     return not any(column.role for column in task.scorer.columns)
 
 
-def share_gpus(
-    spec: Spec, tasks: Sequence[Task], pools: Pools, gpus: float, card_gb: float = math.inf
+def on_cards(
+    spec: Spec, tasks: Sequence[Task], pools: Pools, resources: Mapping[str, float]
 ) -> tuple[Pools, list[str]]:
-    """The pools with their GPUs, and what the user should know about that.
+    """The pools with a `footprint` where the balancer is to place them on GPUs, and what the user should know.
 
-    The largest stages get whole GPUs while one is left for the others, which share it. With a single shared GPU
-    there is only one way for Ray to pack the fractions.
-
-    Args:
-        gpus: that the job may use; below 1 where it shares one with other jobs.
-        card_gb: the memory of one, where that is known.
+    Ray places those whose `actors` and `gpus` the spec both sets, and those that take several GPUs each.
     """
-    sized, notes = scoring_pools(pools), list[str]()
-    able = {stage: needed for stage, some in by_stage(tasks).items() if (needed := memory_gb(some, card_gb))}
-    keys = {stage: workers_of(spec, some)[0] for stage, some in by_stage(tasks).items() if stage in able}
-    auto = [stage for stage in able if workers_of(spec, by_stage(tasks)[stage])[1].gpus == "auto"]
-    auto.sort(key=lambda stage: -able[stage])
-    actors = {stage: (pool.between or (0, pool.actors))[1] for stage, pool in sized.items()}
-    free = gpus - gpus_for([replace(pool, actors=actors[stage]) for stage, pool in sized.items()])
-    if free <= 0 or not able:
-        return pools, notes
-    shared: dict[str, float] = {}
-    for stage in auto:
-        if able[stage] <= card_gb and free - actors[stage] >= (bool(shared) or stage != auto[-1]):
-            sized[stage] = replace(sized[stage], gpus=1.0)
-            free -= actors[stage]
-        elif sum(shared.values()) + actors[stage] * able[stage] > card_gb:
-            notes.append(
-                f"{stage} runs on the CPU: it needs about {able[stage]:.0f} GB, which the GPU does not have left; "
-                f"to try it there, set {keys[stage]}.gpus"
-            )
-        else:
-            shared[stage] = actors[stage] * able[stage]
-    for stage in shared:
-        sized[stage] = replace(sized[stage], gpus=countable(min(1.0, free) * able[stage] / sum(shared.values())))
-    if idle := int(free - bool(shared)):
-        stage = auto[0] if auto else next(iter(able))
-        way = f"raise {keys[stage]}.actors" if sized[stage].gpus else f"set {keys[stage]}.gpus to auto"
-        notes.append(f"{idle} of {gpus:g} GPUs will be idle; {way}")
+    sized, asked = scoring_pools(pools), {stage: workers_of(spec, some) for stage, some in by_stage(tasks).items()}
+    footprints = {
+        stage: Footprint(memory_gb(some), memory_gb(some, 0.0), sized[stage].gpus)
+        for stage, some in by_stage(tasks).items()
+    }
+    for stage, (_, workers) in asked.items():
+        if workers.actors == "auto" and 0 < sized[stage].gpus <= 1:
+            sized[stage] = replace(sized[stage], footprint=footprints[stage])
+    free = GpuShare.of_job(spec.resources.cpus, list(sized.values())).most(resources)
+    able = [stage for stage in asked if footprints[stage].memory_gb]
+    for stage in able:
+        if free and asked[stage][1].gpus == "auto":
+            sized[stage] = replace(sized[stage], footprint=footprints[stage])
+    notes = []
+    if int(free) and able and not any(pool.footprint for pool in sized.values()):
+        stage = max(able, key=lambda each: footprints[each].memory_gb)
+        key = "actors" if sized[stage].gpus else "gpus"
+        notes.append(f"{int(free)} of {largest(resources)[1]:g} GPUs will be idle; set {asked[stage][0]}.{key} to auto")
     return with_pools(pools, sized), notes
+
+
+def on_one_card(spec: Spec, tasks: Sequence[Task], pools: Pools, card_gb: float) -> tuple[Pools, list[str]]:
+    """The pools of a process that runs all stages with one GPU. Those that do not fit lose their `footprint`."""
+    sized = scoring_pools(pools)
+    placer = Placer({stage: Model(pool.footprint) for stage, pool in sized.items() if pool.footprint}, [Card(card_gb)])
+    notes = []
+    for stage in placer.missing(placer.completed()):
+        if footprint := sized[stage].footprint:
+            notes.append(does_not_fit(stage, workers_of(spec, by_stage(tasks)[stage])[0], footprint))
+        sized[stage] = replace(sized[stage], footprint=None)
+    return with_pools(pools, sized), notes
+
+
+def does_not_fit(stage: str, key: str, footprint: Footprint) -> str:
+    """The warning for a stage that stays on the CPU. `key`: its resources in the spec."""
+    return (
+        f"{stage} runs on the CPU: it needs about {footprint.least_gb:.0f} GB, which no GPU has left; "
+        f"to try it there, set {key}.gpus"
+    )

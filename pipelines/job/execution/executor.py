@@ -21,6 +21,8 @@ from workers.watchdog import Limits
 Outcome = Literal["done", "crashed", "out_of_memory", "timeout", "moved"]
 """How an item ends. `moved`: its worker had to make room, which does not count as an attempt."""
 _DIED = ("crashed", "out_of_memory")  # an earlier item may be to blame, so the item is tried again in a new worker
+BATCH_BYTES = 256 << 20
+"""The segments of one batch, with the frames that travel along, unless a single one is larger."""
 
 
 @dataclass(frozen=True)
@@ -30,6 +32,11 @@ class Stage:
     Attributes:
         balanced: their number follows the measured cost.
         limits: a worker that breaks them is killed.
+        key: of its resources in the spec.
+        batch: the clips that a worker takes at once, from any items.
+        wait_s: how long a segment may wait for its batch to fill.
+        prefetch_threads: prepare a worker's next batch while its GPU or server has the current one.
+        on_cpus: the same stage, for the case that it fits on no GPU.
     """
 
     name: str
@@ -38,6 +45,16 @@ class Stage:
     pool: Pool
     balanced: bool = False
     limits: Limits | None = None
+    key: str = ""
+    batch: int = 1
+    wait_s: float = 0.0
+    prefetch_threads: int = 0
+    on_cpus: "Stage | None" = None
+
+    @property
+    def takes_batches(self) -> bool:
+        """Whether its workers are `workers.on_ray.BatchWorker`."""
+        return self.batch > 1 or self.prefetch_threads > 0 or self.pool.footprint is not None
 
 
 class Event(NamedTuple):

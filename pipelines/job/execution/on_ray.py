@@ -1,21 +1,19 @@
 """The Ray executor: a pool of actors for each stage, with a bounded queue before it.
 
 Plain actors, not Ray Data: its graph needs all inputs up front, does not say which block was lost, and takes none
-back for another attempt. Here an actor has one item at a time, so a process that dies costs that item alone. Segments
-stay in Ray's object store and go to an actor on their own node if one is idle; the driver sees only references.
+back for another attempt. Here a scoring actor gets batches of segments from any videos. If it dies, each of those
+segments is tried alone, so the death costs one item. Segments stay in Ray's object store, and go to an actor on their
+own node where there is a choice; the driver sees only references.
 """
 
 import math
 import queue
-import time
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
-from uuid import uuid4
 
 import pyarrow as pa
 import ray
@@ -23,96 +21,33 @@ from ray.exceptions import RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from pipelines.job.errors import Refused
-from pipelines.job.execution.balance import Load, next_sizes
+from pipelines.job.execution._actors import Actor, ActorPool, Cost, now
+from pipelines.job.execution._balancer import IDLE_S, Balancer, in_slots
+from pipelines.job.execution._crew import RayCrew
+from pipelines.job.execution._gpus import GpuShare
+from pipelines.job.execution._meter import Meter
+from pipelines.job.execution._queue import Block, Queue, places_for
 from pipelines.job.execution.executor import Event, Outcome, Stage
-from pipelines.job.execution.growth import largest
+from pipelines.job.status.usage import Usage
 from workers import watchdog
 from workers.ledger import Ledger
-from workers.on_ray import Worker
+from workers.on_ray import Scored
 from workers.source import SourceActor
+from workers.wire import Size
 
 _TICK_S = 0.5
-_IDLE_S = 15.0  # then an actor beyond its pool's minimum ends
-_STARVED_S = 45.0  # a stage that has no actor for so long gets the CPUs of another's
+_LOOK_S = 2.0  # between two looks at the cluster's nodes
 _STARTS = 3  # per actor, before a stage whose actors die while they load ends the job
-_HALF_LIFE_S = 1800.0  # of the measured costs: a corpus changes along its list
-_PAYS_OFF = 3.0  # a pool grows once its work, done and waiting, takes so many times as long as starting an actor
-_HEADROOM = 0.5  # square-root staffing: a few long items stall a small pool, and all other pools then wait for it
-_SLOT_CPUS = 0.9  # the least that an actor reserves if it has a CPU to itself
 _PEAK = 1.5  # memory at work against memory between two items
 _VERDICT_S = 60.0  # that a node has to say why a worker died
 
 
-@dataclass(eq=False)
-class _Actor:
-    pool: "_Pool"
-    handle: Any
-    cpus: float
-    node: str | None = None  # None until Ray has placed it
-    item: str | None = None
-    working_since: float | None = None  # in a step; up to then, its time is in its pool's `busy_s`
-    since: float = field(default_factory=time.monotonic)
-    name: str = field(default_factory=lambda: uuid4().hex)  # of its watchdog
-
-
-@dataclass(eq=False)
-class _Pool:
-    stage: Stage
-    arguments: Any
-    least: int
-    most: int
-    following: "_Pool | None"
-    actors: set[_Actor] = field(default_factory=set)
-    idle: list[_Actor] = field(default_factory=list)
-    paused: deque[_Actor] = field(default_factory=deque)  # in the middle of an item, until the next queue has room
-    waiting: deque[tuple[str, Any, str | None]] = field(default_factory=deque)  # item, block, the block's node
-    loaded: bool = False
-    failed_starts: int = 0
-    busy_s: float = 0.0  # of all actors together
-    segments: float = 0.0  # that they finished in this time
-    start_s: float = 0.0
-    memory: float = 0.0  # bytes of one actor; 0 until one has finished a segment
-    measured_at: float = -math.inf
-
-    @property
-    def held_back(self) -> bool:
-        after = self.following
-        return after is not None and len(after.waiting) >= len(self.actors) + len(after.actors)
-
-
-def _room(stages: Sequence[Stage], most_cpus: float) -> tuple[Sequence[Stage], float, float, bool]:
-    """The stages, the CPUs and bytes that the job may use, and whether their actors may overlap on a CPU."""
-    there, first = ray.cluster_resources(), stages[0].pool
-    cpus = min(most_cpus, largest(there)[0])
-    # A reader has a little less than a CPU, for the writers' sake. The actor that takes its place must fit there.
-    slot = max(first.cpus, _SLOT_CPUS) if stages[0].balanced else math.inf
-    stages = [
-        replace(each, pool=replace(each.pool, cpus=slot)) if each.balanced and slot < each.pool.cpus <= 1 else each
-        for each in stages
-    ]
-    alone = sum(node["Alive"] for node in ray.nodes()) == 1 and cpus == there.get("CPU")
-    memory = there.get("memory", math.inf) * cpus / there["CPU"] if there.get("CPU") else math.inf
-    return stages, cpus, memory, alone
-
-
-def _count_work(actor: _Actor) -> None:
-    if actor.working_since is not None:
-        now = time.monotonic()
-        actor.pool.busy_s, actor.working_since = actor.pool.busy_s + now - actor.working_since, now
-
-
-def _stuck(pool: _Pool) -> int:
-    """Actors that have found no node for a long time."""
-    now = time.monotonic()
-    return sum(actor.node is None and now - actor.since > _STARVED_S for actor in pool.actors)
-
-
-def _note_memory(pool: _Pool, answer: "Future[int]") -> None:
+def _note_memory(pool: ActorPool, answer: "Future[int]") -> None:
     with suppress(RayError):
         pool.memory = max(pool.memory, _PEAK * answer.result())
 
 
-def _verdict(actor: _Actor) -> watchdog.Verdict | None:
+def _verdict(actor: Actor) -> watchdog.Verdict | None:
     """Why its watchdog has killed an actor. None if it died otherwise, or if its node is lost."""
     if actor.node is None or actor.pool.stage.limits is None:
         return None
@@ -126,7 +61,11 @@ def _verdict(actor: _Actor) -> watchdog.Verdict | None:
 
 
 class RayExecutor:
-    """An `Executor` on the Ray that is connected. No item starts before every stage has loaded its models."""
+    """An `Executor` on the Ray that is connected. No item starts before every stage has loaded its models.
+
+    Attributes:
+        usage: what its stages have done so far, as of the last two seconds.
+    """
 
     def __init__(
         self,
@@ -135,41 +74,51 @@ class RayExecutor:
         cpus: float | None = None,
         observe: Callable[[str, int, float], None] = lambda *_: None,
         ledger: Any = None,
+        *,
+        gpus: GpuShare | None = None,
     ) -> None:
         """Start the actors.
 
         Args:
             items: how many there will be, at most.
             cpus: what pools that grow must keep to, together.
-            observe: is told each stage's name, the length of its queue and its GPUs, about twice a second.
+            observe: is told each stage's name, the length of its queue and its GPUs, every two seconds.
             ledger: a `workers.ledger.Ledger`, if the caller has one.
+            gpus: by default the same fraction of the cluster's as of its CPUs.
         """
         here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
         self._ledger = ledger or Ledger.options(scheduling_strategy=here).remote()  # type: ignore[attr-defined]
-        self._worker = ray.remote(enable_task_events=False)(Worker)  # or the driver reports every step to the GCS
-        self._cpus, self._observe = cpus or math.inf, observe
-        self._answers: queue.SimpleQueue[tuple[_Actor, Callable[..., None], Future[Any]]] = queue.SimpleQueue()
+        self._observe = observe
+        self._answers: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self._open: Counter[str] = Counter()  # of each item, the blocks that wait or are worked on
         self._outcomes: dict[str, Outcome] = {}
+        self._suspects: set[str] = set()  # items that have killed a worker, until they end well
         self._events: list[Event] = []
-        self._resized_at, self._left = time.monotonic(), items
-        self._pools: list[_Pool] = []
-        stages, self._budget, self._memory, self._overlap = _room(stages, self._cpus)
-        for stage in reversed(stages):  # readers last: they take the CPUs that the others leave
+        self._pools: list[ActorPool] = []
+        for stage in reversed(stages):
             least, most = stage.pool.between or (stage.pool.actors, stage.pool.actors)
             most = max(1, min(most, items)) if stage is stages[0] else most
             arguments = (*stage.arguments, self._ledger) if issubclass(stage.actor, SourceActor) else stage.arguments
-            pool = _Pool(stage, ray.put(arguments), min(least, most), most, next(iter(self._pools), None))
+            following, fitted = next(iter(self._pools), None), in_slots(stage, stages[0])
+            pool = ActorPool(fitted, ray.put(arguments), min(least, most), most, following, Queue(stage.batch))
             self._pools.insert(0, pool)
-            self._add(pool, min(stage.pool.actors, most))
+        self._crew = RayCrew(self._answers, self._started, self._ended, self._events.append)
+        gpus = gpus or GpuShare.of_job(cpus, [stage.pool for stage in stages])
+        self._balancer = Balancer(self._pools, self._crew, cpus or math.inf, gpus, items)
+        self._meter, self.usage = Meter(self._pools, self._balancer), Usage()
+        self._resized_at = self._looked_at = now()
+        self._look()
+        for pool in reversed(self._pools):  # readers last: they take the CPUs that the others leave
+            if not pool.is_on_cards:
+                self._balancer.add(pool, min(pool.stage.pool.actors, pool.most))
         self._readers = stages[0].pool.between or (stages[0].pool.actors, stages[0].pool.actors)  # least and most
         self.capacity = self._readers[1]
 
     def expect(self, items: int) -> None:
-        self._left += items
+        self._balancer.items_left += items
         readers = self._pools[0]
-        if not readers.stage.balanced:  # such a pool follows `_left`
-            readers.most = max(readers.most, min(self.capacity, self._left))
+        if not readers.stage.balanced:  # such a pool follows `items_left`
+            readers.most = max(readers.most, min(self.capacity, self._balancer.items_left))
             readers.least = min(self._readers[0], readers.most)
 
     def has_room(self) -> bool:
@@ -178,223 +127,252 @@ class RayExecutor:
 
     def submit(self, item: str, block: pa.Table) -> None:
         self._open[item] += 1
-        self._pools[0].waiting.append((item, block, None))
+        self._pools[0].waiting.add(Block(item, block))
 
     def wait(self) -> list[Event]:
-        self._dispatch()
+        self._dispatch(has_all=True)  # the caller has submitted what it has
         with suppress(queue.Empty):
-            self._take(*self._answers.get(timeout=_TICK_S))
+            self._answers.get(timeout=_TICK_S)()
             while True:
-                self._take(*self._answers.get_nowait())
-        self._dispatch()  # before the driver turns to the events
-        if time.monotonic() - self._resized_at >= _TICK_S:
-            self._resize()
-        events, self._events = self._events, []
+                self._answers.get_nowait()()
+        self._dispatch(has_all=False)  # before the driver turns to the events
+        if now() - self._looked_at >= _LOOK_S:
+            self._look()
+        if now() - self._resized_at >= _TICK_S:
+            self._resized_at = now()
+            self._balancer.resize()
+        events, self._events[:] = list(self._events), []
         return events
 
     def close(self) -> None:
-        for pool in self._pools:
-            while pool.actors:  # a second call must not reach Ray, which may have ended
-                ray.kill(pool.actors.pop().handle)
+        self.usage = self._meter.read()
+        self._crew.close(self._pools)
 
-    def _dispatch(self) -> None:
-        for pool in reversed(self._pools):
+    def _look(self) -> None:
+        self._looked_at = now()
+        nodes = [node for node in ray.nodes() if node["Alive"]]
+        resources: Counter[str] = Counter()
+        for node in nodes:
+            resources.update(node["Resources"])
+        self._balancer.see_cluster(resources, len(nodes))
+        self._meter.names |= {node["NodeID"]: node["NodeManagerHostname"] for node in nodes}
+        self.usage = self._meter.read()
+        for stage in self.usage.stages:
+            self._observe(stage.name, stage.queue, stage.gpus)
+
+    def _dispatch(self, *, has_all: bool) -> None:
+        for place, pool in reversed(list(enumerate(self._pools))):
             while pool.paused and not pool.held_back:
                 self._step(pool.paused.popleft(), None)
-            while pool.waiting and pool.idle and not pool.held_back:
-                item, block, node = pool.waiting.popleft()
-                actor = next((each for each in reversed(pool.idle) if node in (None, each.node)), pool.idle[-1])
-                pool.idle.remove(actor)
-                actor.item = item
-                self._step(actor, block)
+            is_last = has_all and not any(each.waiting or each.batches for each in self._pools[:place])
+            while pool.waiting and not pool.held_back and self._send_batch(pool, is_last):
+                pass
 
-    def _step(self, actor: _Actor, block: Any) -> None:
-        actor.working_since = time.monotonic()
+    def _send_batch(self, pool: ActorPool, is_last: bool) -> bool:
+        """Give the first blocks of the queue to an actor, unless they should wait. `is_last`: no more are coming."""
+        waiting = pool.waiting
+        is_full = waiting.has_batch()
+        if not (is_full or is_last or now() - waiting.first.since >= pool.stage.wait_s):
+            return False
+        # A busy actor gets only full batches: until it is free, more clips may arrive.
+        takes_second = is_full and not waiting.first.alone and pool.stage.prefetch_threads
+        able = (
+            pool.ready if takes_second or not pool.stage.prefetch_threads else [a for a in pool.ready if not a.batches]
+        )
+        if not able:
+            pool.behind_at = now() if is_full else pool.behind_at
+            return False
+        actor = _best_of(able, waiting.first.node, self._balancer.cards.nodes)
+        blocks = waiting.take(math.ceil(max(1, waiting.clips) / len(able)) if is_last else math.inf)
+        actor.count_work()
+        actor.batches.append(blocks)
+        pool.batches += 1
+        if not _has_room(actor):
+            pool.ready.remove(actor)
+        if pool.stage.takes_batches:
+            actor.working_since = now()
+            answer, *segments = actor.handle.score.options(num_returns=1 + len(blocks)).remote(
+                *(b.value for b in blocks)
+            )
+            self._expect(actor, answer, partial(self._scored, blocks=blocks, segments=segments), blocks)
+        else:
+            self._step(actor, blocks[0].value)
+        return True
+
+    def _step(self, actor: Actor, block: Any) -> None:
+        actor.working_since = now()
         answer, segment = actor.handle.step.remote(block)
-        self._expect(actor, answer, partial(self._stepped, segment=segment))
+        self._expect(actor, answer, partial(self._stepped, segment=segment), actor.batches[0])
 
-    def _expect(self, actor: _Actor, answer: Any, then: Callable[..., None]) -> None:
+    def _expect(self, actor: Actor, answer: Any, then: Callable[..., None], blocks: list[Block] | None = None) -> None:
         # Callbacks, because `ray.wait` costs time for every actor at every call.
-        answer.future().add_done_callback(lambda future: self._answers.put((actor, then, future)))
+        answer.future().add_done_callback(
+            lambda done: self._answers.put(partial(self._take, actor, then, blocks, done))
+        )
 
-    def _take(self, actor: _Actor, then: Callable[..., None], future: "Future[Any]") -> None:
+    def _take(self, actor: Actor, then: Callable[..., None], blocks: list[Block] | None, future: "Future[Any]") -> None:
         if actor not in actor.pool.actors:
             return
-        _count_work(actor)
-        actor.working_since = None
+        actor.count_work()
+        if len(actor.batches) < 2:
+            actor.working_since = None
         try:
             result = future.result()
         except RayError as error:
-            self._failed(actor, error, starting=then != self._rest and actor.item is None)
+            self._failed(actor, error, blocks)
         else:
             then(actor, result)
 
-    def _placed(self, actor: _Actor, node: str) -> None:
-        actor.node, actor.since = node, time.monotonic()
+    def _started(self, actor: Actor) -> None:
+        devices = actor.card.reserved.devices if actor.card and actor.card.reserved else None
+        counts_clips = actor.pool.following is not None and actor.pool.following.stage.takes_batches
+        self._expect(actor, actor.handle.configure.remote(devices, counts_clips), self._placed)
+
+    def _placed(self, actor: Actor, node: str) -> None:
+        actor.node, actor.since = node, now()
         stage = actor.pool.stage
         loading = actor.handle.load.remote(stage.actor, actor.pool.arguments, stage.limits, actor.name)
         self._expect(actor, loading, self._loaded)
 
-    def _loaded(self, actor: _Actor, problem: str | None) -> None:
+    def _loaded(self, actor: Actor, problem: str | None) -> None:
         if problem is not None:
             raise Refused(problem)
-        actor.pool.loaded, actor.pool.failed_starts = True, 0
-        actor.pool.start_s = time.monotonic() - actor.since + _TICK_S
+        actor.is_loaded, actor.pool.loaded, actor.pool.failed_starts = True, True, 0
+        actor.pool.start_s = now() - actor.since + _TICK_S
         self._rest(actor)
 
-    def _stepped(self, actor: _Actor, result: tuple[list[Any], bool, bool], segment: Any) -> None:
-        (said, has_segment, finished), item = result, str(actor.item)
+    def _stepped(self, actor: Actor, result: tuple[list[Any], Size | None, bool], segment: Any) -> None:
+        (said, size, finished), (blocks,) = result, actor.batches
         self._events += [Event(*each) for each in said]
-        if has_segment and actor.pool.following is not None:
-            self._open[item] += 1
-            actor.pool.following.waiting.append((item, segment, actor.node))
-        actor.pool.segments += has_segment
-        if has_segment and actor.pool.stage.balanced and time.monotonic() - actor.pool.measured_at > _IDLE_S:
-            actor.pool.measured_at = time.monotonic()
-            actor.handle.memory.remote().future().add_done_callback(partial(_note_memory, actor.pool))
+        if size:
+            self._pass_on(actor, blocks[0].item, segment, size)
         if finished:
-            self._rest(actor)
+            actor.pool.totals.segments += actor.pool.following is None  # the writer passes nothing on
+            self._finish(actor, blocks)
         else:
             actor.pool.paused.append(actor)
 
-    def _failed(self, actor: _Actor, error: RayError, starting: bool) -> None:
+    def _scored(self, actor: Actor, scored: Scored, blocks: list[Block], segments: list[Any]) -> None:
+        pool, clips = actor.pool, sum(block.size.clips for block in blocks)
+        for block, segment, size in zip(blocks, segments, scored.sizes, strict=True):
+            self._pass_on(actor, block.item, segment, size)
+        pool.cpu_cost.add(scored.cpu_s, len(blocks))
+        pool.totals.add_batch(clips, places_for(clips, pool.stage.batch), scored.cpu_s, scored.waited_s)
+        if actor.card is not None and actor.is_warm:
+            pool.card_costs.setdefault(str(actor.node), Cost()).add(actor.card_s, len(blocks))
+        actor.card_s, actor.is_warm = 0.0, True
+        self._finish(actor, blocks)
+
+    def _pass_on(self, actor: Actor, item: str, segment: Any, size: Size) -> None:
         pool = actor.pool
-        pool.failed_starts += starting
-        if pool.failed_starts >= _STARTS * len(pool.actors):
+        if pool.following is not None:
+            self._open[item] += 1
+            pool.following.waiting.add(Block(item, segment, size, actor.node, now(), item in self._suspects))
+        pool.cost.add(0.0, 1)
+        pool.totals.segments += 1
+        if pool.stage.balanced and not pool.is_on_cards and now() - pool.measured_at > IDLE_S:
+            pool.measured_at = now()
+            actor.handle.memory.remote().future().add_done_callback(partial(_note_memory, pool))
+
+    def _failed(self, actor: Actor, error: RayError, blocks: list[Block] | None) -> None:
+        pool = actor.pool
+        pool.failed_starts += not actor.is_loaded
+        if pool.failed_starts >= _STARTS * pool.most_at_once:
             why = str(error).strip().splitlines()[-1][:300]
             raise Refused(f"the workers of stage {pool.stage.name} end while they start; is memory short? ({why})")
-        if actor.item is not None:
-            self._outcomes[actor.item] = "crashed"
-            if isinstance(error, RayTaskError):  # its input was lost with a node; the actor is well
-                self._rest(actor)
-                return
-            self._outcomes[actor.item] = _verdict(actor) or "crashed"
-        self._remove(actor)
-        self._add(pool, 1)
+        if blocks is not None and isinstance(error, RayTaskError):  # an input was lost with a node; the actor is well
+            self._take_back(actor, [blocks], "crashed")
+            self._rest(actor)
+            return
+        if actor.batches:
+            self._take_back(actor, list(actor.batches), _verdict(actor) or "crashed")
+        self._crew.remove(actor)
+        if actor.card is None:
+            self._balancer.add(pool, 1)
         for each in self._pools:  # if a node is lost, its idle actors must not cost further items an attempt
-            for other in [other for other in each.idle if other.node == actor.node]:
-                each.idle.remove(other)
+            for other in [other for other in each.ready if other.node == actor.node and not other.batches]:
+                each.ready.remove(other)
                 self._expect(other, other.handle.node.remote(), self._rest)
 
-    def _rest(self, actor: _Actor, _: object = None) -> None:
-        self._release(actor)
-        actor.since = time.monotonic()
-        if actor.pool.stage.balanced and len(actor.pool.actors) > actor.pool.most:
-            self._remove(actor)
+    def _take_back(self, actor: Actor, batches: list[list[Block]], outcome: Outcome) -> None:
+        """Blame the item whose batches have failed. Those of several items are tried again, each block alone."""
+        pool, blocks = actor.pool, [block for batch in batches for block in batch]
+        for batch in batches:
+            actor.batches.remove(batch)
+            pool.batches -= 1
+        dead = {node["NodeID"] for node in ray.nodes() if not node["Alive"]}
+        is_node_lost = actor.node in dead or any(block.node in dead for block in blocks)
+        if len({block.item for block in blocks}) == 1:
+            self._suspects.update([] if is_node_lost else [blocks[0].item])
+            self._give_up(blocks, outcome)
         else:
-            actor.pool.idle.append(actor)
+            for block in reversed(blocks):
+                block.alone = block.alone or not is_node_lost
+                pool.waiting.add(block, in_front=True)
+        for each in self._pools:
+            self._give_up(each.waiting.take_of_nodes(dead), "crashed")
 
-    def _release(self, actor: _Actor) -> None:
-        """The actor is through with its block. The item ends with its last one."""
-        item, actor.item = actor.item, None
-        if item is None:
-            return
+    def _give_up(self, blocks: list[Block], outcome: Outcome) -> None:
+        for block in blocks:
+            self._outcomes[block.item] = outcome
+            self._close(block.item)
+
+    def _finish(self, actor: Actor, blocks: list[Block]) -> None:
+        actor.batches.remove(blocks)
+        actor.pool.batches -= 1
+        for block in blocks:
+            self._close(block.item)
+        self._rest(actor)
+
+    def _rest(self, actor: Actor, _: object = None) -> None:
+        pool, actor.since = actor.pool, now()
+        is_surplus = pool.stage.balanced and not pool.is_on_cards and len(pool.actors) > pool.most
+        if is_surplus and not actor.batches:
+            self._crew.remove(actor)
+        elif _has_room(actor) and actor not in pool.ready:
+            pool.ready.append(actor)
+
+    def _ended(self, actor: Actor) -> None:
+        """An actor was removed. What it was working on starts again."""
+        actor.count_work()
+        batches, actor.batches = actor.batches, []
+        actor.pool.batches -= len(batches)
+        for block in (block for batch in batches for block in batch):
+            if actor.pool.stage.takes_batches:
+                actor.pool.waiting.add(block, in_front=True)
+            else:
+                self._outcomes.setdefault(block.item, "moved")
+                self._close(block.item)
+
+    def _close(self, item: str) -> None:
+        """One of the item's blocks is through. The item ends with its last one."""
         self._open[item] -= 1
-        if not self._open[item]:
-            del self._open[item]
-            outcome = self._outcomes.pop(item, "done")
-            if outcome == "crashed" and item in ray.get(self._ledger.overdue.remote()):
-                outcome = "timeout"
-            self._left -= outcome == "done"
-            self._events.append(Event(outcome, item, {}))
-
-    def _add(self, pool: _Pool, number: int) -> None:
-        size = pool.stage.pool
-        for _ in range(number):
-            options: dict[str, Any] = {"num_cpus": size.cpus, "num_gpus": size.gpus}
-            if size.cpus < _SLOT_CPUS and not size.gpus:  # several on one node would leave it no room for a last actor
-                options["scheduling_strategy"] = "SPREAD"
-            if pool.stage.balanced and self._overlap and self._free_cpus() < size.cpus:
-                options["num_cpus"] = 0
-            if pool.memory and any(each.node for each in pool.actors):  # so that large models spread over the nodes
-                options["memory"] = int(pool.memory)
-            actor = _Actor(pool, self._worker.options(**options).remote(), options["num_cpus"])
-            pool.actors.add(actor)
-            self._expect(actor, actor.handle.node.remote(), self._placed)
-
-    def _remove(self, actor: _Actor) -> None:
-        ray.kill(actor.handle)
-        for actors in (actor.pool.actors, actor.pool.idle, actor.pool.paused):
-            if actor in actors:
-                actors.remove(actor)
-        if actor.item is not None:
-            self._outcomes.setdefault(actor.item, "moved")
-        self._release(actor)
-
-    def _resize(self) -> None:
-        """Add actors where work waits, and end idle ones."""
-        now = time.monotonic()
-        passed, self._resized_at = now - self._resized_at, now
-        for pool in self._pools:
-            self._observe(pool.stage.name, len(pool.waiting), len(pool.actors) * pool.stage.pool.gpus)
-        if starved := [pool for pool in self._pools if not any(each.node for each in pool.actors)]:
-            self._make_room(starved[0], now)
+        if self._open[item]:
             return
-        self._balance(passed)
-        for pool in reversed(self._pools):
-            unplaced = [each for each in pool.actors if each.node is None]
-            spare = [each for each in (unplaced or pool.idle) if now - each.since > _IDLE_S]
-            wanted = pool.least - len(pool.actors)
-            if pool.stage.balanced and not pool.stage.pool.between:
-                continue
-            if not pool.waiting or pool.held_back:
-                for actor in spare[: max(0, -wanted)]:
-                    self._remove(actor)
-            elif all(each.item is not None for each in pool.actors) and not pool.stage.balanced:
-                free = self._cpus - sum(len(each.actors) * each.stage.pool.cpus for each in self._pools)
-                fit = free / pool.stage.pool.cpus + 1e-9
-                wanted = max(wanted, int(min(len(pool.waiting), len(pool.actors), pool.most - len(pool.actors), fit)))
-            self._add(pool, wanted)
+        del self._open[item]
+        outcome = self._outcomes.pop(item, "done")
+        if outcome == "crashed" and item in ray.get(self._ledger.overdue.remote()):
+            outcome = "timeout"
+        if outcome == "done":
+            self._balancer.item_done()
+            self._suspects.discard(item)
+        self._events.append(Event(outcome, item, {}))
 
-    def _free_cpus(self) -> float:
-        return self._budget - sum(actor.cpus for pool in self._pools for actor in pool.actors) + 1e-6
 
-    def _balance(self, passed_s: float) -> None:
-        """Measure what a segment costs in each balanced pool, and move CPUs to those that hold up the others."""
-        pools = [pool for pool in self._pools if pool.stage.balanced]
-        kept = 0.5 ** (passed_s / _HALF_LIFE_S)
-        for pool in pools:
-            for actor in pool.actors:
-                _count_work(actor)
-            pool.busy_s, pool.segments = kept * pool.busy_s, kept * pool.segments
-        # The last fraction of a node's CPUs takes no actor. One that waits for it must not stop its pool from growing.
-        stuck = {pool: _stuck(pool) if pool is not self._pools[0] else 0 for pool in self._pools}
-        loads = [self._load(pool, len(pool.actors) - stuck[pool]) for pool in pools]
-        fixed = sum((stuck[each] if each in pools else len(each.actors)) * each.stage.pool.cpus for each in self._pools)
-        sizes = next_sizes(loads, self._budget - fixed, self._memory, overlap=self._overlap)
-        for pool, size in zip(pools, sizes, strict=True):
-            pool.most = size + stuck[pool]
-            surplus = max(0, len(pool.actors) - pool.most)  # those at work end after their item
-            for actor in [*(each for each in pool.actors if each.node is None), *pool.idle][:surplus]:
-                self._remove(actor)
-        for pool in reversed(pools):
-            room = math.inf if self._overlap else self._free_cpus() / pool.stage.pool.cpus
-            if pool.memory:
-                room = min(room, (self._memory - sum(len(each.actors) * each.memory for each in pools)) / pool.memory)
-            self._add(pool, int(min(pool.most - len(pool.actors), room)))
+def _has_room(actor: Actor) -> bool:
+    """With threads that prefetch, an actor has a second batch: the one that it prepares."""
+    if actor.is_leaving or any(batch[0].alone for batch in actor.batches):
+        return False
+    return len(actor.batches) < (2 if actor.pool.stage.prefetch_threads else 1)
 
-    def _load(self, pool: _Pool, actors: int) -> Load:
-        reads, cost = pool is self._pools[0], pool.busy_s / max(1.0, pool.segments)
-        behind = not pool.held_back and all(each.item is not None for each in pool.actors if each.node)
-        worth_it = reads or (pool.memory and pool.busy_s + cost * len(pool.waiting) > _PAYS_OFF * pool.start_s)
-        placed = sum(each.node is not None for each in pool.actors)
-        wanted = placed + min(len(pool.waiting), placed if reads else math.inf) if behind and worth_it else actors
-        # On a small machine the models reserve a token amount of CPU, and use as much as a reader.
-        cpus = max(pool.stage.pool.cpus, 1.0 if self._overlap else min(1.0, self._pools[0].stage.pool.cpus))
-        cost *= 1 + _HEADROOM / math.sqrt(max(1, actors))
-        return Load(cost, cpus, pool.memory, actors, wanted, max(1, self._left) if reads else math.inf)
 
-    def _make_room(self, starved: _Pool, now: float) -> None:
-        """After the loss of a node the other stages may hold all CPUs, and would wait for this one for ever."""
-        if any(now - each.since < _STARVED_S for each in starved.actors):
-            return
-        for actor in starved.actors:
-            actor.since = now
-        size = starved.stage.pool
-        said = f"stage {starved.stage.name} waits for a node with {size.cpus:g} free CPUs and {size.gpus:g} free GPUs"
-        self._events.append(Event("warning", "", {"warnings": [said]}))
-        for pool in self._pools:
-            placed = sorted((each for each in pool.actors if each.node), key=lambda each: each.item is not None)
-            if placed:  # those that wait would take the room first
-                for actor in [*pool.actors.difference(placed), *placed[: len(placed) > 1]]:
-                    self._remove(actor)
+def _best_of(actors: Sequence[Actor], node: str | None, gpu_nodes: set[str]) -> Actor:
+    """The actor for a block that is on this node."""
+    if actors[0].card is not None:
+        # The first of equal cards, so that those which are not needed stay idle and can be given back.
+        return min(actors, key=lambda actor: (actor.card.batches, actor.card.number) if actor.card else (0, 0))
+    if actors[0].pool.stage.prefetch_threads:
+        return min(actors, key=lambda actor: (len(actor.batches), actor.node != node))
+    if node is None:  # a source: CPUs beside a GPU are kept for preparing its batches
+        return next((actor for actor in reversed(actors) if actor.node not in gpu_nodes), actors[-1])
+    return next((actor for actor in reversed(actors) if actor.node == node), actors[-1])

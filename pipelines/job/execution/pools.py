@@ -8,6 +8,7 @@ from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import Task, by_stage
 from curation.weights.registry import Choice
 from pipelines.job.errors import Refused
+from pipelines.job.execution.placement import Footprint
 from pipelines.job.spec import Resources, Spec, TextStage, Workers
 
 _WRITER_CPUS = 0.1
@@ -23,6 +24,13 @@ class Pool:
     gpus: float = 0.0
     between: tuple[int, int] | None = None
     """Ray makes it smaller or larger within these; `actors` is how many there are at first."""
+    footprint: Footprint | None = None
+    """The balancer places its actors on GPUs, and this is what each takes of one."""
+
+    @property
+    def most(self) -> int:
+        """The actors that it may have, unless it is sized by its cost."""
+        return self.between[1] if self.between else self.actors
 
 
 @dataclass(frozen=True)
@@ -79,16 +87,21 @@ def workers_of(spec: Spec, tasks: Sequence[Task]) -> tuple[str, Workers | TextSt
 def balanced_stages(spec: Spec, tasks: Sequence[Task], pools: Pools) -> set[str]:
     """The stages, `source` among them, whose pools are sized by their measured cost.
 
-    Not those on GPUs, and not those that ask a server: more actors would send it more requests than the spec allows.
+    Not those that ask a server: more actors would send it more requests than the spec allows.
     """
     found = {
         stage
         for stage, some in by_stage(tasks).items()
         if workers_of(spec, some)[1].actors == "auto"
-        and not scoring_pools(pools)[stage].gpus
-        and not any(choice.named for task in some for choice in task.choices.values())
+        and (scoring_pools(pools)[stage].footprint or not scoring_pools(pools)[stage].gpus)
+        and not asks_server(some)
     }
     return found | {"source"} if found and spec.resources.source_actors is None else found
+
+
+def asks_server(tasks: Sequence[Task]) -> bool:
+    """Whether a model of these tasks is behind a chat server."""
+    return any(choice.named for task in tasks for choice in task.choices.values())
 
 
 def scoring_pools(pools: Pools) -> dict[str, Pool]:
@@ -102,7 +115,7 @@ def with_pools(pools: Pools, scoring: Mapping[str, Pool]) -> Pools:
 
 
 def pools_for(spec: Spec, tasks: Sequence[Task], cpus: float, gpus: float) -> Pools:
-    """`plan_pools` for these tasks. `gpus: auto` counts as 0 here: see `_gpus.share_gpus`."""
+    """`plan_pools` for these tasks. `gpus: auto` counts as 0 here: see `_gpus.on_cards`."""
     resources = spec.resources
     asked = {stage: workers_of(spec, some) for stage, some in by_stage(tasks).items()}
     models = {stage: _pool(workers) for stage, (_, workers) in asked.items()}

@@ -1,8 +1,8 @@
 """Choose where a job's stages run, size their pools, and run them."""
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Self
@@ -11,20 +11,30 @@ import pyarrow as pa
 
 from curation import gpu as _gpu
 from curation.decisions.rules import Rule
+from curation.scorers.base import BuiltIn
 from curation.scoring.plan import Task, by_stage, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.errors import Refused
 from pipelines.job.execution import cluster
-from pipelines.job.execution._gpus import memory_gb, share_gpus
+from pipelines.job.execution._gpus import GpuShare, memory_gb, on_cards, on_one_card
 from pipelines.job.execution.executor import Event, Executor, Stage, stream
 from pipelines.job.execution.growth import _pools_on_cluster, largest
 from pipelines.job.execution.local import LocalExecutor
-from pipelines.job.execution.pools import Pools, balanced_stages, pools_for, scoring_pools, workers_of
-from pipelines.job.execution.shares import coordinators_for, divided, narrowest
+from pipelines.job.execution.pools import (
+    Pool,
+    Pools,
+    asks_server,
+    balanced_stages,
+    pools_for,
+    scoring_pools,
+    workers_of,
+)
+from pipelines.job.execution.shares import coordinators_for, coordinators_for_gpus, divided, narrowest
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress, waiting
 from pipelines.job.status.metrics import Metrics
+from pipelines.job.status.usage import add_usage
 from workers.scoring import ScorerActor
 from workers.tasks import using
 from workers.watchdog import Limits
@@ -38,6 +48,10 @@ _SMALL_FOR_MODELS = 16 << 20
 _WITHOUT_RAY_BYTES = 1 << 30  # so little is done locally, on any machine, rather than not at all
 _RANGE_BYTES = 16 << 20  # about one range of a long HD video
 _FEW_CPUS = 8  # up to so many processes may each hold a text detector
+_BUILT_IN_BATCH = 32  # clips: a whole number of every built-in model's own batches
+_GPU_WAIT_S = 10.0  # for a batch to fill. A GPU that waits is free for its other models
+_CPU_WAIT_S = 1.0
+_PREFETCH_THREADS = 4  # of a stage whose model is on a GPU or a server, unless the spec gives it more CPUs
 
 
 @dataclass(frozen=True)
@@ -51,17 +65,45 @@ class Work:
 
     def stages(self, spec: Spec, pools: Pools, threads: int | None = None) -> list[Stage]:
         """`threads`: of each scoring stage; by default as many as its actors have CPUs."""
-        balanced, groups = balanced_stages(spec, self.tasks, pools), by_stage(self.tasks)
-        stages = [Stage("source", *self.reader, pools.source, "source" in balanced)]
-        for name in list(groups):
-            tasks, pool = groups.pop(name), scoring_pools(pools)[name]
-            later = [task for some in groups.values() for task in some]
-            device = "cpu" if not pool.gpus else "auto" if workers_of(spec, tasks)[1].gpus == "auto" else "cuda"
-            frames = uses(later, KEY_FRAMES), uses(later, SMALL_FRAMES)
-            arguments = (tasks, self.gates, *frames, device, threads or max(1, int(pool.cpus)))
-            stages.append(Stage(name, ScorerActor, arguments, pool, name in balanced))
-        limits = Limits(spec.resources.timeout, spec.resources.memory)
-        return [replace(each, limits=limits) for each in (*stages, Stage("writer", *self.writer, pools.writer))]
+        balanced, limits = (
+            balanced_stages(spec, self.tasks, pools),
+            Limits(spec.resources.timeout, spec.resources.memory),
+        )
+        stages = [Stage("source", *self.reader, pools.source, "source" in balanced, limits)]
+        for name in by_stage(self.tasks):
+            pool = scoring_pools(pools)[name]
+            stage = replace(self._scoring(spec, name, pool, threads), balanced=name in balanced, limits=limits)
+            if pool.footprint and not pool.gpus:
+                on_cpus = self._scoring(spec, name, replace(pool, footprint=None), threads)
+                stage = replace(stage, on_cpus=replace(on_cpus, balanced=stage.balanced, limits=limits))
+            stages.append(stage)
+        return [*stages, Stage("writer", *self.writer, pools.writer, limits=limits)]
+
+    def _scoring(self, spec: Spec, name: str, pool: Pool, threads: int | None) -> Stage:
+        groups = by_stage(self.tasks)
+        tasks, later_names = groups[name], list(groups)[list(groups).index(name) + 1 :]
+        later = [task for each in later_names for task in groups[each]]
+        has_gpu = bool(pool.gpus or pool.footprint)
+        device = "cuda" if pool.gpus else "auto" if has_gpu else "cpu"
+        frames = uses(later, KEY_FRAMES), uses(later, SMALL_FRAMES)
+        arguments = (tasks, self.gates, *frames, device, threads or max(1, int(pool.cpus)))
+        stage = Stage(name, ScorerActor, arguments, pool, key=workers_of(spec, tasks)[0])
+        if has_gpu or asks_server(tasks):
+            prefetch_threads = max(_PREFETCH_THREADS, math.ceil(pool.cpus))
+            return replace(stage, batch=_batch(tasks), wait_s=_GPU_WAIT_S, prefetch_threads=prefetch_threads)
+        if name == "text":  # on a CPU the detectors take one frame at a time
+            return stage
+        return replace(stage, batch=_batch(tasks), wait_s=_CPU_WAIT_S)
+
+
+def _batch(tasks: Sequence[Task]) -> int:
+    """The clips that a stage gathers. Built-in models divide them further, by their own batch sizes."""
+    sizes = []
+    for task in tasks:
+        is_open = isinstance(task.scorer, BuiltIn) and not asks_server([task])
+        wanted = max([_BUILT_IN_BATCH, *(choice.batch or 0 for choice in task.choices.values())])
+        sizes.append(min(task.scorer.batch, wanted) if is_open else task.scorer.batch)
+    return max(sizes)
 
 
 class Workplace(ExitStack):
@@ -95,16 +137,25 @@ class Workplace(ExitStack):
     def check(self, tasks: Sequence[Task]) -> None:
         """Raises Refused for what this machine cannot run, without starting Ray for it."""
         if self._own_machine:
-            self._with_gpus(tasks, self._asked(tasks), len(_gpu.memory_bytes()))
+            self._with_gpus(tasks, self._asked(tasks), {"GPU": len(_gpu.memory_bytes())})
 
     def run(self, work: Work, items: Iterable[tuple[str, pa.Table]], number: int, size: float) -> Iterator[Event]:
         """`stream` for so many items of so many bytes. Raises Refused, JobFailed or ClusterError."""
         self.check(work.tasks)
-        with closing(self._executor(work, number, size)) as executor:
+        with self.metering(), closing(self._executor(work, number, size)) as executor:
             self.callback(executor.close)  # after Ctrl-C nobody may resume this generator
             for event in stream(executor, items, self._spec.resources.attempts):
                 self._progress.warn(event.note.get("warnings", ()))
                 yield event
+
+    @contextmanager
+    def metering(self) -> Iterator[None]:
+        """Add the usage of the pass that runs in this block to the dataset's, also if it is interrupted."""
+        try:
+            yield
+        finally:
+            if usage := self._progress.usage.end_pass():
+                add_usage(self._dataset.storage, usage)
 
     def shares(self, work: Work, items: int) -> list[StartExecutor]:
         """What each coordinator of a large job runs; nothing where the driver can dispatch so many items alone."""
@@ -115,16 +166,28 @@ class Workplace(ExitStack):
         if min(asked, items) < 2:
             return []
         self._connect()
+        import ray
+
         from pipelines.job.execution.on_ray import RayExecutor
 
         stages = self._stages_on_ray(work)
+        gpus = GpuShare.of_job(self._spec.resources.cpus, [each.pool for each in stages])
+        cards = gpus.most(ray.cluster_resources())
+        if self._spec.resources.coordinators == "auto":
+            asked = int(min(asked, coordinators_for_gpus(stages, cards)))
+        elif cards < asked and any(each.pool.footprint for each in stages):
+            self._progress.warn([f"only {max(1, int(cards))} of {asked} coordinators run: each needs a GPU"])
+            asked = int(cards)
         stage, most = narrowest(stages)
         if most < asked:
             self._progress.warn([f"only {most} of {asked} coordinators run: each needs an actor of stage {stage}"])
         if (number := min(asked, most, items)) < 2:
             return []
         shares = divided(stages, self._task_cpus() or self._cpus, number)
-        return [partial(RayExecutor, some, items, cpus) for some, cpus in shares]
+        return [
+            partial(RayExecutor, some, items, cpus, gpus=replace(gpus, place=place, coordinators=number))
+            for place, (some, cpus) in enumerate(shares)
+        ]
 
     @property
     def _cpus(self) -> int:
@@ -137,32 +200,34 @@ class Workplace(ExitStack):
     def _executor(self, work: Work, number: int, size: float) -> Executor:
         spec, tasks = self._spec, work.tasks
         if not cluster.is_chosen(self._address) and spec.resources.source_actors is None:
-            asked, gpus = self._asked(tasks), len(_gpu.memory_bytes())
-            pools = self._with_gpus(tasks, asked, gpus)
+            asked, cards = self._asked(tasks), _gpu.memory_bytes()
+            pools = self._with_gpus(tasks, asked, {"GPU": len(cards)})
             large = any(_loads_large_model(task) for task in tasks) or pools != asked
             if pools == asked and any(task.stage == "captions" and memory_gb([task]) for task in tasks):
                 size = 0  # a captioner on the CPU outweighs all else, and a local process gives it every core
-            is_local = local_suffices(asked, size, large, self._cpus) and (gpus < 2 or pools == asked)
+            is_local = local_suffices(asked, size, large, self._cpus) and (len(cards) < 2 or pools == asked)
             can_be_local = size < _WITHOUT_RAY_BYTES or self._cpus <= _FEW_CPUS
             if is_local or (can_be_local and not self._try_ray()):
+                pools, notes = on_one_card(spec, tasks, pools, cards[0] / 1e9 if cards else math.inf)
+                self._progress.warn(notes)
                 # A large video is probably long. Its helpers load their models while the first worker opens it.
                 expected = max(number, int(size) // _RANGE_BYTES if math.isfinite(size) else 0)
                 processes = 1 if large else max(1, min(self._cpus, expected))
                 spare = work.stages(spec, pools, 1), 0 if large else self._cpus - processes  # for a long video's ranges
                 threads = self._cpus // processes if large or any(map(_has_slow_model, tasks)) else 1
-                return LocalExecutor(work.stages(spec, pools, threads), processes, spare)
+                return LocalExecutor(work.stages(spec, pools, threads), processes, spare, items=number)
         metrics = self._connect()
         from pipelines.job.execution.on_ray import RayExecutor
 
-        return RayExecutor(self._stages_on_ray(work), number, spec.resources.cpus, metrics.stage_state)
+        executor = RayExecutor(self._stages_on_ray(work), number, spec.resources.cpus, metrics.stage_state)
+        self._progress.usage.follow(lambda: executor.usage)
+        return executor
 
     def _stages_on_ray(self, work: Work) -> list[Stage]:
         import ray
 
         spec, tasks, there = self._spec, work.tasks, ray.cluster_resources()
-        fraction = min(1.0, (spec.resources.cpus or math.inf) / (there.get("CPU") or 1))  # jobs share GPUs as CPUs
-        pools = self._with_gpus(tasks, _pools_on_cluster(spec, tasks, there), fraction * there.get("GPU", 0))
-        return work.stages(spec, pools)
+        return work.stages(spec, self._with_gpus(tasks, _pools_on_cluster(spec, tasks, there), there))
 
     def _try_ray(self) -> bool:
         """Start Ray, once, for work that local processes can do too. Returns whether it runs."""
@@ -190,10 +255,9 @@ class Workplace(ExitStack):
 
         return min(largest(ray.cluster_resources())[0], self._spec.resources.cpus or math.inf)
 
-    def _with_gpus(self, tasks: Sequence[Task], asked: Pools, gpus: float) -> Pools:
-        cards = _gpu.memory_bytes() if self._own_machine else []
-        pools, notes = share_gpus(self._spec, tasks, asked, gpus, min(cards, default=math.inf) / 1e9)
-        if cards and _has_gpus(pools):
+    def _with_gpus(self, tasks: Sequence[Task], asked: Pools, resources: Mapping[str, float]) -> Pools:
+        pools, notes = on_cards(self._spec, tasks, asked, resources)
+        if self._own_machine and _has_gpus(pools) and _gpu.memory_bytes():
             self._gpu_problem = self._gpu_problem or [_gpu.problem()]
             if problem := self._gpu_problem[0]:
                 if _has_gpus(asked):
@@ -223,4 +287,4 @@ def _has_slow_model(task: Task) -> bool:
 
 
 def _has_gpus(pools: Pools) -> bool:
-    return any(pool.gpus for pool in scoring_pools(pools).values())
+    return any(pool.gpus or pool.footprint for pool in scoring_pools(pools).values())

@@ -16,6 +16,7 @@ from itertools import islice
 from typing import Literal
 
 from curation.dataset.storage import Storage
+from pipelines.job.status.usage import Usage, UsageLog, parse_usage
 
 NAME = "progress.json"
 EVERY_S = 2.0
@@ -46,6 +47,7 @@ class Progress:
     began: float = field(default_factory=time.monotonic)
     earlier_s: float = 0.0  # of this run, before it began with what is counted now
     _parts: dict[str, tuple[int, float]] = field(default_factory=dict)  # by uri: what `count_part` has counted
+    usage: UsageLog = field(default_factory=UsageLog, compare=False, repr=False)
 
     def warn(self, lines: Iterable[str]) -> None:
         """Add the warnings that it does not have yet."""
@@ -99,6 +101,7 @@ class LiveJob:
     written: float  # when this was written, seconds since 1970
     ended: str | None = None  # why the job stopped before it was finished
     unit: str = "videos"  # what `sources` counts: see `Progress`
+    usage: Usage | None = None  # of the last half minute, while stages run on Ray
 
     @property
     def silent_s(self) -> float:
@@ -127,6 +130,7 @@ def describe(progress: Progress, ended: str | None = None) -> LiveJob:
         written=time.time(),
         ended=ended,
         unit=progress.unit,
+        usage=progress.usage.recent(),
     )
 
 
@@ -134,7 +138,8 @@ def read_live(storage: Storage) -> LiveJob | None:
     """What the job of a dataset last said; None when no job is on its way, or its file cannot be understood."""
     try:
         data = json.loads(storage.read(NAME))
-        return LiveJob(**{key: data[key] for key in LiveJob.__dataclass_fields__ if key in data})
+        said = LiveJob(**{key: data[key] for key in LiveJob.__dataclass_fields__ if key in data})
+        return replace(said, usage=parse_usage(said.usage))
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return None
 
@@ -187,7 +192,7 @@ def told(storage: Storage, describe_now: Callable[[str | None], LiveJob]) -> Ite
             storage.write(NAME, _text(said))
         except OSError:
             if ended is not None:
-                _write_in_place(storage, _text(replace(said, next=[])))
+                _write_in_place(storage, _text(replace(said, next=[], usage=None)))
 
     def repeat() -> None:
         write()

@@ -1,0 +1,186 @@
+"""What the driver knows of a job's actors on Ray, of their pools, and of the GPUs that they are on."""
+
+import math
+import time
+from collections import deque
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+from uuid import uuid4
+
+from pipelines.job.execution._queue import Block, Queue
+from pipelines.job.execution.executor import Stage
+from pipelines.job.status.usage import Totals
+from workers.card import Reserved
+
+
+def now() -> float:
+    """The clock of the executor and its balancer."""
+    return time.monotonic()
+
+
+@dataclass
+class Cost:
+    """Seconds and the segments that were finished in them. Both fade, since a corpus changes along its list."""
+
+    seconds: float = 0.0
+    segments: float = 0.0
+
+    @property
+    def each_s(self) -> float:
+        return self.seconds / max(1.0, self.segments)
+
+    def add(self, seconds: float, segments: float = 0.0) -> None:
+        self.seconds, self.segments = self.seconds + seconds, self.segments + segments
+
+    def fade(self, kept: float) -> None:
+        self.seconds, self.segments = kept * self.seconds, kept * self.segments
+
+
+@dataclass(eq=False)
+class HeldCard:
+    """A `workers.card.CardHolder`.
+
+    Attributes:
+        number: in the order in which the cards were asked for.
+        reserved: None until Ray has found it a GPU.
+        planned: the stages that are to have an actor on it.
+        used_at: when it last had work, or was asked for.
+    """
+
+    handle: Any
+    fraction: float
+    number: int
+    reserved: Reserved | None = None
+    planned: tuple[str, ...] = ()
+    actors: list["Actor"] = field(default_factory=list)
+    used_at: float = field(default_factory=now)
+    counted_at: float = field(default_factory=now)
+
+    @property
+    def batches(self) -> int:
+        """Those that its actors have at the moment."""
+        return sum(len(actor.batches) for actor in self.actors)
+
+    def count_work(self) -> None:
+        """Divide its time since the last call among the actors at work, as the GPU does."""
+        before, self.counted_at = self.counted_at, now()
+        working = [actor for actor in self.actors if actor.batches]
+        for actor in working:
+            seconds = (self.counted_at - before) / len(working)
+            actor.card_s += seconds
+            actor.pool.totals.gpu_s += self.fraction * seconds
+            self.used_at = self.counted_at
+
+
+@dataclass(eq=False)
+class Actor:
+    """One worker.
+
+    Attributes:
+        cpus: that it has reserved.
+        node: None until Ray has placed it.
+        batches: the blocks that it has, as they were sent. A reader keeps its source until the last segment.
+        working_since: in a step; up to then, its time is in its pool's counts.
+        card_s: its part of its card's time, since it last finished a batch.
+        is_warm: it has finished a batch. The first one also pays for loading and tuning kernels.
+        is_leaving: it ends once it has no batch.
+        name: of its watchdog.
+    """
+
+    pool: "ActorPool"
+    handle: Any
+    cpus: float
+    card: HeldCard | None = None
+    node: str | None = None
+    batches: list[list[Block]] = field(default_factory=list)
+    working_since: float | None = None
+    card_s: float = 0.0
+    is_loaded: bool = False
+    is_warm: bool = False
+    is_leaving: bool = False
+    since: float = field(default_factory=now)
+    name: str = field(default_factory=lambda: uuid4().hex)
+
+    def count_work(self) -> None:
+        """Bring the counts up to date. Call it before `batches` changes."""
+        if self.card is not None:
+            self.card.count_work()
+        if self.working_since is not None:
+            before, self.working_since = self.working_since, now()
+            self.pool.cost.add(self.working_since - before)
+            self.pool.totals.busy_s += self.working_since - before
+            if self.card is None:
+                self.pool.totals.gpu_s += self.pool.stage.pool.gpus * (self.working_since - before)
+
+
+@dataclass(eq=False)
+class ActorPool:
+    """The actors of a stage, and its queue.
+
+    Attributes:
+        ready: the actors that would take another batch.
+        paused: in the middle of an item, until the next queue has room.
+        batches: how many its actors have.
+        cost: the time of its actors.
+        cpu_cost: their CPU time, where they report it.
+        card_costs: the time of the cards that they are on, by node.
+        memory: bytes of one actor; 0 until one has finished a segment.
+        behind_at: when a batch last found no actor.
+    """
+
+    stage: Stage
+    arguments: Any
+    least: int
+    most: int
+    following: "ActorPool | None"
+    waiting: Queue
+    actors: set[Actor] = field(default_factory=set)
+    ready: list[Actor] = field(default_factory=list)
+    paused: deque[Actor] = field(default_factory=deque)
+    batches: int = 0
+    loaded: bool = False
+    failed_starts: int = 0
+    most_at_once: int = 0
+    cost: Cost = field(default_factory=Cost)
+    cpu_cost: Cost = field(default_factory=Cost)
+    card_costs: dict[str, Cost] = field(default_factory=dict)
+    totals: Totals = field(default_factory=Totals)
+    start_s: float = 0.0
+    memory: float = 0.0
+    measured_at: float = -math.inf
+    behind_at: float = -math.inf
+
+    @property
+    def held_back(self) -> bool:
+        after = self.following
+        return after is not None and after.waiting.is_full(len(self.actors) + len(after.actors))
+
+    @property
+    def is_on_cards(self) -> bool:
+        return self.stage.pool.footprint is not None
+
+    @property
+    def placed(self) -> list[Actor]:
+        return [actor for actor in self.actors if actor.node is not None]
+
+
+class Crew(Protocol):
+    """What the balancer may do with actors."""
+
+    def add(self, pool: ActorPool, cpus: float, card: HeldCard | None = None) -> None:
+        """Start an actor that reserves so many CPUs."""
+
+    def remove(self, actor: Actor) -> None:
+        """End an actor now. Its items start again."""
+
+    def hold_card(self, fraction: float, *, spread: bool) -> HeldCard:
+        """Ask Ray for a GPU. The card's `handle` becomes None if it is lost."""
+
+    def release(self, card: HeldCard) -> None:
+        """Give a GPU back, or withdraw the request for it."""
+
+    def move_to_cpus(self, pool: ActorPool) -> None:
+        """Run a stage without GPUs from now on."""
+
+    def warn(self, message: str) -> None:
+        """Tell the user."""

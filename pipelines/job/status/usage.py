@@ -1,0 +1,277 @@
+"""How busy the stages and GPUs of a job on Ray are, and what holds the job up.
+
+A running job writes its last half minute into progress.json. The totals stay in usage.json, for the report.
+"""
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import astuple, dataclass, field, replace
+from typing import Any, Literal
+
+from pydantic import TypeAdapter, ValidationError
+
+from curation.dataset.storage import Storage
+
+NAME = "usage.json"
+SizedBy = Literal["cpus", "gpus", "spec", "server"]
+"""What sets a stage's number of actors: the balancer on CPUs or on GPUs, the spec, or the limit of a server."""
+
+_RECENT_S = 30.0
+_SATURATED = 0.9  # readers pause whenever a later stage is behind, so those that hardly pause are the bottleneck
+_UNUSED = 0.3  # if nothing is busier, the workers are not what the job waits for
+_STARVED = 0.25  # of its time at work that a GPU stage may wait for its inputs
+
+
+@dataclass
+class Totals:
+    """Sums over a stage's actors.
+
+    Attributes:
+        actor_s: for which they were ready; `busy_s`: of that, at work; `waited_s`: of that, waiting for prefetch.
+        gpu_s: the time of GPUs. Actors that work on one card at once divide it.
+        clips, places: what the batches held, and what they could have.
+    """
+
+    actor_s: float = 0.0
+    busy_s: float = 0.0
+    waited_s: float = 0.0
+    cpu_s: float = 0.0
+    gpu_s: float = 0.0
+    segments: float = 0.0
+    clips: float = 0.0
+    places: float = 0.0
+
+    def add_batch(self, clips: int, places: float, cpu_s: float, waited_s: float) -> None:
+        self.clips += clips
+        self.places += places
+        self.cpu_s += cpu_s
+        self.waited_s += waited_s
+
+    def plus(self, other: "Totals", sign: int = 1) -> "Totals":
+        return Totals(*(mine + sign * theirs for mine, theirs in zip(astuple(self), astuple(other), strict=True)))
+
+
+@dataclass
+class StageUsage:
+    """A stage at one moment, with its totals up to then.
+
+    Attributes:
+        key: of its resources in the spec.
+        queue: the videos or segments that wait before it.
+    """
+
+    name: str
+    key: str
+    sized_by: SizedBy
+    actors: int
+    gpus: float
+    queue: int
+    totals: Totals
+
+    @property
+    def busy(self) -> float:
+        """The fraction of their time that its actors were at work."""
+        return min(1.0, self.totals.busy_s / self.totals.actor_s) if self.totals.actor_s > 0 else 0.0
+
+    @property
+    def fill(self) -> float | None:
+        """Of its batches; None for a stage that takes one segment at a time."""
+        return self.totals.clips / self.totals.places if self.totals.places > 0 else None
+
+    @property
+    def starved(self) -> float:
+        """The fraction of its time at work in which its model waited for the CPU."""
+        return min(1.0, self.totals.waited_s / self.totals.busy_s) if self.totals.busy_s > 0 else 0.0
+
+    @property
+    def gpu_used_s(self) -> float:
+        return self.totals.gpu_s * (1 - self.starved)
+
+
+@dataclass
+class NodeUsage:
+    """What runs on a node: the actors of each stage, and the stages on each of its GPUs."""
+
+    name: str
+    actors: dict[str, int] = field(default_factory=dict)
+    gpus: dict[str, list[str]] = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        actors = ", ".join(f"{number} {stage}" for stage, number in self.actors.items())
+        return "; ".join([actors, *(f"GPU {gpu}: {' + '.join(stages)}" for gpu, stages in sorted(self.gpus.items()))])
+
+
+@dataclass
+class Usage:
+    """A job's stages and nodes.
+
+    Attributes:
+        cpus, gpus: the job's share of what the cluster has.
+        gpu_s: the time of those GPUs, used or not.
+    """
+
+    stages: list[StageUsage] = field(default_factory=list)
+    nodes: list[NodeUsage] = field(default_factory=list)
+    cpus: float = 0.0
+    gpus: float = 0.0
+    gpu_s: float = 0.0
+
+    @property
+    def gpu_used_s(self) -> float:
+        return min(self.gpu_s, sum(stage.gpu_used_s for stage in self.stages))
+
+    @property
+    def gpu_busy(self) -> float:
+        """The fraction of the GPUs' time that was used."""
+        return self.gpu_used_s / self.gpu_s if self.gpu_s > 0 else 0.0
+
+    def since(self, earlier: "Usage") -> "Usage":
+        """With the totals of the time in between."""
+        return _with_totals(self, earlier, -1)
+
+    def after(self, earlier: "Usage") -> "Usage":
+        """With the totals of an earlier pass added, and the stages that only ran in that one."""
+        names = {stage.name for stage in self.stages}
+        both = _with_totals(self, earlier, 1)
+        only_earlier = [stage for stage in earlier.stages if stage.name not in names]
+        return replace(both, stages=[*both.stages[:1], *only_earlier, *both.stages[1:]])
+
+    @property
+    def bottleneck(self) -> StageUsage | None:
+        """The stage that the others wait for; None if all of them wait."""
+        loads = [(self.gpu_busy if each.sized_by == "gpus" else each.busy, each.totals.gpu_s) for each in self.stages]
+        if not loads or max(loads)[0] < _UNUSED:
+            return None
+        return self.stages[0 if self.stages[0].busy >= _SATURATED else loads.index(max(loads))]
+
+    def advice(self) -> str:
+        """One sentence that names the bottleneck and what would relieve it."""
+        on_gpus = [stage for stage in self.stages if stage.totals.gpu_s > 0]
+        most_used = max(on_gpus, key=lambda stage: stage.totals.gpu_s, default=None)
+        if most_used is not None and most_used.starved > _STARVED:
+            waits = f"its GPUs wait for frames {_percent(most_used.starved)} of the time"
+            return f"Decoding for {most_used.name} is the bottleneck: {waits}; {self._more_cpus(most_used.key)}."
+        if (stage := self.bottleneck) is None:
+            if not any(each.totals.busy_s for each in self.stages):
+                return "No stage is at work: the job is loading its models, or waits for nodes."
+            return "No stage is a bottleneck: the workers wait for the driver, or too few videos are left to fill them."
+        busy = f"Stage {stage.name} is the bottleneck, at work {_percent(stage.busy)} of the time"
+        if stage.sized_by == "gpus":
+            part = _percent(stage.totals.gpu_s / (sum(each.totals.gpu_s for each in on_gpus) or 1))
+            said = f"The GPUs are the bottleneck, and {stage.name} takes {part} of their time"
+            return f"{said}; more GPUs, a smaller model or a gate before it would speed the job up."
+        if stage.sized_by == "server":
+            return f"{busy}; if its server has room, raise models.chat.requests or {stage.key}.actors."
+        if stage.name == "writer":
+            return f"{busy}; faster storage would speed the job up."
+        if stage.sized_by == "spec" and stage.key:
+            return f"{busy}; raise {stage.key}.actors, or set it to auto."
+        return f"{busy}; {self._more_cpus()}."
+
+    def _more_cpus(self, key: str = "") -> str:
+        if self.gpu_used_s <= 0 or not self.gpus:
+            return "more CPUs would speed the job up"
+        cores = sum(stage.totals.cpu_s for stage in self.stages) / self.gpu_used_s
+        has = self.cpus / self.gpus
+        if key and cores <= has:
+            return f"raise {key}.cpus, the threads that prepare its batches"
+        return f"about {max(cores, has + 1):.0f} CPU cores per GPU would fill the GPUs, and the job has {has:.3g}"
+
+
+_JSON = TypeAdapter(Usage)
+
+
+def _percent(fraction: float) -> str:
+    return f"{100 * fraction:.0f} %"
+
+
+def _with_totals(usage: Usage, other: Usage, sign: int) -> Usage:
+    theirs = {stage.name: stage.totals for stage in other.stages}
+    stages = [replace(each, totals=each.totals.plus(theirs.get(each.name, Totals()), sign)) for each in usage.stages]
+    return replace(usage, stages=stages, gpu_s=usage.gpu_s + sign * other.gpu_s)
+
+
+def side_by_side(usages: Iterable[Usage]) -> Usage:
+    """The usage of a job, from those of its coordinators."""
+    total, stages, nodes = Usage(), dict[str, StageUsage](), dict[str, NodeUsage]()
+    for usage in usages:
+        total = Usage([], [], total.cpus + usage.cpus, total.gpus + usage.gpus, total.gpu_s + usage.gpu_s)
+        for stage in usage.stages:
+            so_far = stages.get(stage.name) or replace(stage, actors=0, gpus=0.0, queue=0, totals=Totals())
+            stages[stage.name] = replace(
+                so_far,
+                actors=so_far.actors + stage.actors,
+                gpus=so_far.gpus + stage.gpus,
+                queue=so_far.queue + stage.queue,
+                totals=so_far.totals.plus(stage.totals),
+            )
+        for node in usage.nodes:
+            merged = nodes.setdefault(node.name, NodeUsage(node.name))
+            merged.actors |= {name: merged.actors.get(name, 0) + number for name, number in node.actors.items()}
+            merged.gpus |= node.gpus
+    return replace(total, stages=list(stages.values()), nodes=list(nodes.values()))
+
+
+class UsageLog:
+    """The usage of the pass that a job is in. Any thread may ask."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._read: Callable[[], Usage] | None = None
+        self._seen: deque[tuple[float, Usage]] = deque()
+
+    def follow(self, read: Callable[[], Usage]) -> None:
+        """A pass begins, whose usage so far this function returns."""
+        with self._lock:
+            self._read, self._seen = read, deque([(time.monotonic(), Usage())])
+
+    def end_pass(self) -> Usage | None:
+        """Returns its totals; None if it was not on Ray."""
+        with self._lock:
+            read, self._read = self._read, None
+            return usage if read is not None and (usage := read()).stages else None
+
+    def recent(self) -> Usage | None:
+        """That of the last half minute; None between passes."""
+        with self._lock:
+            if self._read is None or not (usage := self._read()).stages:
+                return None
+            self._seen.append((time.monotonic(), usage))
+            while time.monotonic() - self._seen[1][0] > _RECENT_S:
+                self._seen.popleft()
+            return usage.since(self._seen[0][1])
+
+
+def parse_usage(data: Any) -> Usage | None:
+    """A usage from its JSON form; None where there is none, or it cannot be understood."""
+    try:
+        return _JSON.validate_python(data)
+    except ValidationError:
+        return None
+
+
+def read_usage(storage: Storage) -> Usage | None:
+    """The totals of the dataset's runs on Ray."""
+    try:
+        return _JSON.validate_json(storage.read(NAME))
+    except (FileNotFoundError, ValidationError):
+        return None
+
+
+def add_usage(storage: Storage, usage: Usage) -> None:
+    """Add a pass to the dataset's totals. They are only shown, so a full disk is left for the job to report."""
+    with suppress(OSError):
+        storage.write(NAME, _JSON.dump_json(usage.after(read_usage(storage) or Usage()), indent=1))
+
+
+def stage_rows(usage: Usage) -> list[Sequence[str]]:
+    """A table of the stages for people, with its header first."""
+    rows: list[Sequence[str]] = [("stage", "actors", "GPUs", "at work", "batch fill", "queue")]
+    for stage in usage.stages:
+        gpus = f"{stage.gpus:.3g}" if stage.gpus else ""
+        fill = "" if stage.fill is None else _percent(stage.fill)
+        rows.append((stage.name, str(stage.actors), gpus, _percent(stage.busy), fill, str(stage.queue)))
+    return rows
