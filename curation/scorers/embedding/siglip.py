@@ -74,7 +74,8 @@ class Siglip:
         for frame in frames:
             check_size(frame)
         square = (self.frame_short_side_px,) * 2
-        return np.stack([Image.fromarray(frame).resize(square, Image.Resampling.BILINEAR) for frame in frames])
+        images = (Image.fromarray(frame).resize(square, Image.Resampling.BILINEAR) for frame in frames)
+        return np.stack([np.asarray(image) for image in images])
 
     def embed_texts(self, texts: Sequence[str]) -> NDArray[np.float32]:
         """(N, dimension) unit vectors of N texts; what is longer than the text tower's context is cut off."""

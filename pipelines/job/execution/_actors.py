@@ -12,6 +12,8 @@ from pipelines.job.execution.executor import Stage
 from pipelines.job.status.usage import Totals
 from workers.card import Reserved
 
+_LEAST_BATCHES = 2  # in a full queue
+
 
 def now() -> float:
     """The clock of the executor and its balancer."""
@@ -152,8 +154,11 @@ class ActorPool:
 
     @property
     def held_back(self) -> bool:
-        after = self.following
-        return after is not None and after.waiting.is_full(len(self.actors) + len(after.actors))
+        """Whether the next queue is full. GPUs often finish their batches together, and it must take that burst."""
+        if (after := self.following) is None:
+            return False
+        on_gpus = sum(len(pool.actors) for pool in (self, after) if pool.stage.prefetch_threads)
+        return after.waiting.is_full(len(self.actors) + len(after.actors), _LEAST_BATCHES + on_gpus // 2)
 
     @property
     def is_on_cards(self) -> bool:

@@ -88,8 +88,8 @@ class RayCrew:
 
     def move_to_cpus(self, pool: ActorPool) -> None:
         assert pool.stage.on_cpus is not None
-        pool.stage, pool.waiting.batch = pool.stage.on_cpus, pool.stage.on_cpus.batch
-        pool.arguments = ray.put(pool.stage.arguments)
+        pool.stage = pool.stage.on_cpus
+        pool.arguments, pool.waiting.batch = ray.put(pool.stage.arguments), pool.stage.batch
         for _ in range(pool.least):
             self.add(pool, pool.stage.pool.cpus)
 

@@ -10,7 +10,6 @@ from typing import Any
 from pipelines.job.execution.executor import BATCH_BYTES
 from workers.wire import Size
 
-_BATCHES = 2  # that wait in a full queue
 _MOST_CALLS = 4  # of the scorer for one batch, where large segments fill no fewer calls well
 _WELL_FILLED = 0.9
 
@@ -58,9 +57,9 @@ class Queue:
         """Whether waiting would not make the next batch any larger."""
         return self._holds(1) or (len(self) > 0 and self.first.alone)
 
-    def is_full(self, least_blocks: int) -> bool:
-        """Whether the stage before should pause."""
-        return len(self) >= least_blocks and self._holds(_BATCHES)
+    def is_full(self, blocks: int, batches: int) -> bool:
+        """Whether it holds both so many blocks and so many batches."""
+        return len(self) >= blocks and self._holds(batches)
 
     def take(self, most_clips: float = math.inf) -> list[Block]:
         """The next batch: the first blocks, as many as fill the scorer's calls best."""

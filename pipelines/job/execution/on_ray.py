@@ -174,11 +174,11 @@ class RayExecutor:
         is_full = waiting.has_batch()
         if not (is_full or is_last or now() - waiting.first.since >= pool.stage.wait_s):
             return False
-        # A busy actor gets only full batches: until it is free, more clips may arrive.
-        takes_second = is_full and not waiting.first.alone and pool.stage.prefetch_threads
-        able = (
-            pool.ready if takes_second or not pool.stage.prefetch_threads else [a for a in pool.ready if not a.batches]
-        )
+        able = pool.ready
+        if pool.stage.prefetch_threads:
+            # A busy actor gets only full batches: until it is free, more clips may arrive.
+            takes_second = is_full and not waiting.first.alone
+            able = [actor for actor in able if (takes_second or not actor.batches) and not _gives_way(actor)]
         if not able:
             pool.behind_at = now() if is_full else pool.behind_at
             return False
@@ -364,6 +364,17 @@ def _has_room(actor: Actor) -> bool:
     if actor.is_leaving or any(batch[0].alone for batch in actor.batches):
         return False
     return len(actor.batches) < (2 if actor.pool.stage.prefetch_threads else 1)
+
+
+def _gives_way(actor: Actor) -> bool:
+    """A GPU divides its time equally. So a stage leaves it to one that has fewer other cards, while that is behind."""
+    return any(
+        other.batches
+        and len(other.pool.actors) < len(actor.pool.actors)
+        and other.pool.waiting.has_batch()
+        and not other.pool.held_back
+        for other in (actor.card.actors if actor.card else ())
+    )
 
 
 def _best_of(actors: Sequence[Actor], node: str | None, gpu_nodes: set[str]) -> Actor:

@@ -12,7 +12,7 @@ from curation.dataset.segment import FinishedClip
 from curation.scoring.plan import Task
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.execution._gpus import memory_gb, share_gpus
+from pipelines.job.execution._gpus import GpuShare, memory_gb, on_cards, on_one_card
 from pipelines.job.execution.pools import plan_pools, scoring_pools
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import Workplace
@@ -23,32 +23,47 @@ from tests.pipelines.job.jobs import job, write_short_films
 from workers.scoring import ScorerActor
 
 
-def shared(gpus, card_gb=80, **changes):
+def spec_of(**changes):
     data = {"input": {"uris": ["a"]}, "models": {"profile": "paper"}, "scores": {"text": "craft"}}
-    spec = parse_spec(data | changes, "test")
-    pools, notes = share_gpus(spec, spec.scoring_tasks(), plan_pools(spec, 16, gpus), gpus, card_gb)
-    return {stage: pool.gpus for stage, pool in scoring_pools(pools).items()}, " ".join(notes)
+    return parse_spec(data | changes, "test")
 
 
-@pytest.mark.parametrize("gpus", [0.5, 1, 2, 3, 4])
-def test_the_stages_share_the_gpus_by_their_memory(gpus):
-    given, notes = shared(gpus)
-    assert gpus - 0.001 < sum(given.values()) <= gpus
-    assert 1 >= given["captions"] >= given["images"] >= given["text"] > 0
-    assert not notes
+def placed(gpus, card_gb=None, **changes):
+    """The stages that the balancer places, and the warnings; with `card_gb`, in a process with one such card."""
+    spec = spec_of(**changes)
+    tasks = spec.scoring_tasks()
+    pools, notes = on_cards(spec, tasks, plan_pools(spec, 16, gpus), {"CPU": 16, "GPU": gpus})
+    if card_gb:
+        pools, notes = on_one_card(spec, tasks, pools, card_gb)
+    return {stage for stage, pool in scoring_pools(pools).items() if pool.footprint}, " ".join(notes)
+
+
+@pytest.mark.parametrize("gpus", [1, 2, 8])
+def test_the_balancer_places_every_stage_that_can_use_a_gpu(gpus):
+    assert placed(gpus) == ({"text", "flow", "captions", "images"}, "")
+    assert placed(0) == (set(), "")
 
 
 def test_explicit_settings_win_and_idle_gpus_are_named():
-    assert shared(1, resources={"flow": {"gpus": 1}}) == ({"flow": 1, "captions": 0, "images": 0, "text": 0}, "")
-    assert shared(1, resources={"flow": {"gpus": 0}})[0]["flow"] == 0
-    assert shared(8)[1] == "4 of 8 GPUs will be idle; raise resources.captions.actors"
+    assert placed(1, resources={"flow": {"gpus": 1, "actors": 1}}) == (set(), "")
+    assert placed(1, 80, resources={"flow": {"gpus": 1}})[0] == {"flow"}
+    assert placed(1, resources={"flow": {"gpus": 0}})[0] == {"text", "captions", "images"}
     off = {"text": {"implementation": "craft", "gpus": 0}}
-    assert shared(1, models={}, scores=off)[1] == "1 of 1 GPUs will be idle; set scores.text.gpus to auto"
+    assert placed(1, models={}, scores=off)[1] == "1 of 1 GPUs will be idle; set scores.text.gpus to auto"
+    one = {"text": {"implementation": "craft", "gpus": 1, "actors": 1}}
+    assert placed(8, models={}, scores=one)[1] == "7 of 8 GPUs will be idle; set scores.text.actors to auto"
+
+
+def test_jobs_share_gpus_as_they_share_cpus_and_coordinators_leave_none_over():
+    cluster = {"CPU": 64, "GPU": 8}
+    assert [GpuShare(cpus).most(cluster) for cpus in (64, 32, 4)] == [8, 4, 0.5]
+    assert GpuShare(32).most(cluster | {"clipmill_most_cpus": 128, "clipmill_most_gpus": 32}) == 8
+    assert [GpuShare(taken=1, place=place, coordinators=3).most(cluster) for place in range(3)] == [3, 2, 2]
 
 
 def test_a_stage_that_does_not_fit_stays_on_the_cpu():
-    given, notes = shared(1, card_gb=12)
-    assert given["captions"] == 0 < given["flow"]
+    stages, notes = placed(1, card_gb=12)
+    assert stages == {"text", "flow", "images"}
     assert "captions runs on the CPU" in notes
 
 
@@ -139,5 +154,4 @@ def test_a_captioner_needs_memory_for_its_batch_and_takes_a_card_that_holds_a_sm
     weights_and_fixed = 17.5 + 2.5
     assert needed() - weights_and_fixed == pytest.approx(7.5, abs=0.5)
     assert needed(frames=16) > needed() + 6
-    given, _ = shared(1, card_gb=25.7, models={"profile": "large"})
-    assert given["captions"] == 1
+    assert placed(1, card_gb=25.7, models={"profile": "large"})[0] == {"captions"}

@@ -1,0 +1,163 @@
+"""The balancer on GPUs: its placement, and the real executor on a simulated cluster."""
+
+from collections import Counter
+from itertools import islice
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pipelines.job.execution import placement
+from pipelines.job.execution._gpus import GpuShare
+from pipelines.job.execution.placement import Card, Footprint, Placer
+from pipelines.job.execution.pools import Pool
+from pipelines.job.execution.shares import coordinators_for_gpus, divided
+from pipelines.job.status.usage import side_by_side
+from tests.benchmarks.gpu_costs import optimum, rate, videos
+from tests.examples import examples
+from tests.simulated_ray import Model, Node, Video, simulated, stages_of
+
+MODELS = {"cheap": Model(0.01, 0.02, 3, load_s=1), "slow": Model(1.0, 0.1, 20, prepare_s=0.05, load_s=1)}
+
+
+def placer_of(models, cards):
+    described = {
+        name: placement.Model(Footprint(each.memory_gb, each.memory_gb), each.b) for name, each in models.items()
+    }
+    return Placer(described, [Card(*card) for card in cards])
+
+
+def feed(clips=8, read_s=0.02):
+    return ((str(number), Video((clips,) * 4, read_s)) for number in range(10**9))
+
+
+def actors(executor):
+    return {stage.name: stage.actors for stage in executor.usage.stages if stage.name in MODELS}
+
+
+def test_the_slowest_model_gets_the_cards_and_cheap_ones_share_one():
+    models = {"a": Model(0, 0.3, 4), "b": Model(0, 0.3, 4), "slow": Model(0, 7, 22)}
+    placer = placer_of(models, [(24,)] * 8)
+    assert Counter(map(frozenset, placer.rearranged(placer.completed()))) == {
+        frozenset("ab"): 1,
+        frozenset(["slow"]): 7,
+    }
+
+
+@examples(40)
+@given(
+    costs=st.lists(st.tuples(st.floats(0.01, 10), st.sampled_from([2, 4, 20, 30])), min_size=1, max_size=4),
+    cards=st.lists(st.tuples(st.sampled_from([24, 40, 80]), st.sampled_from([1, 2])), min_size=1, max_size=8),
+)
+def test_a_placement_fits_the_cards_and_stays_as_it_is(costs, cards):
+    models = {str(number): Model(0, *each) for number, each in enumerate(costs)}
+    placer = placer_of(models, cards)
+    first = placer.completed()
+    found = placer.rearranged(first)
+    for residents, (memory_gb, _) in zip(found, cards, strict=True):
+        assert sum(models[name].memory_gb for name in residents) <= memory_gb
+    assert len(placer.missing(found)) <= len(placer.missing(first))
+    assert placer.rate(found) >= placer.rate(first)
+    assert placer.rearranged(found) == found
+    if not placer.missing(found):
+        assert placer.completed(found) == found
+
+
+def test_all_gpus_are_filled_with_batches_across_videos_and_no_model_is_loaded_twice():
+    with simulated([node := Node(12, 3, 40)]) as world:
+        executor = world.executor(stages_of(MODELS, 12))
+        world.run([executor], videos("short", 0.05), 80)
+    assert rate(world.stored, 30, 80) > 0.9 * optimum(MODELS, [node])
+    assert actors(executor) == {"cheap": 1, "slow": 3}
+    assert sum(stage in MODELS for _, stage in world.loads) == 4
+    assert {clips for at, _, clips in world.batches if at > 30} == {16}
+    assert executor.usage.advice().startswith("The GPUs are the bottleneck, and slow takes 8")
+    assert sorted(map(sorted, executor.usage.nodes[0].gpus.values())) == [["cheap", "slow"], ["slow"], ["slow"]]
+
+
+def test_unlike_nodes_leave_and_join_and_no_video_is_lost():
+    nodes = [Node(8), Node(2, 1, 16), Node(2, 2, 24, speed=2)]
+    with simulated(nodes) as world:
+        executor, items = world.executor(stages_of(MODELS, 12)), islice(feed(), 120)
+        world.run([executor], items, 60)
+        assert rate(world.stored, 25, 60) > 0.9 * optimum(MODELS, nodes)
+        world.leave(nodes[-1])  # no other card holds the slow model
+        world.run([executor], items, 120)
+        assert not [at for at, _ in world.stored if at > 61]
+        world.join(Node(2, 2, 24, speed=2))
+        world.run([executor], items, 1000)
+    assert {item for item, kind in world.ended if kind == "done"} == set(map(str, range(120)))
+    assert not any("on the CPU" in warning for warning in world.warnings)
+    assert any("stage slow waits for a node" in warning for warning in world.warnings)
+
+
+def test_gpus_that_the_cpus_cannot_fill_are_not_asked_for_and_are_given_back():
+    growing = {"clipmill_most_gpus": 64}
+    with simulated([Node(8, 4, 40)], growing) as world:
+        executor = world.executor(stages_of(MODELS, 8))
+        world.run([executor], feed(read_s=3), 150)
+        assert (world.gpus_held, world.gpus_asked_for) == (1, 0)
+    assert "Stage source is the bottleneck" in executor.usage.advice()
+    assert "about 17 CPU cores per GPU would fill the GPUs, and the job has 2" in executor.usage.advice()
+
+
+def test_an_autoscaler_is_asked_for_the_gpus_that_would_be_used():
+    with simulated([Node(8)], {"clipmill_most_gpus": 64}) as world:
+        executor, items = world.executor(stages_of(MODELS, 8)), feed(read_s=0.2)
+        world.run([executor], items, 10)
+        assert 1 <= world.gpus_asked_for <= len(MODELS)
+        world.join(Node(0, 1, 40))
+        world.run([executor], items, 70)
+        # Eight CPUs read about 32 clips a second, which take six GPUs.
+        assert 4 <= world.gpus_asked_for <= 7
+        executor.close()
+        assert (world.gpus_held, world.gpus_asked_for) == (0, 0)
+
+
+def test_explicit_numbers_and_a_jobs_share_hold():
+    two = Pool(2, 1.0, footprint=Footprint(20, 20))
+    with simulated([Node(24, 8, 40)]) as world:
+        fixed = world.executor(stages_of(MODELS, 12, slow=two), cpus=12)
+        other = world.executor(stages_of(MODELS, 12), cpus=12)
+        world.run([fixed, other], feed(), 30)
+    assert (actors(fixed)["slow"], actors(other)["slow"]) == (2, 4)
+
+
+def test_a_model_that_fits_no_card_runs_on_the_cpus():
+    with simulated([Node(8, 1, 12)]) as world:
+        executor = world.executor(stages_of(MODELS, 8))
+        world.run([executor], islice(feed(), 3), 100)
+    assert world.warnings == [
+        "slow runs on the CPU: it needs about 20 GB, which no GPU has left; to try it there, set resources.slow.gpus"
+    ]
+    assert set(world.ended) == {(item, "done") for item in "012"}
+
+
+def test_a_video_that_kills_a_model_costs_no_other_an_attempt():
+    items = [(str(number), Video((1,), 0.02, deadly=number == 20)) for number in range(60)]
+    with simulated([Node(8, 2, 40)]) as world:
+        world.run([world.executor(stages_of(MODELS, 8))], items, 1000)
+    assert world.ended == {(item, "done"): 1 for item, _ in items if item != "20"} | {("20", "crashed"): 3}
+
+
+def test_a_batch_waits_no_longer_than_its_limit_and_not_at_the_end():
+    items = [("fast", Video((1,), 0.1)), ("slow", Video((1,), 100))]
+    with simulated([Node(8, 1, 40)]) as world:
+        world.run([world.executor(stages_of(MODELS, 8))], items, 1000)
+    first, last = (at for at, _ in world.stored)
+    assert (first, last) == (pytest.approx(27, abs=3), pytest.approx(107, abs=3))
+
+
+def test_coordinators_strand_no_gpu():
+    nodes = [Node(8, 2, 40), Node(8, 3, 40)]
+    with simulated(nodes) as world:
+        stages = stages_of(MODELS, 16)
+        executors = [
+            world.executor(some, cpus=cpus, gpus=GpuShare(place=place, coordinators=2))
+            for place, (some, cpus) in enumerate(divided(stages, 16, 2))
+        ]
+        world.run(executors, feed(), 60)
+    assert rate(world.stored, 25, 60) > 0.9 * optimum(MODELS, nodes)
+    assert sum(len(node.gpus) for node in side_by_side(each.usage for each in executors).nodes) == 5
+    assert [coordinators_for_gpus(stages, gpus) for gpus in (8, 512)] == [1, 32]
+    assert coordinators_for_gpus(stages_of({"cheap": MODELS["cheap"]}, 16), 8) == 8
