@@ -45,7 +45,7 @@ class Balancer:
         self.resources: Mapping[str, float] = {}
         self.cpus, self._memory, self._overlap = 0.0, 0.0, False
         self._card_cpus, self._card_cpu_s = 0.0, 0.0
-        self._resized_at = now()
+        self._resized_at = self._staffed_at = now()
 
     def see_cluster(self, resources: Mapping[str, float], nodes: int) -> None:
         """Take note of what the cluster has now. The actors of a node that has left wait for its return."""
@@ -75,6 +75,7 @@ class Balancer:
         if starved := [pool for pool in self._pools if not pool.placed]:
             self._make_room(starved[0])
             return
+        self._staffed_at = now()
         self._balance()
         for pool in reversed(self._pools):
             if not pool.is_on_cards and (pool.stage.pool.between or not pool.stage.balanced):
@@ -163,7 +164,7 @@ class Balancer:
     def _make_room(self, starved: ActorPool) -> None:
         """After the loss of a node the other stages may hold all CPUs, and would wait for this one for ever."""
         if starved.is_on_cards:
-            if any(card.reserved is None and now() - card.used_at > _STARVED_S for card in self.cards.held):
+            if not starved.actors and now() - self._staffed_at > _STARVED_S:
                 self._crew.warn(f"stage {starved.stage.name} waits for a node with a free GPU that holds its models")
             return
         if any(now() - each.since < _STARVED_S for each in starved.actors):

@@ -172,9 +172,13 @@ class Usage:
         return f"{busy}; {self._more_cpus()}."
 
     def _more_cpus(self, key: str = "") -> str:
-        if self.gpu_used_s <= 0 or not self.gpus:
+        # For each segment, because the early stages are ahead of the later ones.
+        done = [stage for stage in self.stages if stage.totals.segments > 0]
+        cpu_s = sum(stage.totals.cpu_s / stage.totals.segments for stage in done)
+        gpu_s = sum(stage.gpu_used_s / stage.totals.segments for stage in done)
+        if gpu_s <= 0 or not self.gpus:
             return "more CPUs would speed the job up"
-        cores = sum(stage.totals.cpu_s for stage in self.stages) / self.gpu_used_s
+        cores = cpu_s / gpu_s
         has = self.cpus / self.gpus
         if key and cores <= has:
             return f"raise {key}.cpus, the threads that prepare its batches"
