@@ -5,13 +5,11 @@ whose time is divided among the models at work. Nodes have CPUs and cards, and m
 """
 
 import heapq
-import math
 import queue
 import time
 from collections import Counter, deque
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
 from itertools import count
 from types import SimpleNamespace
 from typing import NamedTuple
@@ -23,52 +21,13 @@ from pipelines.job.execution import _actors, _crew, on_ray
 from pipelines.job.execution.executor import Stage
 from pipelines.job.execution.placement import Footprint
 from pipelines.job.execution.pools import Pool
+from tests.benchmarks.gpu_costs import Node
 from workers.card import Reserved
 from workers.on_ray import Scored
 from workers.wire import Size
 
 CLIP_BYTES = 7 << 20  # with its key frames
 _TICK_S = 0.51
-
-
-class Model(NamedTuple):
-    """A call costs `a + b x clips` seconds of a card of speed 1, and each clip `prepare_s` of a CPU before that."""
-
-    a: float
-    b: float
-    memory_gb: float
-    least_gb: float = 0.0
-    prepare_s: float = 0.0
-    batch: int = 16
-    load_s: float = 10.0
-
-    @property
-    def clip_s(self):
-        return self.a / self.batch + self.b
-
-    def seconds(self, clips):
-        return self.a * math.ceil(clips / self.batch) + self.b * clips
-
-
-class Video(NamedTuple):
-    """The clips of each of its segments, and the seconds to read one clip. A `deadly` one kills every model."""
-
-    segments: tuple[int, ...]
-    read_s: float
-    deadly: bool = False
-
-
-@dataclass(eq=False)
-class Node:
-    cpus: float
-    gpus: int = 0
-    card_gb: float = math.inf
-    speed: float = 1.0
-    id: str = ""
-    alive: bool = True
-    used_cpus: float = 0.0
-    held: Counter = field(default_factory=Counter)  # by card
-    actors: set = field(default_factory=set)
 
 
 class _Segment(NamedTuple):

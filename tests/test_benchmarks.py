@@ -51,6 +51,8 @@ SMOKE_RUNS = {
     "first_use shards --clips 200": "1 % more clips",
     "first_use dashboard CLIPS CLIPS": "GiB",
     "gpu_memory sample": "GiB (counted)",
+    "gpus paper 1 short --rate 40 --warm-up 1 --seconds 5": "of the driver's CPU time",
+    "gpus_simulated --gpus 8 --seconds 60 --videos long": "1 coordinators",
     "growth --sources 100 --clips 2 --clip-bytes 100 --layout append": "ns a pixel",
     "hidden_cuts VIDEOS": "whip",
     "large_decisions scale small large --clips 20000": "ten times the clips",

@@ -54,6 +54,8 @@ COSTS = {
     "speech_s": "speech",
     "scorers_s": "scorers",
 }
+FORMATS = {"duration_s": "duration", "short_side": "resolution", "rate_fps": "frame rate"}
+"""The plain columns that always get a histogram, with their titles."""
 
 
 def open_sources(con: duckdb.DuckDBPyConnection, sources: Sequence[str] | pa.Table) -> None:
@@ -88,6 +90,7 @@ def statistics(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
     judged = judge(scores, bounds)
     result = judged.outcome
     funnel_ = funnel(scores.once("intake", lambda: _intake(scores.con, _trimmed_in_parts(scores))), result)
+    summaries = score_summaries(scores, described_scores(scores, bounds, list(FORMATS)), bounds, judged.kept)
     return {
         "schema": schema.VERSION,
         "sources": scores.once("sources", lambda: sources_summary(scores.con)),
@@ -95,7 +98,8 @@ def statistics(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
         "yield": yields(funnel_),
         "filters": filters(result, bounds),
         "joint": joint(result),
-        "scores": score_summaries(scores, described_scores(scores, bounds), bounds, judged.kept),
+        "scores": {each.name: summaries[each.name] for each in described_scores(scores, bounds)},
+        "formats": {name: summaries[name] for name in FORMATS},
         "correlations": correlations(scores, bounds),
         "clips_per_source": _clips_per_source(scores, judged.kept),
         "cuts": scores.once("cuts", lambda: _cuts(scores.con)),

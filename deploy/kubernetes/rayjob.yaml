@@ -3,6 +3,13 @@
 # Before: kubectl -n clipmill create secret generic ray-token --from-literal=auth_token=$(openssl rand -hex 32)
 #         kubectl -n clipmill create secret generic clipmill-storage --from-literal=AWS_ACCESS_KEY_ID=... (if you use S3)
 apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: { name: clipmill-data, namespace: clipmill }
+spec:
+  accessModes: [ReadWriteMany]
+  resources: { requests: { storage: 1Ti } }
+---
+apiVersion: v1
 kind: ConfigMap
 metadata: { name: clipmill-job, namespace: clipmill }
 data:

@@ -76,7 +76,9 @@ COMMANDS = {name: entry for commands in _COMMANDS_BY_TASK.values() for name, ent
 
 
 def again() -> str:
-    """The command as it was given: what carries a job on."""
+    """The command that resumes this job: the service's for one of its jobs, else the one that was given."""
+    if job := os.environ.get("CLIPMILL_JOB"):
+        return f"clipmill resume {job}"
     return shlex.join(["clipmill", *sys.argv[1:]])
 
 

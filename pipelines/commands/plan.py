@@ -38,6 +38,7 @@ class _Number(click.FloatRange):
 )
 @click.option("--node-cpus", type=_Number(1, 1e5), default=16.0, show_default=True, help="CPUs per node.")
 @click.option("--node-gpus", type=_Number(0, 1e5), default=0.0, show_default=True, help="GPUs per node.")
+@click.option("--gpu-memory", type=_Number(1, 1e5), metavar="GB", help="Memory of one GPU; by default, enough.")
 @click.option("--price", type=_Number(0, 1e9), help="Price of one node per hour.")
 @click.option(
     "--token-price",
@@ -48,7 +49,7 @@ class _Number(click.FloatRange):
 def plan_command(
     spec: str, sample: str, decision: str | None, years: float | None, hours: float | None, nodes: int | None,
     days: float | None, node_cpus: float, node_gpus: float, price: float | None,
-    token_price: tuple[float, float] | None,
+    token_price: tuple[float, float] | None, gpu_memory: float | None = None,
 ) -> None:  # fmt: skip
     """Estimate the time, nodes and cost of curating a corpus with SPEC, and name the bottleneck.
 
@@ -65,7 +66,7 @@ def plan_command(
         rates = measured(Dataset(sample), decision)
         video_hours = hours if hours is not None else (years or 0.0) * HOURS_PER_YEAR
         within_h = None if days is None else 24 * days
-        node = Node(node_cpus, node_gpus, price, token_price)
+        node = Node(node_cpus, node_gpus, price, token_price, gpu_memory or math.inf)
         found = make_plan(with_own_preset(read_spec(spec)), rates, video_hours, node, nodes=nodes, within_h=within_h)
     except (PlanError, SpecError, DatasetError, OSError) as error:
         refuse(str(error))
@@ -91,6 +92,8 @@ def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
     console.print()
     total = f"{count(plan.video_hours)} h of video, {count(plan.cpu_hours)} CPU hours"
     console.print(f"projection: {total}, by the rates of {video_s / 3600:.2f} h of video")
+    if on_gpus := [f"{group.name} {count(group.gpu_hours)}" for group in plan.groups if group.gpu_hours]:
+        console.print(f"GPU hours          {', '.join(on_gpus)}")
     console.print(f"as the spec is     {_span(plan.hours)} on {plan.nodes} nodes; {plan.bottleneck} is the bottleneck")
     if plan.hours > 1.5 * plan.balanced_hours:
         actors = {group.name: group.balanced for group in plan.groups}[plan.bottleneck]

@@ -8,14 +8,14 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
 import click
 
 from curation.fetch.location import local_uri
 from pipelines.commands.curate import RETRY_FAILED, partition_option, refuse, resolve, retry_option
-from pipelines.job.execution.ray_jobs import DEFAULT_ADDRESS, RayJobs, RayUnreachable, UnknownRayJob
+from pipelines.job.execution.ray_jobs import DEFAULT_ADDRESS, RayJob, RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import Scoring, named_scorers
 from pipelines.job.spec.changes import resolve as resolve_dataset
@@ -108,15 +108,14 @@ def submit(
 @_address
 @_ray
 def status(job: str | None, address: str | None, ray: bool) -> None:
-    """Show the state and progress of JOB; without JOB, list all jobs."""
+    """Show the state, progress and bottleneck of JOB; without JOB, list all jobs."""
     with _faults():
         if job is None:
             _list(address, ray)
         elif ray:
-            click.echo(_ray_jobs(address).get(job).status)
+            _show_status_on_ray(_ray_jobs(address).get(job))
         else:
-            service = Client(address)
-            click.echo(describe(service.job(job), service.progress(job)))
+            _show_status(Client(address), job)
 
 
 @click.command("list", context_settings=_SETTINGS)
@@ -169,6 +168,29 @@ def resume(job: str, address: str | None, retry_failed: bool = False) -> None:
     """Resume a JOB of the service that has ended."""
     with _faults():
         click.echo(f"{job} {Client(address).resume(job, retry_failed)['state']}")
+
+
+def _show_status_on_ray(job: RayJob) -> None:
+    """Ray knows the state alone. The rest is in the dataset, if this machine can read it."""
+    from curation.dataset.storage import Storage
+    from pipelines.job.status.live import read_live
+
+    click.echo(job.status)
+    if job.output and not job.ended:
+        with suppress(OSError, ImportError, ValueError):
+            if (live := read_live(Storage(job.output))) and live.usage:
+                click.echo("\n".join(["", *live.usage.lines()]))
+
+
+def _show_status(service: Client, job: str) -> None:
+    from pipelines.job.status.usage import parse_usage
+
+    record, progress = service.job(job), service.progress(job)
+    click.echo(describe(record, progress))
+    if usage := parse_usage(progress.get("usage")):
+        click.echo("\n".join(["", *usage.lines()]))
+    if record["state"] == "cancelled":
+        click.echo(f"Finished work is kept. Continue with: clipmill resume {job}", err=True)
 
 
 def describe(job: dict[str, Any], progress: dict[str, Any]) -> str:

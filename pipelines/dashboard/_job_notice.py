@@ -23,7 +23,7 @@ def job_words(job: LiveJob) -> str:
     done = f"{formatting.count(job.sources_done)} of {formatting.count(job.sources)} {job.unit} done"
     if not job.running:
         why = job.ended or f"no progress for {formatting.clock(job.silent_s)}"
-        return f"The job stopped before it was finished ({why}), with {done}. Run its command again to resume it."
+        return f"The job stopped before it was finished ({why}), with {done}. {job.how_to_resume}"
     progress = job.stage if job.sources_done == job.sources else done
     if job.left_s and job.sources_done < job.sources:
         progress += f", about {formatting.clock(job.left_s)} left"

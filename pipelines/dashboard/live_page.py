@@ -1,7 +1,7 @@
 """A dataset while its job runs: what has come in, what waits, how fast, what it costs per stage, what failed lately."""
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from nicegui import ui
@@ -11,8 +11,9 @@ from curation.decisions.statistics import COSTS
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.page import background, html, part
+from pipelines.dashboard.page import background, html, part, section
 from pipelines.job.status.live import LiveJob, read_live
+from pipelines.job.status.usage import Usage, read_usage
 
 _EVERY_S = 2.0
 _POINTS = 150
@@ -30,6 +31,7 @@ class LivePage:
                 self.state = html()
                 self.speed = ui.label().classes("hint").style("margin-top: 10px")
                 self.chart = ui.echart(self._options(), renderer="svg").style("height: 220px; width: 100%")
+            self.usage = html().classes("stack")
             with ui.element("section").classes("panel") as self.queue_panel:
                 html("<h2>Queue</h2><p class='hint'>Sources at work or waiting, the first ones first.</p>")
                 self.queue = html()
@@ -87,6 +89,8 @@ class LivePage:
         self.speed.text = found.words or f"Seen from this page: {self._speed()}"
         self.chart.set_visibility(found.running and len(self.seen) > 1 and not found.is_sample)
         self.chart.options.update(self._options())
+        self.usage.content = section("usage", found.usage, found.is_usage_recent)
+        self.usage.set_visibility(found.usage is not None)
         self.queue_panel.set_visibility(bool(found.job and found.job.waiting))
         if found.job:
             more = found.job.waiting - len(found.job.next)
@@ -121,7 +125,9 @@ class LivePage:
             if took
         ]
         growing = any(len(name.rpartition("/")[2]) != len("part-00000.parquet") for name in self.data.files())
-        return _Seen(job, growing, ok, failed, scores.clips, scores.seconds, cost, lately, bool(self.data.sample))
+        seen = _Seen(job, growing, ok, failed, scores.clips, scores.seconds, cost, lately, bool(self.data.sample))
+        recent = job.usage if job and job.running else None
+        return replace(seen, usage=recent or read_usage(self.data.dataset.storage), is_usage_recent=recent is not None)
 
 
 @dataclass
@@ -137,6 +143,8 @@ class _Seen:
     cost: list[tuple[str, str]]
     lately: list[tuple[Any, ...]]
     is_sample: bool = False
+    usage: Usage | None = None
+    is_usage_recent: bool = False  # else it is the total of the passes that have ended
 
     @property
     def running(self) -> bool:
@@ -154,10 +162,10 @@ class _Seen:
         if self.job is None:
             return "" if self.growing else "No job is writing to this dataset."
         if self.job.ended is not None:
-            return f"The job stopped: {self.job.ended}. The same command resumes it."
+            return f"The job stopped: {self.job.ended}. {self.job.how_to_resume}"
         if not self.job.running:
             ago = formatting.clock(self.job.silent_s)
-            return f"The job has said nothing for {ago}: it was probably killed. The same command resumes it."
+            return f"The job has said nothing for {ago}: it was probably killed. {self.job.how_to_resume}"
         if self.job.unit == "clips":
             return "Clips that are there get more scores. They show when all are measured."
         return ""

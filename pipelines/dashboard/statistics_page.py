@@ -1,16 +1,22 @@
 """Everything that the report says in numbers, for the rules of the link: what a decision does to the whole dataset."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from nicegui import ui
 
+from curation.decisions.rules import RulesError
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import figure, html, part, section
 from pipelines.dashboard.view import View
+from pipelines.job.second_pass import preview_rules
+from pipelines.job.spec import SpecError
+from pipelines.job.spec.changes import resolve
+from pipelines.job.status.usage import Usage, read_usage
 from pipelines.report import figures
-from pipelines.report.page import SHOWN_SOURCES
+from pipelines.report.page import SHOWN_SOURCES, format_cards
 
 
 @dataclass
@@ -19,12 +25,20 @@ class Told:
 
     found: dict[str, Any]
     sources: list[dict[str, Any]]
+    usage: Usage | None = None
+    is_preview: bool = False  # of the filters that an unfinished job will apply
 
 
 def read_statistics(dataset: OpenDataset, view: View) -> Told:
-    """Compute them for the rules of a view."""
-    bounds = dataset.bounds(view.rules, view.recorded)
-    return Told(dataset.statistics(bounds), dataset.sources(bounds, SHOWN_SOURCES))
+    """Compute them for the rules of a view. Before the first decision is saved, no rules mean the job's."""
+    rules, is_preview = view.rules, False
+    if view.recorded is None and not rules.rules and not dataset.decisions():
+        with dataset.lock, suppress(SpecError, RulesError):
+            rules = preview_rules(resolve(dataset.dataset.storage.uri, ()), dataset.scores)
+            is_preview = bool(rules.rules)
+    bounds = dataset.bounds(rules, view.recorded)
+    usage = read_usage(dataset.dataset.storage)
+    return Told(dataset.statistics(bounds), dataset.sources(bounds, SHOWN_SOURCES), usage, is_preview)
 
 
 def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
@@ -33,6 +47,8 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
     rows = figures.funnel(found["funnel"]["steps"], known)
     cards = [{"name": name, **card} for name, card in found["scores"].items()]
     about = f"Decision {view.saved}." if view.saved else "The rules in this link, which are not saved."
+    if told.is_preview:
+        about = "The job's filters on the clips so far, without those whose scores come later."
     facts = [
         (f"of {formatting.clock(found['yield']['in_s'])} of video kept", formatting.clock(found["yield"]["kept_s"])),
         ("of the video kept", formatting.percent(found["yield"]["kept_share"])),
@@ -49,6 +65,9 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
         if len(found["joint"]["filters"]) > 1:
             html(section("joint", found, known))
         with ui.element("section").classes("panel"):
+            html("<h2>Duration, resolution and frame rate</h2>")
+            html(part("before_after", format_cards(found)))
+        with ui.element("section").classes("panel"):
             html("<h2>Before and after</h2>")
             html(part("about", "Every score's distribution: grey all clips, colour those that the decision keeps."))
             html(part("before_after", [_drawn(card) for card in cards if card["scored"]]))
@@ -59,6 +78,7 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
             section("correlations", found, dataset.scores.clips),
             section("captions", found),
             section("cost", found),
+            section("usage", told.usage),
         ):
             if piece.strip():
                 html(piece).classes("stack")

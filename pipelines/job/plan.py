@@ -4,13 +4,14 @@
     wall hours                 = those of the slowest group of actors: processor hours / actors at work
 
 A sample of the corpus, curated with the same spec on a machine of the same kind, is the measurement. Nothing is assumed
-about stages that did not run. An actor counts as one processor at work: a stage that had more threads, or a GPU, has
-fewer processor seconds in the sample and is planned with what it had there.
+about stages that did not run. An actor counts as one processor at work. The stages that ran on GPUs under Ray have GPU
+hours too, and are placed on the planned cards as a job would place them.
 """
 
 import math
+from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -26,13 +27,17 @@ from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.catalog.rows.corrected_rows import corrected_clips
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps
 from pipelines.job.custom_scorers import with_scorers
+from pipelines.job.execution._gpus import footprint_of
 from pipelines.job.execution.balance import Load, targets
-from pipelines.job.execution.pools import balanced_stages, scoring_pools
+from pipelines.job.execution.placement import Card, Model, Placer
+from pipelines.job.execution.pools import balanced_stages, scoring_pools, workers_of
 from pipelines.job.preflight import STAGES, Refused, plan_pools
 from pipelines.job.spec import Spec
+from pipelines.job.status.usage import Usage, read_usage
 from pipelines.job.store.small_sources import SMALL
 
 HOURS_PER_YEAR = 365.25 * 24
+_PLACED_CARDS = 128  # a larger cluster is planned as so many times this one
 
 
 class PlanError(Exception):
@@ -52,6 +57,7 @@ class Rates:
         tokens: that the captions' server read and wrote per second of video; None where none was asked.
         sources, all_clips, small_bytes, cropped_pixels: what the steps after scoring work on: videos, clips before any
             decision, bytes of the videos that are packed, and pixels that `crop: auto` would re-encode.
+        gpu_s: GPU seconds of the stages that ran on GPUs.
 
     With a decision, clips, kept and clip_bytes are of the clips that it keeps.
     """
@@ -66,6 +72,7 @@ class Rates:
     all_clips: float = 0.0
     small_bytes: float = 0.0
     cropped_pixels: float = 0.0
+    gpu_s: dict[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -77,6 +84,8 @@ class Node:
     price_per_hour: float | None = None
     price_of_tokens: tuple[float, float] | None = None
     """Of a million that a server reads, and writes."""
+    gpu_gb: float = math.inf
+    """The memory of one GPU."""
 
 
 @dataclass(frozen=True)
@@ -89,6 +98,7 @@ class Group:
         actors: what it gets with the spec as it is; of a pool that grows, the maximum.
         hours: wall hours that it needs with those.
         balanced: actors with which all groups would be done at the same time.
+        gpu_hours: that it needs, if it runs on GPUs.
     """
 
     name: str
@@ -97,6 +107,7 @@ class Group:
     actors: int
     hours: float
     balanced: int
+    gpu_hours: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -176,6 +187,12 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
                 spent[stage] *= share
                 tokens = [number * share for number in tokens] if stage == "captions" else tokens
         clips, number, kept_s = kept, kept.num_rows, _sum(kept["duration_s"])
+    usage = read_usage(dataset.storage) or Usage()
+    on_gpus = {
+        each.name: each.gpu_used_s / each.totals.cpu_s
+        for each in usage.stages
+        if each.totals.gpu_s and each.totals.cpu_s
+    }
     return Rates(
         cpu_s={stage: seconds / video_s for stage, seconds in spent.items() if seconds},
         clips=number / video_s,
@@ -187,6 +204,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
         all_clips=_sum(sources["clips"]) / video_s,
         small_bytes=_sum(sizes.filter(pc.less_equal(sizes, SMALL))) / video_s,
         cropped_pixels=_cropped_pixels(clips) / video_s,
+        gpu_s={stage: ratio * spent[stage] / video_s for stage, ratio in on_gpus.items() if spent.get(stage)},
     )
 
 
@@ -245,26 +263,36 @@ def make_plan(
     cpu_hours = sum(sum(stages.values()) for stages in hours_of.values())
     amounts = rates.sources, rates.all_clips, rates.clips, rates.small_bytes, rates.clip_bytes, rates.cropped_pixels
     after = steps(spec, *(3600 * video_hours * amount for amount in amounts))
+    gpu_hours = {name: video_hours * rates.gpu_s[name] for name in stages_of if name in rates.gpu_s}
+    if gpu_hours and not node.gpus:
+        raise PlanError(f"{', '.join(gpu_hours)} ran on GPUs in the measured dataset; give --node-gpus")
     if nodes is None:
-        nodes = 1 if within_h is None else _nodes_for(cpu_hours, after, within_h, node)
+        nodes = 1 if within_h is None else _nodes_for(cpu_hours, sum(gpu_hours.values()), after, within_h, node)
+    on_cards, cards_hours = _on_cards(spec, gpu_hours, int(nodes * node.gpus), node.gpu_gb)
     try:
         pools = plan_pools(spec, nodes * node.cpus, nodes * node.gpus)
     except Refused as error:
         raise PlanError(f"on {nodes} such nodes: {error}") from None
     pool_of = {"sources": pools.source} | scoring_pools(pools)
     stages = balanced_stages(spec, spec.scoring_tasks(), pools)
-    auto = [name for name in pool_of if ("source" if name == "sources" else name) in stages]
+    auto = [name for name in pool_of if ("source" if name == "sources" else name) in stages - set(on_cards)]
     free = nodes * node.cpus - sum(pool.actors * pool.cpus for name, pool in pool_of.items() if name not in auto)
     loads = [Load(sum(hours_of[name].values()), max(1.0, pool_of[name].cpus)) for name in auto]
     sized = dict(zip(auto, targets(loads, free, overlap=nodes == 1), strict=True))
     groups = []
-    balanced_hours = cpu_hours / (nodes * node.cpus)
+    balanced_hours = max(cpu_hours / (nodes * node.cpus), cards_hours)
     for name, pool in pool_of.items():
         needed = sum(hours_of[name].values())
+        if actors := on_cards.get(name):
+            alone = gpu_hours[name] / min(actors, nodes * node.gpus)
+            groups.append(Group(name, hours_of[name], needed, actors, alone, actors, gpu_hours[name]))
+            continue
         balanced = max(1, math.ceil(needed / (balanced_hours * min(1.0, pool.cpus))))
         actors = sized.get(name, pool.between[1] if pool.between else pool.actors)
         groups.append(Group(name, hours_of[name], needed, actors, needed / (actors * min(1.0, pool.cpus)), balanced))
     slowest = max(groups, key=lambda group: group.hours)
+    if cards_hours >= max(slowest.hours, balanced_hours):  # models that share cards wait for each other
+        slowest = replace(max(groups, key=lambda group: group.gpu_hours), hours=cards_hours)
     tokens = tokens_cost = None
     if rates.tokens is not None and any(choice.named for choice in spec.choices().values()):
         tokens = (3600 * video_hours * rates.tokens[0], 3600 * video_hours * rates.tokens[1])
@@ -297,11 +325,34 @@ def make_plan(
     )
 
 
-def _nodes_for(cpu_hours: float, after: list[Step], within_h: float, node: Node) -> int:
+def _on_cards(spec: Spec, gpu_hours: dict[str, float], gpus: int, card_gb: float) -> tuple[dict[str, int], float]:
+    """The actors that the balancer would give the stages on GPUs, and the wall hours that they then need."""
+    if not gpu_hours:
+        return {}, 0.0
+    tasks, scale = by_stage(spec.scoring_tasks()), max(1.0, gpus / _PLACED_CARDS)
+    models, least_hours = {}, 0.0
+    for name, hours in gpu_hours.items():
+        asked = workers_of(spec, tasks[name])[1]
+        footprint = footprint_of(tasks[name], 0.0 if asked.gpus == "auto" else min(1.0, asked.gpus))
+        most = (
+            math.inf if asked.actors == "auto" else asked.actors if isinstance(asked.actors, int) else asked.actors[1]
+        )
+        models[name], least_hours = Model(footprint, hours, most=most / scale), max(least_hours, hours / most)
+    placer = Placer(models, [Card(card_gb)] * min(gpus, _PLACED_CARDS))
+    placement = placer.rearranged(placer.completed())
+    if missing := placer.missing(placement):
+        raise PlanError(f"{', '.join(missing)} would not fit on {gpus} GPUs of {card_gb:g} GB")
+    counts = Counter(name for residents in placement for name in residents)
+    actors = {name: round(scale * min(model.most, counts[name])) for name, model in models.items()}
+    return actors, max(least_hours, 1 / (scale * placer.rate(placement)))
+
+
+def _nodes_for(cpu_hours: float, gpu_hours: float, after: list[Step], within_h: float, node: Node) -> int:
     """Where the driver's own steps take all of the time, no number is enough: then those for the rest alone."""
     left_h = within_h - sum(step.cpu_hours for step in after if step.on_driver)
     cpu_hours += sum(step.cpu_hours for step in after if not step.on_driver)
-    return max(1, math.ceil(cpu_hours / ((left_h if left_h > 0 else within_h) * node.cpus)))
+    node_hours = max(cpu_hours / node.cpus, gpu_hours / node.gpus if gpu_hours else 0.0)
+    return max(1, math.ceil(node_hours / (left_h if left_h > 0 else within_h)))
 
 
 def _stages_of(spec: Spec) -> dict[str, tuple[str, ...]]:

@@ -79,5 +79,13 @@ def job_rules(spec: Spec, scores: Scores, rules: Mapping[str, Any] | None = None
     return parse_rules(data, scores=scores.filterable)
 
 
+def preview_rules(spec: Spec, scores: Scores) -> Rules:
+    """The job's rules as far as the clips of an unfinished job can answer them. Raises RulesError."""
+    fitted, later = without_gaps(spec, find_gaps(spec, scores)), deferred(spec)
+    return job_rules(
+        fitted, scores, {name: rule for name, rule in fitted.decision.rules.items() if not _is_in(name, later)}
+    )
+
+
 def _is_in(name: str, columns: set[str]) -> bool:
     return name.replace(".", "_").removesuffix("_error").removesuffix("_model") in columns

@@ -24,7 +24,7 @@ from curation.decisions.decide import Judged, judge, repaired
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, Reason, columns_read, crop_limit, has_masks, masks
 from curation.decisions.score_columns import scattered, spread
-from curation.decisions.statistics import PER_SOURCE, per_source, statistics
+from curation.decisions.statistics import FORMATS, PER_SOURCE, per_source, statistics
 from curation.decisions.videos import counted_runs
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
@@ -34,6 +34,7 @@ from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.words import display
 from pipelines.catalog.words.reasons import drops, videos_without_clips
+from pipelines.job.status.usage import read_usage
 from pipelines.report import figures
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
@@ -121,6 +122,8 @@ def render(
             funnel=rows,
             parts=figures.steps_of_share(rows),
             cards=cards,
+            formats=[card for card in format_cards(found) if card["score"] not in found["scores"]],
+            usage=read_usage(dataset.storage),
             partial=partial_notice(dataset.storage),
             stale=outdated(scores, bounds, decision),
             then=decision["clips"]["candidates"],
@@ -133,6 +136,15 @@ def render(
             sources_left_out=max(0, found["sources"]["total"] - SHOWN_SOURCES),
         )
     )
+
+
+def format_cards(found: dict[str, Any]) -> list[dict[str, Any]]:
+    """The histograms of duration, resolution and frame rate in these statistics."""
+    return [
+        summary | {"score": name, "name": FORMATS[name], "figure": figures.histogram(summary["histogram"])}
+        for name, summary in found.get("formats", {}).items()
+        if "histogram" in summary
+    ]
 
 
 def _repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound]) -> list[dict[str, Any]]:

@@ -14,6 +14,7 @@ from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order
 from pipelines.job.spec import Spec
 from pipelines.job.spec.changes import Scoring, job_models
+from pipelines.job.status.usage import Usage
 from pipelines.service.auth import SAFE_METHODS, principal_of
 from pipelines.service.exports import Export, Exports
 from pipelines.service.jobs import Job, JobError, Jobs
@@ -84,6 +85,8 @@ class ProgressOut(BaseModel):
     clips_per_minute: float | None = Field(description="Of this attempt.")
     elapsed_s: float | None = Field(description="Wall seconds of this attempt.")
     left_s: float | None = Field(description="Wall seconds left; null until there is an estimate.")
+    usage: Usage | None = Field(default=None, description="Stages and nodes, with totals of the last half minute.")
+    bottleneck: str | None = Field(default=None, description="A sentence that names it, and what would relieve it.")
 
 
 class ExportIn(BaseModel):
@@ -368,6 +371,8 @@ def progress_of(jobs: Jobs, job: str) -> ProgressOut:
         clips_per_minute=clips_rate,
         elapsed_s=live.elapsed_s if live else None,
         left_s=live.left_s if live else None,
+        usage=live.usage if live else None,
+        bottleneck=live.usage.advice() if live and live.usage else None,
     )
 
 

@@ -43,6 +43,7 @@ from tests.benchmarks.sleeping import Sleeper
 from tests.pipelines.job.in_process import in_process
 
 NODE_CPUS = 16
+SMALL_NODE = {"object_store_memory": 80 << 20, "include_log_monitor": False}
 STARTED = time.monotonic()
 
 
@@ -64,22 +65,21 @@ def measured_times(root: str, mean_s: float) -> list[tuple[float, float]]:
 
 
 @contextmanager
-def nodes(number: int, cpus: int) -> Iterator[None]:
+def nodes(number: int, cpus: int) -> Iterator[Cluster]:
     """A head without CPUs, and so many nodes, all on the loopback address."""
     os.environ |= {"RAY_AUTH_MODE": "disabled", "RAY_enable_worker_prestart": "0", "RAY_worker_niceness": "0"}
     os.environ |= {"RAY_worker_register_timeout_seconds": "600", "RAY_prestart_worker_first_driver": "0"}
-    small = {"object_store_memory": 80 << 20, "include_log_monitor": False}
     with (
         no_usage_requests(),
         patch.dict(os.environ, RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER="0"),
         patch("ray._private.ray_constants.ENABLE_RAY_CLUSTER", False),  # this process has read the variable already
     ):
-        cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False} | small)
+        cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False} | SMALL_NODE)
         try:
             for _ in range(number):
-                cluster.add_node(num_cpus=cpus, memory=4 << 30, **small)
+                cluster.add_node(num_cpus=cpus, memory=4 << 30, **SMALL_NODE)
             ray.init(cluster.address, log_to_driver=False, logging_level="ERROR")
-            yield
+            yield cluster
         finally:
             ray.shutdown()
             cluster.shutdown()

@@ -11,15 +11,57 @@ Generating is taken to cost the same for any batch, and reading a prompt as much
 Memory is the job's own estimate. The CPU times for decoding are assumed.
 """
 
+import math
 import random
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from itertools import combinations, count, product
+from typing import NamedTuple
 
 import numpy as np
 from scipy.optimize import LinearConstraint, milp
 
-from tests.simulated_ray import Model, Node, Video
+
+class Model(NamedTuple):
+    """A call costs `a + b x clips` seconds of a card of speed 1, and each clip `prepare_s` of a CPU before that."""
+
+    a: float
+    b: float
+    memory_gb: float
+    least_gb: float = 0.0
+    prepare_s: float = 0.0
+    batch: int = 16
+    load_s: float = 10.0
+
+    @property
+    def clip_s(self):
+        return self.a / self.batch + self.b
+
+    def seconds(self, clips):
+        return self.a * math.ceil(clips / self.batch) + self.b * clips
+
+
+class Video(NamedTuple):
+    """The clips of each of its segments, and the seconds to read one clip. A `deadly` one kills every model."""
+
+    segments: tuple[int, ...]
+    read_s: float
+    deadly: bool = False
+
+
+@dataclass(eq=False)
+class Node:
+    cpus: float
+    gpus: int = 0
+    card_gb: float = math.inf
+    speed: float = 1.0
+    id: str = ""
+    alive: bool = True
+    used_cpus: float = 0.0
+    held: Counter = field(default_factory=Counter)  # by card
+    actors: set = field(default_factory=set)
+
 
 _TOKEN_S, _VIT_L_S, _EVA_G_S, _VGG_S = 1 / 39, 1 / 360, 1 / 119, 1 / 1364
 _FLOW = Model(0.0, 19 * 0.085 * 800 * 450 / 500_000, 3.5, prepare_s=0.3)
@@ -40,15 +82,15 @@ PROFILES = {
         "images": _IMAGES,
     },
 }
-READ_S = 1.0
+READ_S = 0.3
 """Of the source stage, for each clip."""
 
 
 def cluster(name: str) -> list[Node]:
     """`1`, `2` or `8` GPUs on one node, or three `unlike` nodes, of which the last leaves and returns."""
     if name == "unlike":
-        return [Node(4), Node(6, 4, 25.7), Node(6, 2, 85.9, speed=2.0)]
-    return [Node({"1": 8, "2": 8, "8": 16}[name], int(name), 42.9)]
+        return [Node(3), Node(3, 4, 25.7), Node(2, 2, 85.9, speed=2.0)]
+    return [Node(8, int(name), 42.9)]
 
 
 def optimum(models: dict[str, Model], nodes: list[Node]) -> float:

@@ -12,9 +12,9 @@ from itertools import product
 
 from pipelines.job.execution._gpus import GpuShare
 from pipelines.job.execution.shares import coordinators_for, coordinators_for_gpus, divided
-from tests.benchmarks.gpu_costs import PROFILES, cluster, optimum, rate, videos
+from tests.benchmarks.gpu_costs import PROFILES, Node, cluster, optimum, rate, videos
 from tests.benchmarks.harness import new_parser
-from tests.simulated_ray import Node, simulated, stages_of
+from tests.simulated_ray import simulated, stages_of
 
 WARM_UP_S = 600
 
@@ -50,7 +50,7 @@ def main() -> None:
     options = parser.parse_args()
     for profile, kind in product(PROFILES, options.videos):
         if options.gpus:
-            nodes = [Node(48, 8, *((85.9, 2.0) if k % 2 else (25.7, 1.0))) for k in range(options.gpus // 8)]
+            nodes = [Node(16, 8, *((85.9, 2.0) if k % 2 else (25.7, 1.0))) for k in range(options.gpus // 8)]
             print(f"{profile:6}{kind:6}", fractions(profile, nodes, kind, options.seconds), flush=True)
             continue
         for name in ("1", "2", "8", "unlike"):

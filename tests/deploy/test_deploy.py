@@ -99,6 +99,13 @@ def test_kuberays_resources_keep_to_the_schemas_of_the_version_that_they_name(na
 
 
 @pytest.mark.parametrize("name", ["raycluster", "rayjob", "rayservice"])
+def test_a_cluster_defines_the_volume_claims_that_it_mounts(name: str) -> None:
+    path = DEPLOY / "kubernetes" / f"{name}.yaml"
+    defined = {each["metadata"]["name"] for each in documents(path) if each["kind"] == "PersistentVolumeClaim"}
+    assert set(re.findall(r"claimName: ([\w-]+)", path.read_text())) == defined
+
+
+@pytest.mark.parametrize("name", ["raycluster", "rayjob", "rayservice"])
 def test_the_head_says_what_the_cluster_may_grow_to(name: str) -> None:
     from ray.autoscaler._private.kuberay.autoscaling_config import _get_custom_resources
 

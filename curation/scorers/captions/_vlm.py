@@ -119,7 +119,7 @@ class VisionLanguageModel:
     @torch.inference_mode()
     def first_tokens(self, clips: Sequence[Frames], prompt: str, size_px: int, most: int) -> list[list[Token]]:
         """For each clip, the most likely first tokens of the answer."""
-        inputs = self._inputs(clips, prompt, size_px).to(self._model.device, dtype=self._model.dtype)
+        inputs = self._inputs(clips, prompt, size_px, at_once=True).to(self._model.device, dtype=self._model.dtype)
         options = {"max_new_tokens": 1, "do_sample": False, "output_logits": True, "return_dict_in_generate": True}
         (logits,) = self._model.generate(**inputs, **options).logits
         best = _refuse_overflow(logits, logits).float().softmax(-1).topk(most)
@@ -140,11 +140,14 @@ class VisionLanguageModel:
         messages = [{"role": "user", "content": content}]
         return str(self._processor.apply_chat_template(messages, add_generation_prompt=True, **switch))
 
-    def _inputs(self, clips: Sequence[Frames], prompt: str, size_px: int) -> Any:
+    def _inputs(self, clips: Sequence[Frames], prompt: str, size_px: int, *, at_once: bool = False) -> Any:
+        """`at_once`: end the reasoning that the template has begun, so that the next token is the answer's first."""
         images = [[_image(frame, size_px) for frame in frames] for frames in clips]
         if not self.follows_prompts:  # BLIP, GIT: they caption one image unasked
             return self._processor(images=[image for (image,) in images], return_tensors="pt")
         texts = [self._chat(frames, prompt) for frames in clips]
+        if at_once:
+            texts = [f"{text}\n{CLOSE}\n\n" if text.rstrip().endswith(OPEN) else text for text in texts]
         options = self._one_tile(size_px) if self._is_smolvlm else {}
         if (start := self._processor.tokenizer.bos_token) and texts[0].startswith(start):
             options["add_special_tokens"] = False  # the template has added it

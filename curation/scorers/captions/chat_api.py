@@ -17,11 +17,13 @@ import functools
 import json
 import math
 import random
+import re
 import ssl
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from itertools import accumulate
 from threading import Condition, Lock
 from typing import Any
 
@@ -43,6 +45,7 @@ _ONLY_REASONING = (
     "the model's reasoning left no answer; raise models.chat.tokens (or max_completion_tokens in models.chat.extra), "
     "or turn reasoning off in models.chat.extra (vLLM, SGLang: {chat_template_kwargs: {enable_thinking: false}})"
 )
+_WORD = re.compile(r"\w")
 _SAID = 200  # characters of a server's own words that are kept
 
 
@@ -74,7 +77,8 @@ class Answer:
     """What the model wrote, whether it was stopped before it was done, and the tokens that were read and written.
 
     Attributes:
-        first_tokens: the most likely ones with their probabilities, if they were asked for and the server gives them.
+        first_tokens: the most likely ones after any reasoning, with their probabilities, if they were asked for and
+            the server gives them.
     """
 
     text: str
@@ -98,9 +102,18 @@ def _trusted() -> ssl.SSLContext:
     return httpx.create_ssl_context()
 
 
-def _first_tokens(choice: Mapping[str, Any]) -> tuple[tuple[str, float], ...]:
-    steps = (choice.get("logprobs") or {}).get("content") or [{}]
-    return tuple((each["token"], math.exp(each["logprob"])) for each in steps[0].get("top_logprobs") or ())
+def _first_tokens(choice: Mapping[str, Any], text: str) -> tuple[tuple[str, float], ...]:
+    """The candidates for the answer's first word. Servers list the tokens of the reasoning before it too."""
+    steps = (choice.get("logprobs") or {}).get("content") or []
+    tokens = [each.get("token") or "" for each in steps]
+    written, answer = "".join(tokens), without_reasoning(text) or ""
+    start = written.rfind(answer) if answer else -1
+    if start < 0 or CLOSE in written:
+        start = len(written) - len(written.rpartition(CLOSE)[2])
+    ends = accumulate(map(len, tokens))
+    words = (step for step, token, end in zip(steps, tokens, ends, strict=True) if end > start and _WORD.search(token))
+    first = next(words, steps[0] if steps else {})
+    return tuple((each["token"], math.exp(each["logprob"])) for each in first.get("top_logprobs") or ())
 
 
 class ChatClient:
@@ -197,7 +210,7 @@ class ChatClient:
             message = choice["message"]
             text = (message.get("content") or message.get("refusal") or "").strip()
             read, written = (int(usage.get(f"{which}_tokens") or 0) for which in ("prompt", "completion"))
-            return Answer(text, choice.get("finish_reason") == "length", read, written, _first_tokens(choice))
+            return Answer(text, choice.get("finish_reason") == "length", read, written, _first_tokens(choice, text))
         except (ValueError, KeyError, IndexError, TypeError, AttributeError):
             reason = f"server_refused: no answer of the chat API: {response.text[:_SAID]!r}"
             raise CannotScore(reason, f"{self._server.base_url}: {reason}") from None

@@ -66,6 +66,11 @@ def memory_gb(tasks: Sequence[Task], card_gb: float = math.inf) -> float:
     return max(least, min(whole_batch, card_gb))
 
 
+def footprint_of(tasks: Sequence[Task], gpus: float) -> Footprint:
+    """What an actor of the stage with these tasks takes of a card. `gpus`: those that the spec gives it, or 0."""
+    return Footprint(memory_gb(tasks), memory_gb(tasks, 0.0), gpus)
+
+
 def _has_own_model(task: Task) -> bool:
     return not any(column.role for column in task.scorer.columns)
 
@@ -78,10 +83,7 @@ def on_cards(
     Ray places those whose `actors` and `gpus` the spec both sets, and those that take several GPUs each.
     """
     sized, asked = scoring_pools(pools), {stage: workers_of(spec, some) for stage, some in by_stage(tasks).items()}
-    footprints = {
-        stage: Footprint(memory_gb(some), memory_gb(some, 0.0), sized[stage].gpus)
-        for stage, some in by_stage(tasks).items()
-    }
+    footprints = {stage: footprint_of(some, sized[stage].gpus) for stage, some in by_stage(tasks).items()}
     for stage, (_, workers) in asked.items():
         if workers.actors == "auto" and 0 < sized[stage].gpus <= 1:
             sized[stage] = replace(sized[stage], footprint=footprints[stage])

@@ -7,6 +7,7 @@ when it was killed. The file says nothing that the dataset needs: losing it lose
 """
 
 import json
+import os
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -102,6 +103,7 @@ class LiveJob:
     ended: str | None = None  # why the job stopped before it was finished
     unit: str = "videos"  # what `sources` counts: see `Progress`
     usage: Usage | None = None  # of the last half minute, while stages run on Ray
+    service_job: str | None = None  # its ID, if the service has started it
 
     @property
     def silent_s(self) -> float:
@@ -112,6 +114,13 @@ class LiveJob:
     def running(self) -> bool:
         """Whether the job seems to be alive."""
         return self.ended is None and self.silent_s < SILENT_S
+
+    @property
+    def how_to_resume(self) -> str:
+        """A sentence for a job that has stopped."""
+        if self.service_job:
+            return f"Resume it with `clipmill resume {self.service_job}`, or on the jobs page."
+        return "Run its command again to resume it."
 
 
 def describe(progress: Progress, ended: str | None = None) -> LiveJob:
@@ -131,6 +140,7 @@ def describe(progress: Progress, ended: str | None = None) -> LiveJob:
         ended=ended,
         unit=progress.unit,
         usage=progress.usage.recent(),
+        service_job=os.environ.get("CLIPMILL_JOB"),
     )
 
 

@@ -14,6 +14,7 @@ from typing import Any, Self
 from curation.decisions.statistics import COSTS
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.status.live import Progress
+from pipelines.job.status.usage import Usage
 
 _AGAIN_S = 1.0  # Ray forgets a gauge that was not set again within two of its reports, which are 10 s apart
 
@@ -52,6 +53,13 @@ class Metrics:
         self._left = Gauge("clipmill_left_seconds", "Estimated wall seconds left", **gauge)
         self._queued = Gauge("clipmill_stage_queue", "Items that wait before a stage", ("dataset", "stage"))
         self._gpus = Gauge("clipmill_stage_gpus", "GPUs of a stage's actors", ("dataset", "stage"))
+        by_stage = ("dataset", "stage")
+        self._actors = Gauge("clipmill_stage_actors", "Actors of a stage", by_stage)
+        self._busy = Gauge("clipmill_stage_busy", "Fraction of the time that a stage's actors work", by_stage)
+        self._fill = Gauge("clipmill_stage_batch_fill", "Clips in a stage's batches, as a fraction", by_stage)
+        self._bottleneck = Gauge("clipmill_stage_bottleneck", "1 for the stage that the others wait for", by_stage)
+        self._on_node = Gauge("clipmill_node_actors", "Actors of a stage on a node", (*by_stage, "node"))
+        self._gpu_busy = Gauge("clipmill_gpu_busy", "Fraction of the time that the job's GPUs are used", **gauge)
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -67,6 +75,20 @@ class Metrics:
         self._say_left()
         while not self._over.wait(_AGAIN_S):
             self._say_left()
+            if self._progress is not None and (usage := self._progress.usage.recent()):
+                self._say_usage(usage)
+
+    def _say_usage(self, usage: Usage) -> None:
+        bottleneck = usage.bottleneck
+        self._gpu_busy.set(usage.gpu_busy, {"dataset": self._job})
+        for stage in usage.stages:
+            tags = {"dataset": self._job, "stage": stage.name}
+            self._actors.set(stage.actors, tags)
+            self._busy.set(stage.busy, tags)
+            self._fill.set(1.0 if stage.fill is None else stage.fill, tags)
+            self._bottleneck.set(int(stage is bottleneck), tags)
+            for node in usage.nodes:
+                self._on_node.set(node.actors.get(stage.name, 0), tags | {"node": node.name})
 
     def _say_left(self) -> None:
         if self._progress is None:

@@ -171,6 +171,30 @@ class Usage:
             return f"{busy}; raise {stage.key}.actors, or set it to auto."
         return f"{busy}; {self._more_cpus()}."
 
+    def gpu_words(self, is_recent: bool = False) -> str:
+        """How much of the GPUs' time was used."""
+        if is_recent:
+            return f"{self.gpus:.3g} GPUs, in use {_percent(self.gpu_busy)} of the time."
+        used_h, idle_h = self.gpu_used_s / 3600, (self.gpu_s - self.gpu_used_s) / 3600
+        return f"GPU hours: {used_h:,.2f} used ({_percent(self.gpu_busy)}), {idle_h:,.2f} idle."
+
+    def rows(self) -> list[Sequence[str]]:
+        """A table of the stages for people, with its header first."""
+        rows: list[Sequence[str]] = [("stage", "actors", "GPUs", "at work", "batch fill", "queue")]
+        for stage in self.stages:
+            gpus = f"{stage.gpus:.3g}" if stage.gpus else ""
+            fill = "" if stage.fill is None else _percent(stage.fill)
+            rows.append((stage.name, str(stage.actors), gpus, _percent(stage.busy), fill, str(stage.queue)))
+        return rows
+
+    def lines(self) -> list[str]:
+        """All of a recent usage, for a terminal."""
+        rows = self.rows()
+        first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
+        table = ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]) for name, *cells in rows]
+        gpus = [self.gpu_words(is_recent=True)] if self.gpu_s else []
+        return [*table, "", *(f"{node.name}: {node}" for node in self.nodes), "", *gpus, self.advice()]
+
     def _more_cpus(self, key: str = "") -> str:
         # For each segment, because the early stages are ahead of the later ones.
         done = [stage for stage in self.stages if stage.totals.segments > 0]
@@ -269,13 +293,3 @@ def add_usage(storage: Storage, usage: Usage) -> None:
     """Add a pass to the dataset's totals. They are only shown, so a full disk is left for the job to report."""
     with suppress(OSError):
         storage.write(NAME, _JSON.dump_json(usage.after(read_usage(storage) or Usage()), indent=1))
-
-
-def stage_rows(usage: Usage) -> list[Sequence[str]]:
-    """A table of the stages for people, with its header first."""
-    rows: list[Sequence[str]] = [("stage", "actors", "GPUs", "at work", "batch fill", "queue")]
-    for stage in usage.stages:
-        gpus = f"{stage.gpus:.3g}" if stage.gpus else ""
-        fill = "" if stage.fill is None else _percent(stage.fill)
-        rows.append((stage.name, str(stage.actors), gpus, _percent(stage.busy), fill, str(stage.queue)))
-    return rows

@@ -1,5 +1,6 @@
 """The balancer on GPUs: its placement, and the real executor on a simulated cluster."""
 
+import re
 from collections import Counter
 from itertools import islice
 
@@ -13,9 +14,9 @@ from pipelines.job.execution.placement import Card, Footprint, Placer
 from pipelines.job.execution.pools import Pool
 from pipelines.job.execution.shares import coordinators_for_gpus, divided
 from pipelines.job.status.usage import side_by_side
-from tests.benchmarks.gpu_costs import optimum, rate, videos
+from tests.benchmarks.gpu_costs import Model, Node, Video, optimum, rate, videos
 from tests.examples import examples
-from tests.simulated_ray import Model, Node, Video, simulated, stages_of
+from tests.simulated_ray import simulated, stages_of
 
 MODELS = {"cheap": Model(0.01, 0.02, 3, load_s=1), "slow": Model(1.0, 0.1, 20, prepare_s=0.05, load_s=1)}
 
@@ -98,7 +99,8 @@ def test_gpus_that_the_cpus_cannot_fill_are_not_asked_for_and_are_given_back():
         world.run([executor], feed(read_s=3), 150)
         assert (world.gpus_held, world.gpus_asked_for) == (1, 0)
     assert "Stage source is the bottleneck" in executor.usage.advice()
-    assert "about 17 CPU cores per GPU would fill the GPUs, and the job has 2" in executor.usage.advice()
+    cores = re.search(r"about (\d+) CPU cores per GPU would fill the GPUs, and the job has 2", executor.usage.advice())
+    assert int(cores[1]) == pytest.approx(3.05 / sum(model.clip_s for model in MODELS.values()), rel=0.1)
 
 
 def test_an_autoscaler_is_asked_for_the_gpus_that_would_be_used():

@@ -1,0 +1,156 @@
+"""The throughput of a job on GPUs as a fraction of the optimum, on a real Ray whose models sleep.
+
+    python -m tests.benchmarks.gpus paper 8 short --release 215dd8e --ray-data
+
+Profiles, clusters and videos are those of `gpu_costs`, with all costs scaled so that the optimum is --rate clips a
+second. Models on one card divide its time. In the cluster `unlike`, the last node is away for the second of three
+periods. Ray Data runs on one node only, since it does not know a card's memory: `autoscaling` has pools from 1 up with
+GPU fractions by memory, and `tuned` has flow and captions on every card. Left out: real kernels, the size of frames,
+the network and storage.
+"""
+
+import math
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import islice
+from pathlib import Path
+
+import pyarrow as pa
+import ray
+
+from curation.scoring.plan import Task
+from pipelines.catalog.dataset import Dataset
+from pipelines.job.execution.workplace import Work, Workplace
+from pipelines.job.spec import parse_spec
+from pipelines.job.status.live import Progress
+from tests.benchmarks import sleeping_models
+from tests.benchmarks.cluster import SMALL_NODE, nodes
+from tests.benchmarks.gpu_costs import PROFILES, READ_S, Model, Node, cluster, optimum, rate, videos
+from tests.benchmarks.harness import new_parser
+
+ROOT = Path(__file__).parents[2]
+_SCALED = ("a", "b", "prepare_s", "load_s")
+_STORE = {"object_store_memory": 1 << 30}
+_TUNED = {"flow": 0.51, "captions": 0.45}  # so that Ray puts no two actors of one stage on a card
+
+
+def join(ray_cluster, node: Node, name: str):
+    os.environ.update(SLEEPING_NODE=name, SLEEPING_GPUS=str(node.gpus))
+    os.environ.update(SLEEPING_GB=str(node.card_gb), SLEEPING_SPEED=str(node.speed))
+    return ray_cluster.add_node(num_cpus=node.cpus, num_gpus=node.gpus, memory=8 << 30, **SMALL_NODE | _STORE)
+
+
+def run_job(models: dict[str, Model], feed: Iterator, folder: str, *_: object) -> None:
+    spec = parse_spec({"input": {"uris": [folder]}, "output": f"{folder}/out"}, "benchmark")
+    scorers = [sleeping_models.SleepingScorer(name, model._asdict(), folder) for name, model in models.items()]
+    tasks = [Task(each, each.columns, {}) for each in scorers]
+    work = Work((sleeping_models.Reader, ()), tasks, (), (sleeping_models.Writer, (folder,)))
+    items = ((name, pa.Table.from_pylist([{"uri": name} | video._asdict()])) for name, video in feed)
+    with Workplace(spec, None, Dataset(spec.output), Progress()) as place:
+        for _ in place.run(work, items, 10**6, math.inf):
+            pass
+
+
+def run_ray_data(models: dict[str, Model], feed: Iterator, folder: str, system: str, node: Node) -> None:
+    context = ray.data.DataContext.get_current()
+    context.enable_progress_bars, context.target_min_block_size, context.target_max_block_size = False, 0, 16 * 110_000
+    rows = [{"segments": list(video.segments), "read_s": video.read_s} for _, video in islice(feed, 4000)]
+    per_block = 16 if len(rows[0]["segments"]) == 1 else 1
+    blocks = [pa.Table.from_pylist(rows[start : start + per_block]) for start in range(0, len(rows), per_block)]
+    graph = ray.data.from_arrow(blocks[:250]).map_batches(sleeping_models.read_rows, batch_size=None)
+    for name, model in models.items():
+        if system == "tuned":
+            pool, gpus = ray.data.ActorPoolStrategy(size=node.gpus if name in _TUNED else 1), _TUNED.get(name, 0.01)
+        else:
+            pool, gpus = ray.data.ActorPoolStrategy(min_size=1), round(model.memory_gb / node.card_gb, 2)
+        graph = graph.map_batches(
+            sleeping_models.SleepingRows,
+            fn_constructor_args=(model._asdict(), folder),
+            compute=pool,
+            num_cpus=0,
+            num_gpus=gpus,
+            batch_size=model.batch,
+            batch_format="pyarrow",
+        )
+    for batch in graph.iter_batches(batch_size=None, batch_format="pyarrow"):
+        sleeping_models.note_stored(folder, len(batch))
+
+
+def measure(options, folder: str) -> None:
+    """Run one system in this process."""
+    there = cluster(options.cluster)
+    scale = optimum(PROFILES[options.profile], there) / options.rate
+    models = {
+        name: model._replace(**{key: scale * getattr(model, key) for key in _SCALED})
+        for name, model in PROFILES[options.profile].items()
+    }
+    with nodes(0, 0) as ray_cluster:
+        *_, last = [join(ray_cluster, node, str(place)) for place, node in enumerate(there)]
+        os.environ["SLEEPING_GPUS"] = "0"
+        run = run_ray_data if options.system in ("autoscaling", "tuned") else run_job
+        arguments = (models, videos(options.videos, scale * READ_S), folder, options.system, there[0])
+        threading.Thread(target=run, args=arguments, daemon=True).start()
+        while not Path(folder, "stored").exists():
+            time.sleep(1)
+        found = []
+        for period in range(3 if options.cluster == "unlike" else 1):
+            if period:
+                ray_cluster.remove_node(last, allow_graceful=False) if period == 1 else join(
+                    ray_cluster, there[-1], "back"
+                )
+            time.sleep(options.warm_up)
+            start, cpu_s = time.time(), time.process_time()
+            time.sleep(options.seconds)
+            stored = [tuple(map(float, line.split())) for line in Path(folder, "stored").read_text().splitlines()]
+            clips_s = rate(stored, start, time.time())
+            each_ms = 1000 * (time.process_time() - cpu_s) / max(1, clips_s * options.seconds)
+            best = optimum(models, there[:-1] if period == 1 else there)
+            found.append(f"{clips_s / best:.0%} ({each_ms:.1f} ms of the driver's CPU time a clip)")
+        print(f"{options.profile} {options.cluster} {options.videos}, {options.system}: {', '.join(found)}", flush=True)
+        ray_cluster.shutdown()
+        os._exit(0)  # the job never ends
+
+
+@contextmanager
+def source_of(release: str | None) -> Iterator[str]:
+    """A folder for the search path, with the simulated driver and the packages of this release."""
+    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
+        Path(folder, "pynvml.py").write_text(sleeping_models.NVML)
+        if release:
+            archive = ["git", "-C", ROOT, "archive", release, "curation", "pipelines", "workers"]
+            subprocess.run(["tar", "-x", "-C", folder], input=subprocess.check_output(archive), check=True)
+        yield folder
+
+
+def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("profile", choices=PROFILES)
+    parser.add_argument("cluster", choices=["1", "2", "8", "unlike"])
+    parser.add_argument("videos", choices=["short", "long"])
+    parser.add_argument("--release", help="a commit to compare with")
+    parser.add_argument("--ray-data", action="store_true")
+    parser.add_argument("--rate", type=float, default=8.0)
+    parser.add_argument("--warm-up", type=float, default=80, help="seconds after the first clip is stored")
+    parser.add_argument("--seconds", type=float, default=120)
+    parser.add_argument("--system", help="run only this one, in this process")
+    options = parser.parse_args()
+    if options.system:
+        measure(options, os.getcwd())
+    for system in [
+        "clipmill",
+        *filter(None, [options.release]),
+        *(["autoscaling", "tuned"] if options.ray_data else []),
+    ]:
+        with source_of(system if system == options.release else None) as folder:
+            command = [sys.executable, "-m", "tests.benchmarks.gpus", *sys.argv[1:], "--system", system]
+            subprocess.run(command, cwd=folder, env=os.environ | {"PYTHONPATH": f"{folder}:{ROOT}"}, check=True)
+
+
+if __name__ == "__main__":
+    main()
