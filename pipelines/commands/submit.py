@@ -183,7 +183,7 @@ def _show_status_on_ray(job: RayJob) -> None:
 
 
 def _show_status(service: Client, job: str) -> None:
-    from pipelines.job.status.usage import parse_usage
+    from pipelines.report.usage import parse_usage
 
     record, progress = service.job(job), service.progress(job)
     click.echo(describe(record, progress))

@@ -13,7 +13,7 @@ from pipelines.catalog.words import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, part, section
 from pipelines.job.status.live import LiveJob, read_live
-from pipelines.job.status.usage import Usage, read_usage
+from pipelines.report.usage import Usage, read_usage
 
 _EVERY_S = 2.0
 _POINTS = 150

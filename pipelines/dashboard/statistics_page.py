@@ -14,9 +14,9 @@ from pipelines.dashboard.view import View
 from pipelines.job.second_pass import preview_rules
 from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import resolve
-from pipelines.job.status.usage import Usage, read_usage
 from pipelines.report import figures
 from pipelines.report.page import SHOWN_SOURCES, format_cards
+from pipelines.report.usage import Usage, read_usage
 
 
 @dataclass

@@ -29,8 +29,8 @@ from pipelines.job.sources.survey import Pending
 from pipelines.job.spec import Resources
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
-from pipelines.job.status.usage import Usage, side_by_side
 from pipelines.job.store.commit import Collector, Committer
+from pipelines.report.usage import Usage, side_by_side
 
 _ANSWER_S = 2.0  # how old the job's progress is at most, and the finished work that a coordinator's death costs
 _AHEAD = 3  # a coordinator's backlog, in answers: enough never to run dry, and little to wait for at the end

@@ -27,14 +27,14 @@ from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.catalog.rows.corrected_rows import corrected_clips
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps
 from pipelines.job.custom_scorers import with_scorers
-from pipelines.job.execution._gpus import footprint_of
 from pipelines.job.execution.balance import Load, targets
+from pipelines.job.execution.gpus import footprint_of
 from pipelines.job.execution.placement import Card, Model, Placer
 from pipelines.job.execution.pools import balanced_stages, scoring_pools, workers_of
 from pipelines.job.preflight import STAGES, Refused, plan_pools
 from pipelines.job.spec import Spec
-from pipelines.job.status.usage import Usage, read_usage
 from pipelines.job.store.small_sources import SMALL
+from pipelines.report.usage import Usage, read_usage
 
 HOURS_PER_YEAR = 365.25 * 24
 _PLACED_CARDS = 128  # a larger cluster is planned as so many times this one

@@ -34,8 +34,8 @@ from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.words import display
 from pipelines.catalog.words.reasons import drops, videos_without_clips
-from pipelines.job.status.usage import read_usage
 from pipelines.report import figures
+from pipelines.report.usage import read_usage
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
 _NUMBERS = re.compile(r"\[(\n(?:\s*(?:-?[\d.eE+-]+|null),?\s*)+\n\s*)\]")

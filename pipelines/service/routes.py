@@ -14,7 +14,7 @@ from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order
 from pipelines.job.spec import Spec
 from pipelines.job.spec.changes import Scoring, job_models
-from pipelines.job.status.usage import Usage
+from pipelines.report.usage import Usage
 from pipelines.service.auth import SAFE_METHODS, principal_of
 from pipelines.service.exports import Export, Exports
 from pipelines.service.jobs import Job, JobError, Jobs

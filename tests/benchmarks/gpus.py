@@ -17,7 +17,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from itertools import islice
 from pathlib import Path
 
@@ -46,18 +46,17 @@ def join(ray_cluster, node: Node, name: str):
     return ray_cluster.add_node(num_cpus=node.cpus, num_gpus=node.gpus, memory=8 << 30, **SMALL_NODE | _STORE)
 
 
-def run_job(models: dict[str, Model], feed: Iterator, folder: str, *_: object) -> None:
+def run_job(models: dict[str, Model], feed: Iterator, folder: str, *_: object) -> Iterator:
     spec = parse_spec({"input": {"uris": [folder]}, "output": f"{folder}/out"}, "benchmark")
     scorers = [sleeping_models.SleepingScorer(name, model._asdict(), folder) for name, model in models.items()]
     tasks = [Task(each, each.columns, {}) for each in scorers]
     work = Work((sleeping_models.Reader, ()), tasks, (), (sleeping_models.Writer, (folder,)))
     items = ((name, pa.Table.from_pylist([{"uri": name} | video._asdict()])) for name, video in feed)
     with Workplace(spec, None, Dataset(spec.output), Progress()) as place:
-        for _ in place.run(work, items, 10**6, math.inf):
-            pass
+        yield from place.run(work, items, 10**6, math.inf)
 
 
-def run_ray_data(models: dict[str, Model], feed: Iterator, folder: str, system: str, node: Node) -> None:
+def run_ray_data(models: dict[str, Model], feed: Iterator, folder: str, system: str, node: Node) -> Iterator:
     context = ray.data.DataContext.get_current()
     context.enable_progress_bars, context.target_min_block_size, context.target_max_block_size = False, 0, 16 * 110_000
     rows = [{"segments": list(video.segments), "read_s": video.read_s} for _, video in islice(feed, 4000)]
@@ -80,6 +79,25 @@ def run_ray_data(models: dict[str, Model], feed: Iterator, folder: str, system: 
         )
     for batch in graph.iter_batches(batch_size=None, batch_format="pyarrow"):
         sleeping_models.note_stored(folder, len(batch))
+        yield
+
+
+@contextmanager
+def running(steps: Iterator) -> Iterator[None]:
+    """Take the steps of an endless job on another thread, while the block runs."""
+    over = threading.Event()
+
+    def run() -> None:
+        with closing(steps):
+            next(step for step in steps if over.is_set())
+
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        over.set()
+        thread.join()
 
 
 def measure(options, folder: str) -> None:
@@ -90,12 +108,12 @@ def measure(options, folder: str) -> None:
         name: model._replace(**{key: scale * getattr(model, key) for key in _SCALED})
         for name, model in PROFILES[options.profile].items()
     }
-    with nodes(0, 0) as ray_cluster:
+    with nodes(0, 0) as ray_cluster, ExitStack() as job:
         *_, last = [join(ray_cluster, node, str(place)) for place, node in enumerate(there)]
         os.environ["SLEEPING_GPUS"] = "0"
         run = run_ray_data if options.system in ("autoscaling", "tuned") else run_job
         arguments = (models, videos(options.videos, scale * READ_S), folder, options.system, there[0])
-        threading.Thread(target=run, args=arguments, daemon=True).start()
+        job.enter_context(running(run(*arguments)))
         while not Path(folder, "stored").exists():
             time.sleep(1)
         found = []
@@ -113,8 +131,6 @@ def measure(options, folder: str) -> None:
             best = optimum(models, there[:-1] if period == 1 else there)
             found.append(f"{clips_s / best:.0%} ({each_ms:.1f} ms of the driver's CPU time a clip)")
         print(f"{options.profile} {options.cluster} {options.videos}, {options.system}: {', '.join(found)}", flush=True)
-        ray_cluster.shutdown()
-        os._exit(0)  # the job never ends
 
 
 @contextmanager
@@ -142,6 +158,7 @@ def main() -> None:
     options = parser.parse_args()
     if options.system:
         measure(options, os.getcwd())
+        return
     for system in [
         "clipmill",
         *filter(None, [options.release]),

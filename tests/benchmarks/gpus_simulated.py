@@ -10,7 +10,7 @@ and half large and twice as fast, divided among coordinators as a job divides th
 from dataclasses import replace
 from itertools import product
 
-from pipelines.job.execution._gpus import GpuShare
+from pipelines.job.execution.gpus import GpuShare
 from pipelines.job.execution.shares import coordinators_for, coordinators_for_gpus, divided
 from tests.benchmarks.gpu_costs import PROFILES, Node, cluster, optimum, rate, videos
 from tests.benchmarks.harness import new_parser

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 from pipelines.job.execution._queue import Block, Queue
 from pipelines.job.execution.executor import Stage
-from pipelines.job.status.usage import Totals
+from pipelines.report.usage import Totals
 from workers.card import Reserved
 
 _LEAST_BATCHES = 2  # in a full queue

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from pipelines.job.execution._actors import Actor, ActorPool, Crew, now
 from pipelines.job.execution._cards import Cards
-from pipelines.job.execution._gpus import GpuShare
 from pipelines.job.execution.balance import Load, next_sizes
 from pipelines.job.execution.executor import Stage
+from pipelines.job.execution.gpus import GpuShare
 from pipelines.job.execution.growth import largest
 
 IDLE_S = 15.0  # then an actor beyond its pool's minimum ends

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from pipelines.job.execution._actors import ActorPool, Crew, HeldCard, now
-from pipelines.job.execution._gpus import GpuShare, does_not_fit
+from pipelines.job.execution.gpus import GpuShare, does_not_fit
 from pipelines.job.execution.placement import Card, Model, Placement, Placer
 
 _PLAN_EVERY_S = 2.0

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from pipelines.job.execution._actors import ActorPool, now
 from pipelines.job.execution._balancer import Balancer
-from pipelines.job.status.usage import NodeUsage, SizedBy, StageUsage, Usage
+from pipelines.report.usage import NodeUsage, SizedBy, StageUsage, Usage
 
 _ID_DIGITS = 6  # of a node's ID, which tells nodes of one host name apart
 

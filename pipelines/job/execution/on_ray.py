@@ -24,11 +24,11 @@ from pipelines.job.errors import Refused
 from pipelines.job.execution._actors import Actor, ActorPool, Cost, now
 from pipelines.job.execution._balancer import IDLE_S, Balancer, in_slots
 from pipelines.job.execution._crew import RayCrew
-from pipelines.job.execution._gpus import GpuShare
 from pipelines.job.execution._meter import Meter
 from pipelines.job.execution._queue import Block, Queue, places_for
 from pipelines.job.execution.executor import Event, Outcome, Stage
-from pipelines.job.status.usage import Usage
+from pipelines.job.execution.gpus import GpuShare
+from pipelines.report.usage import Usage
 from workers import watchdog
 from workers.ledger import Ledger
 from workers.on_ray import Scored

@@ -115,7 +115,7 @@ def with_pools(pools: Pools, scoring: Mapping[str, Pool]) -> Pools:
 
 
 def pools_for(spec: Spec, tasks: Sequence[Task], cpus: float, gpus: float) -> Pools:
-    """`plan_pools` for these tasks. `gpus: auto` counts as 0 here: see `_gpus.on_cards`."""
+    """`plan_pools` for these tasks. `gpus: auto` counts as 0 here: see `gpus.on_cards`."""
     resources = spec.resources
     asked = {stage: workers_of(spec, some) for stage, some in by_stage(tasks).items()}
     models = {stage: _pool(workers) for stage, (_, workers) in asked.items()}

@@ -17,8 +17,8 @@ from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.errors import Refused
 from pipelines.job.execution import cluster
-from pipelines.job.execution._gpus import GpuShare, memory_gb, on_cards, on_one_card
 from pipelines.job.execution.executor import Event, Executor, Stage, stream
+from pipelines.job.execution.gpus import GpuShare, memory_gb, on_cards, on_one_card
 from pipelines.job.execution.growth import _pools_on_cluster, largest
 from pipelines.job.execution.local import LocalExecutor
 from pipelines.job.execution.pools import (
@@ -34,7 +34,7 @@ from pipelines.job.execution.shares import coordinators_for, coordinators_for_gp
 from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress, waiting
 from pipelines.job.status.metrics import Metrics
-from pipelines.job.status.usage import add_usage
+from pipelines.report.usage import add_usage
 from workers.scoring import ScorerActor
 from workers.tasks import using
 from workers.watchdog import Limits

@@ -17,7 +17,7 @@ from itertools import islice
 from typing import Literal
 
 from curation.dataset.storage import Storage
-from pipelines.job.status.usage import Usage, UsageLog, parse_usage
+from pipelines.report.usage import Usage, UsageLog, parse_usage
 
 NAME = "progress.json"
 EVERY_S = 2.0

@@ -14,7 +14,7 @@ from typing import Any, Self
 from curation.decisions.statistics import COSTS
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.status.live import Progress
-from pipelines.job.status.usage import Usage
+from pipelines.report.usage import Usage
 
 _AGAIN_S = 1.0  # Ray forgets a gauge that was not set again within two of its reports, which are 10 s apart
 

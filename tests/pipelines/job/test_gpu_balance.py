@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pipelines.job.execution import placement
-from pipelines.job.execution._gpus import GpuShare
+from pipelines.job.execution.gpus import GpuShare
 from pipelines.job.execution.placement import Card, Footprint, Placer
 from pipelines.job.execution.pools import Pool
 from pipelines.job.execution.shares import coordinators_for_gpus, divided
-from pipelines.job.status.usage import side_by_side
+from pipelines.report.usage import side_by_side
 from tests.benchmarks.gpu_costs import Model, Node, Video, optimum, rate, videos
 from tests.examples import examples
 from tests.simulated_ray import simulated, stages_of

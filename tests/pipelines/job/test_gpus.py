@@ -12,7 +12,7 @@ from curation.dataset.segment import FinishedClip
 from curation.scoring.plan import Task
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.execution._gpus import GpuShare, memory_gb, on_cards, on_one_card
+from pipelines.job.execution.gpus import GpuShare, memory_gb, on_cards, on_one_card
 from pipelines.job.execution.pools import plan_pools, scoring_pools
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import Workplace
