@@ -32,6 +32,7 @@ from pipelines.export.shards._loader_config import OVERRIDE, loader_config, over
 from pipelines.export.shards.layout import placed_among, shard_numbers
 
 CARD, BESIDE = NAMES = ("README.md", "README.clipmill.md")
+_DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # the header names hundreds of columns
 _FILTERS = "## Filters"
 _CROPPED = "(`crop: auto`)"
 _MOST_LICENSES = 50
@@ -107,7 +108,7 @@ def write_card_of(
         about["license"] = sorted({_hub_license(each) for each, *_ in licenses})
     about["task_categories"] = ["text-to-video", "image-to-video"]
     about["size_categories"] = [_SIZES[max(0, len(str(sum(row[1] for row in splits))) - 3)]]
-    header = yaml.safe_dump(about | loading, sort_keys=False, default_flow_style=None, allow_unicode=True)
+    header = yaml.dump(about | loading, Dumper=_DUMPER, sort_keys=False, default_flow_style=None, allow_unicode=True)
     sections = [
         f"---\n{header}---",
         f"# {name}",
