@@ -4,6 +4,7 @@ import os
 from typing import Any
 
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 _USUAL = 30
 _LONGER = int(os.environ.get("TIMES", "20"))  # as many in the long profile
@@ -15,6 +16,9 @@ def load_profile() -> None:
     settings.register_profile("quick", patient, max_examples=_USUAL, derandomize=True)
     settings.register_profile("long", patient, max_examples=_USUAL * _LONGER, derandomize=False)
     settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "quick"))
+    if settings().derandomize:
+        # Else each process parses all our modules for constants, and the examples depend on which of them are imported.
+        providers._get_local_constants = lambda: providers._local_constants
 
 
 def examples(quick: int, **more: Any) -> settings:
