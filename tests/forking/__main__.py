@@ -2,7 +2,7 @@
 
     python -m tests.forking pytest -n 3
 
-These processes are forks of two servers. Commands that tests start are not: they import as they do for a user.
+These processes are forks of servers. Commands that tests start are not: they import as they do for a user.
 """
 
 import os
@@ -30,7 +30,8 @@ def main() -> int:
     take_longer_turns()
     signal.signal(signal.SIGINT, lambda *_: None)  # it is the command's to answer
     folder = tempfile.mkdtemp(prefix="forks-")
-    listeners = [socket.create_server(f"{folder}/{name}", family=socket.AF_UNIX) for name in ("ray", "tests")]
+    names = ("children", "ray", "tests")
+    listeners = [socket.create_server(f"{folder}/{name}", family=socket.AF_UNIX) for name in names]
     lifeline, _ = os.pipe()  # the other end closes with this process
     files = [*(listener.fileno() for listener in listeners), lifeline]
     servers = [sys.executable, "-m", "tests.forking.preload", *map(str, files)]

@@ -1,4 +1,4 @@
-"""Imports the libraries and becomes the two servers. Its arguments are open files: their sockets, and the lifeline."""
+"""Imports the libraries and becomes the servers. Its arguments are open files: their sockets, and the lifeline."""
 
 import gc
 import os
@@ -22,10 +22,19 @@ _FOR_TESTS = """
     playwright.sync_api moto.moto_server.werkzeug_app moto.s3.responses s3fs
     fastapi httpx uvicorn scipy.stats
 """
+_FOR_CHILDREN = "workers.preload workers.rendering curation.clips.join curation.clips.render"
 
 
-def _servers(for_ray: socket.socket, for_tests: socket.socket, lifeline: int) -> None:
+def _servers(for_children: socket.socket, for_ray: socket.socket, for_tests: socket.socket, lifeline: int) -> None:
     gc.disable()
+    if os.fork() == 0:
+        for_ray.close()
+        for_tests.close()
+        import_module("curation.dataset.arrow_alone").leave_pandas_out()
+        for name in _FOR_CHILDREN.split():
+            import_module(name)
+        serve(for_children, lifeline)
+    for_children.close()
     # What Ray tells a worker, and reads only when it is imported: no job, as for the workers that it starts in advance,
     # and the process with which to end.
     os.environ |= {"RAY_JOB_ID": "ffffffff", "RAY_RAYLET_PID": str(os.getpid())}

@@ -11,6 +11,7 @@ import sys
 _SERVERS = {
     "ray/_private/workers/": "FORK_SERVER_FOR_RAY",
     "exec(eval(sys.stdin.readline()))": "FORK_SERVER",  # pytest-xdist's workers
+    "from workers.child import main": "FORK_SERVER_FOR_CHILDREN",
     "training_preload": "FORK_SERVER",  # from which the ranks of training are forked in turn
 }
 
