@@ -79,14 +79,19 @@ class FastTextArea(_In16Bits):
         known = self.boxes(middle)
         found = []
         for frame in frames:
-            if frame is middle or _looks_the_same(frame, middle):
+            if frame is middle or (
+                _looks_the_same(frame, middle) and self._has_lines(frame) == self._has_lines(middle)
+            ):
                 found.append(known)
             else:
                 found.append(self.boxes(frame) if known or self._may_have_text(frame) else [])
         return found
 
     def _may_have_text(self, frame: NDArray[np.uint8]) -> bool:
-        return (self._sees_small_print and has_lines(frame)) or self._glance.suspects(frame)
+        return self._has_lines(frame) or self._glance.suspects(frame)
+
+    def _has_lines(self, frame: NDArray[np.uint8]) -> bool:
+        return self._sees_small_print and has_lines(frame)
 
     def _is_readable(
         self, frame: NDArray[np.uint8], centre: tuple[float, float], width: float, height: float, angle: float

@@ -37,6 +37,12 @@ def test_no_first_look_skips_a_page_at_the_start_of_a_clip(letters: float) -> No
     assert TextLook().views(frames)[0] is not None
 
 
+def test_faint_text_does_not_look_like_a_blank_frame() -> None:
+    blank = np.full((288, 512, 3), 100, np.uint8)
+    frames = [blank + small("credits", 0.04)[0] // 10, blank, blank]
+    assert [bool(boxes) for boxes in FastTextArea().detect(frames)] == [True, False, False]
+
+
 @pytest.mark.parametrize("name", ["bigbuckbunny.mp4", "bikes.mp4"])
 def test_foliage_and_streets_get_no_second_look(name: str) -> None:
     assert not any(map(has_small_print, film_frames(name, 3, step=20)))
