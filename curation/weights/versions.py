@@ -8,8 +8,13 @@ from curation.weights.packaged import file_sha256
 
 HASH_DIGITS = 8
 
-_WITHOUT_HASH = {"camera_network": "camera_network+0194e005"}
-"""Versions that a release stored without a hash, and the weights that it had. Their scores are still valid."""
+_STILL_VALID = {
+    "camera_network": "camera_network+0194e005",
+    "picture_area@1": "picture_area@2",
+    "crop_area@5+979224b2+2c336996": "crop_area@6+979224b2+2c336996",
+}
+"""Versions that a release stored, and today's that they count as: the same weights, and the same meaning of each value.
+Measuring them again would change verdicts unasked."""
 _KEEP_THEIR_SCALE = ("camera_network", "continuity", "crop_area")
 """Scorers whose later versions are more accurate, and mean the same by each value."""
 
@@ -21,7 +26,7 @@ def with_hashes(name: str, *weights: Path) -> str:
 
 def full_version(stored: str) -> str:
     """A value of a `_model` column as it would be written today."""
-    return _WITHOUT_HASH.get(stored, stored)
+    return _STILL_VALID.get(stored, stored)
 
 
 def have_one_scale(versions: Iterable[str]) -> bool:
@@ -32,4 +37,4 @@ def have_one_scale(versions: Iterable[str]) -> bool:
 
 def stored_versions(version: str) -> list[str]:
     """Every value of a `_model` column that means this version."""
-    return [version, *(short for short, full in _WITHOUT_HASH.items() if full == version)]
+    return [version, *(short for short, full in _STILL_VALID.items() if full == version)]

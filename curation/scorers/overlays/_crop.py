@@ -9,12 +9,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.scorers.overlays._face_network import Face
+from curation.scorers.overlays._repair import ENOUGH
 from curation.scorers.overlays.bars import Box
 
 CERTAIN_FACE = 0.85
 _MAIN_FACE = 1 / 3  # of the largest one's area
 _MINOR_FACE = 0.84  # the most that another face counts as
-ENOUGH = 0.6  # of the image; the preset drops a clip with a smaller crop
 _KEPT_OF_FACE = 0.92  # of its box
 _FACE_RISK = 0.5  # a crop through a possible face loses this fraction of its worth, times the face's probability
 _KEPT_OF_SUBJECT = 0.9  # its worth over its area; with less, the subject is in what the crop removes

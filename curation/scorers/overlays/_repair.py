@@ -8,13 +8,23 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.overlays._crop import ENOUGH
+from curation.clips.delivery import MAX_LOSS
+from curation.clips.mask import MASKED_FROM
 from curation.scorers.overlays.bars import Box
 
+# A repair aims at what the preset `clean` keeps; a test holds the two together.
+ENOUGH = 1 - MAX_LOSS
+"""The fraction of the image that a crop must keep."""
+LIKELY = MASKED_FROM
+"""The probability from which an overlay must go."""
+POSSIBLE_CUT = 0.3
+"""The confidence from which a possible cut must go."""
+
+POSSIBLE = 0.5
+"""The probability from which an overlay is stored, and removed if that costs little."""
 CERTAIN = 0.8
-"""The probability from which an overlay is cropped away."""
-LIKELY = 0.6
-"""The probability from which the preset drops a clip with an overlay. A trim is worth trying from here on."""
+"""The probability from which an overlay counts in `overlay_area`, and is cropped even if too little is left."""
+_HARM = 0.25  # the fraction of a clip's worth that an overlay takes: one of 0.55 is worth a crop of 14 %
 
 
 class Overlay(NamedTuple):
@@ -77,6 +87,11 @@ class Repair(NamedTuple):
     rectangle: Box
     frames: range
 
+    def left_of(self, overlays: Iterable[Overlay]) -> float:
+        """Return the probability of the likeliest of these overlays that it keeps."""
+        left = (each for each in overlays if each.shows_in(self.frames) and each.is_inside(self.rectangle))
+        return max((each.probability for each in left), default=0.0)
+
 
 def runs_of(flags: NDArray[np.bool_]) -> list[range]:
     """Return the ranges of consecutive true values."""
@@ -87,27 +102,31 @@ def runs_of(flags: NDArray[np.bool_]) -> list[range]:
 def best_repair(
     picture: Box, overlays: Sequence[Overlay], timeline: Timeline, crop: Callable[[tuple[Box, ...]], Box]
 ) -> Repair:
-    """Return the clean repair with the most pixels times seconds, or if none is clean, the crop of the whole clip.
+    """Return the clean repair that is worth most, or if none is clean, the crop of the whole clip.
+
+    A repair is worth its pixels times seconds, less the expected harm of a possible overlay that it leaves.
 
     Args:
         crop: gives the best rectangle without these boxes.
     """
-    likely = [each for each in overlays if each.probability >= LIKELY]
+    possible = [each for each in overlays if each.probability >= POSSIBLE]
+    likely = [each for each in possible if each.probability >= LIKELY]
     crop = functools.cache(crop)
 
-    def repair_of(frames: range) -> Repair:
-        certain = tuple(each.box for each in likely if each.probability >= CERTAIN and each.shows_in(frames))
-        return Repair(crop(certain) if certain else picture, frames)
+    def repair_of(frames: range, least: float) -> Repair:
+        boxes = tuple(each.box for each in possible if each.probability >= least and each.shows_in(frames))
+        return Repair(crop(boxes) if boxes else picture, frames)
 
     def is_clean(repair: Repair) -> bool:
-        left = (each for each in likely if each.shows_in(repair.frames) and each.is_inside(repair.rectangle))
-        return repair.rectangle.area >= ENOUGH * picture.area and not any(left)
+        return repair.rectangle.area >= ENOUGH * picture.area and repair.left_of(possible) < LIKELY
 
-    def kept(repair: Repair) -> float:
-        return repair.rectangle.area * timeline.duration_s(repair.frames)
+    def worth(repair: Repair) -> float:
+        return repair.rectangle.area * timeline.duration_s(repair.frames) * (1 - _HARM * repair.left_of(possible))
 
-    repairs = map(repair_of, _unflawed_ranges(likely, timeline))
-    return max(filter(is_clean, repairs), key=kept, default=None) or repair_of(timeline.whole)
+    repairs = itertools.starmap(
+        repair_of, itertools.product(_unflawed_ranges(likely, timeline), (CERTAIN, LIKELY, POSSIBLE))
+    )
+    return max(filter(is_clean, repairs), key=worth, default=None) or repair_of(timeline.whole, CERTAIN)
 
 
 def trim_reason(kept: range, flaws: Sequence[Flaw], overlays: Sequence[Overlay]) -> str:

@@ -24,6 +24,8 @@ _SMALLEST = 0.25  # of the frame, between bars that are not black; a phone's scr
 _OBJECT = 0.8  # of the side; a narrower image may be an object before a wall
 _OPEN = 0.05  # fraction of an image's rows that may be as plain as its bars
 _SEAM_PX = 3
+_EDGE_PX = 4  # black edges up to so wide are too close to the frame's border for `_seams`
+_LIT = 0.5  # fraction of a line beside a black edge that must be clearly brighter
 
 
 class Box(NamedTuple):
@@ -74,6 +76,26 @@ def evenly(frames: np.ndarray, count: int) -> np.ndarray:
 def inside_bars(frames: Luma, of_source: Box | None = None) -> Box:
     """The image inside its bars. `of_source`, the result for the whole source, decides where a clip is too dark."""
     frames = evenly(frames, _FRAMES)
+    return _inside_wide_bars(frames, of_source).within(_inside_black_edges(frames.max(axis=0)))
+
+
+def _inside_black_edges(brightest: Luma) -> Box:
+    """Captures of analogue video and padding encoders leave a few black lines, often on one side only."""
+    height, width = brightest.shape
+    left, top, right, bottom = map(_black_edge, (brightest.T, brightest, brightest.T[::-1], brightest[::-1]))
+    return Box(left, top, width - right, height - bottom)
+
+
+def _black_edge(brightest: Luma) -> int:
+    """The number of black rows at the top, if they are few and end in a step. A vignette darkens gradually."""
+    rows = brightest[: _EDGE_PX + 2].astype(np.int16)
+    black = int(np.argmin((rows <= _BLACK).mean(axis=1) >= 0.97))
+    if not 0 < black <= _EDGE_PX:
+        return 0
+    return black if (rows[black + 1] > 2 * rows[black - 1] + _BLACK).mean() >= _LIT else 0
+
+
+def _inside_wide_bars(frames: Luma, of_source: Box | None) -> Box:
     whole = Box(0, 0, frames.shape[2], frames.shape[1])
     # An object before a plain wall has seams too. What fails the check may still lie between black bars.
     box = _inside(frames, of_source or whole, only_black=False)

@@ -15,7 +15,7 @@ from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
-from curation.scorers.overlays._repair import CERTAIN, Flaw, Overlay, Timeline, best_repair
+from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Flaw, Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
@@ -23,7 +23,7 @@ from curation.scorers.text.text_area import PPOCRTextArea
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
 _FRAMES, _CHECKED_FRAMES, _FACE_FRAMES = 16, 3, 4
 _MARGIN_PX = 4
-_CROPS = 2  # a crop that still shows a certain overlay is made once more
+_CROPS = 2  # a crop that still shows a likely overlay is made once more
 _SURE_TEXT = 0.6
 _LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken for an inset
 _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
@@ -90,10 +90,12 @@ class OverlaySearch:
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
 
-        certain = _certain(found)
-        with_faces = evenly(frames, _FACE_FRAMES) if certain else frames[None, len(frames) // 2]
-        faces = self._faces(with_faces, picture, certain)
-        subject = subject_weights(frames, picture, certain) if certain else np.ones((0, 0), np.float32)
+        may_crop = any(each.probability >= POSSIBLE for each in found)
+        places = evenly(np.arange(len(frames)), _FACE_FRAMES) if may_crop else [len(frames) // 2]
+        faces = [
+            face for at in places for face in self._faces(frames[at], picture, _certain(found, timeline.numbers[at]))
+        ]
+        subject = subject_weights(frames, picture, _certain(found)) if may_crop else np.ones((0, 0), np.float32)
         inset = None
         # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
         for _ in range(_CROPS):
@@ -107,15 +109,14 @@ class OverlaySearch:
             inset = _kinds(checked.kinds)["inset"]  # the crop may have removed it
             regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * repair.rectangle.area]
             found += (again := [_overlay(each, picture, (timeline.whole,)) for each in regions])
-            if not _certain(again):
+            if all(each.probability < LIKELY for each in again):
                 break
 
         kinds = _kinds(seen.kinds[is_kept] if is_kept.any() else seen.kinds)
         kinds["inset"] = kinds["inset"] if inset is None else inset
-        left = [each.probability for each in found if each.shows_in(repair.frames) and each.is_inside(repair.rectangle)]
         rectangle, kept = repair
         return Findings(
-            _certain(found), rectangle, max(left, default=0.0), kinds, _around_main(faces), kept, found, timeline.flawed
+            _certain(found), rectangle, repair.left_of(found), kinds, _around_main(faces), kept, found, timeline.flawed
         )
 
     def look(
@@ -128,9 +129,9 @@ class OverlaySearch:
         seen = self._network.predict([planes.of_frame(number) for number in numbers])
         return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text, source_frames)
 
-    def _faces(self, frames: Luma, picture: Box, overlays: Sequence[Box]) -> list[Face]:
-        """Those of the scene, not of a logo or a sticker."""
-        found = ((box.within(picture), p) for frame in frames for box, p in self._face_network.find(frame))
+    def _faces(self, frame: Luma, picture: Box, overlays: Sequence[Box]) -> list[Face]:
+        """Those of the scene, not of a logo or a sticker that this frame shows."""
+        found = ((box.within(picture), p) for box, p in self._face_network.find(frame))
         return [Face(box, p) for box, p in found if all(box.within(each).area < 0.8 * box.area for each in overlays)]
 
 
@@ -138,8 +139,10 @@ def _overlay(region: Region, picture: Box, during: tuple[range, ...]) -> Overlay
     return Overlay(region.box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), region.probability, during)
 
 
-def _certain(overlays: Sequence[Overlay]) -> list[Box]:
-    return [each.box for each in overlays if each.probability >= CERTAIN]
+def _certain(overlays: Sequence[Overlay], frame: int | None = None) -> list[Box]:
+    """The boxes of the certain ones, in one frame of the clip or in any."""
+    shown = overlays if frame is None else [each for each in overlays if each.shows_in(range(frame, frame + 1))]
+    return [each.box for each in shown if each.probability >= CERTAIN]
 
 
 def _kinds(of_frames: np.ndarray) -> dict[str, float]:

@@ -45,13 +45,12 @@ _BOXES = field(
     "each probable overlay: its box in fractions of the frame, and a time in the clip in which it may show",
 )
 _SHORTEST_S = 1.0  # whatever `clips.min_s` is: the scores need two frames at 2 fps
-_STORED_FROM = 0.5  # the probability of an overlay
-_POSSIBLE_CUT = 0.3  # the confidence from which the preset drops a clip
 
 
 class Bars(BuiltIn):
     stage = SOURCE
     needs_luma = True
+    version = 2
     columns = (
         Column(
             "picture_area",
@@ -74,7 +73,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 5
+    version = 6
     columns = (
         Column(
             "crop_area",
@@ -180,7 +179,7 @@ class Overlays(BuiltIn):
 
 def _timeline(clip: ClipInput, seen: "Evidence") -> "Timeline":
     from curation.scorers.overlays._fades import dark_ranges
-    from curation.scorers.overlays._repair import Timeline
+    from curation.scorers.overlays._repair import POSSIBLE_CUT, Timeline
 
     if "timing" not in clip.source:
         count = len(seen.frames)
@@ -188,7 +187,7 @@ def _timeline(clip: ClipInput, seen: "Evidence") -> "Timeline":
     timeline = Timeline(*clip.source["timing"])
     if clip.row.get(MANUAL_CROP[0]) is not None:  # a manual crop replaces the automatic repair
         return timeline
-    cuts = (each for each in clip.source.get("candidates", ()) if each.confidence > _POSSIBLE_CUT)
+    cuts = (each for each in clip.source.get("candidates", ()) if each.confidence > POSSIBLE_CUT)
     timeline = timeline.with_flaws((range(each.start_frame, each.end_frame) for each in cuts), "a possible cut")
     if len(seen.run) == len(timeline.whole):
         timeline = timeline.with_flaws(dark_ranges(seen.run), "black frames")
@@ -215,9 +214,11 @@ def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", foun
 
 
 def _stored_boxes(overlays: Sequence["Overlay"], timeline: "Timeline", size: tuple[int, int]) -> list[dict[str, float]]:
+    from curation.scorers.overlays._repair import POSSIBLE
+
     stored = []
     for box, probability, during in overlays:
-        for frames in during if probability >= _STORED_FROM else ():
+        for frames in during if probability >= POSSIBLE else ():
             values = (*np.divide(box, size * 2), *timeline.edges_s[[frames.start, frames.stop]], probability)
             stored.append({name: round(float(value), 4) for name, value in zip(_OVERLAY.names, values, strict=True)})
     return stored

@@ -3,6 +3,8 @@
 import numpy as np
 import pytest
 
+from curation.decisions import presets
+from curation.scorers.overlays import _repair
 from curation.scorers.overlays._crop import best_rectangle
 from curation.scorers.overlays._fades import dark_ranges
 from curation.scorers.overlays._repair import Flaw, Overlay, Timeline, best_repair, trim_reason
@@ -11,7 +13,7 @@ from curation.video.repeats import stutter
 from tests.curation.scorers.test_quality import SHOTS, luma
 
 FRAME, SUBTITLE, TITLE = Box(0, 0, 512, 288), Box(100, 230, 400, 288), Box(60, 100, 450, 180)
-ABOVE = Box(0, 0, 512, 230)
+ABOVE, LOGO = Box(0, 0, 512, 230), Box(440, 0, 512, 26)
 TEN_SECONDS = Timeline(np.arange(0, 100, 5), np.arange(101) / 10, min_s=2)
 
 
@@ -31,10 +33,22 @@ def repair(overlays, *flawed):
         ([(TITLE, 0.9, (range(10), range(40, 50)))], (FRAME, range(50, 100))),
         ([(TITLE, 0.7, (range(10),))], (FRAME, range(10, 100))),
         ([(TITLE, 0.3, (range(10),))], (FRAME, range(100))),
+        *(([(LOGO, p, (range(100),))], (Box(0, 26, 512, 288), range(100))) for p in (0.55, 0.7, 0.85)),
+        ([(LOGO, 0.45, (range(100),))], (FRAME, range(100))),
+        ([(SUBTITLE, 0.55, (range(100),))], (FRAME, range(100))),
+        ([(SUBTITLE, 0.7, (range(100),))], (ABOVE, range(100))),
+        ([(TITLE, 0.7, (range(100),))], (FRAME, range(100))),
     ],
 )
 def test_the_repair_that_keeps_more_is_taken(overlays, expected):
     assert repair(overlays) == expected
+
+
+def test_a_repair_aims_at_what_the_preset_keeps():
+    rules = presets.read("clean")["rules"]
+    assert rules["overlay_left"]["max"] == _repair.LIKELY
+    assert rules["continuity"]["min"] == pytest.approx(1 - _repair.POSSIBLE_CUT)
+    assert "crop_loss" not in rules  # so its limit is the default, from which `ENOUGH` follows
 
 
 def test_a_range_that_is_too_short_is_no_repair():

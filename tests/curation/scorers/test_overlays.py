@@ -3,6 +3,7 @@
 import functools
 import itertools
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 import cv2
@@ -16,7 +17,8 @@ from curation.dataset.segment import FinishedClip, Segment
 from curation.scorers.overlays._crop import best_rectangle, free_rectangles
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
-from curation.scorers.overlays._regions import WEIGHTS
+from curation.scorers.overlays._regions import WEIGHTS, Region
+from curation.scorers.overlays._repair import Timeline
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
@@ -225,6 +227,28 @@ def test_a_real_face_is_not_cut_to_remove_a_logo() -> None:
     box = clean(frames)
     assert box.top == 0
     assert 100 <= box.left < 170
+
+
+def test_a_brief_title_over_a_face_does_not_let_the_crop_cut_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    frames = np.stack([cv2.resize(luma("carphone_pristine.mp4", 0)[0, 60:240], (512, 288))] * 8)
+    seen, _ = _search().look(frames[:2], None, FRAME, [0])
+    seen = replace(seen, kinds=np.zeros((8, seen.kinds.shape[1])))
+    logo = Region(Box(10, 10, 120, 40), {"faint_line": 2}, np.ones(8, bool))
+    title = Region(Box(130, 0, 420, 280), {"faint_line": 2}, np.arange(8) == 0)
+    monkeypatch.setattr(
+        OverlaySearch, "look", lambda self, frames, shared, box, *_: (seen, [logo, title] * (box == FRAME))
+    )
+    found = _search().search(frames, FRAME, None, Timeline(np.arange(8), np.arange(9.0), min_s=2))
+    assert (found.frames, found.rectangle) == (range(1, 8), Box(124, 0, 512, 288))
+    assert found.faces
+
+
+@pytest.mark.parametrize("picture", [Box(3, 0, 509, 288), Box(0, 0, 510, 288), Box(0, 1, 512, 287)])
+def test_black_edges_of_a_few_pixels_are_found(picture: Box) -> None:
+    footage = luma(*SHOTS[0])
+    frames = np.full_like(footage, 3)
+    picture.of(frames)[:] = picture.of(footage)
+    assert inside_bars(frames) == picture
 
 
 def test_captions_that_change_with_every_frame_are_found() -> None:
