@@ -88,9 +88,9 @@ def flattened(record: Mapping[str, Any], above: str = "") -> dict[str, Any]:
 
 
 def header_names(options: Choices) -> list[str]:
-    """Columns by which the header of a list is found."""
+    """Columns by which the header of a list is found; none for the cut list of one video."""
     if options.path:
-        return [name for name, _ in _FIELD.findall(options.path)] or [options.column]
+        return [name for name, _ in _FIELD.findall(options.path)]
     return [options.column] if options.column != "uri" else [*_VIDEOS, *(each[0] for each in _YOUTUBE_IDS)]
 
 

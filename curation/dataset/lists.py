@@ -26,6 +26,8 @@ import pyarrow.parquet as pq
 from python_calamine import CalamineError, load_workbook
 
 from curation.dataset._list_limits import EXPANSION, LINE_BYTES, Limited, TooLarge, expanded_limit
+from curation.dataset._time_columns import span_columns
+from curation.dataset._times import is_time
 from curation.dataset.encodings import code_page, likely_code_page, unicode_encoding
 
 logger = logging.getLogger(__name__)
@@ -190,10 +192,20 @@ def _filled_rows(rows: Iterable[Row]) -> list[Row]:
 
 def _header(rows: Sequence[Row], wanted: _Wanted) -> Row | None:
     """The first of these rows that names all the columns."""
+    if not wanted.columns:
+        return _cut_list_header(rows, wanted.name)
     names = {_plain(column) for column in wanted.columns}
     choices = (names, *({_plain(column)} for column in wanted.instead))
     cells = [{_plain(cell) for cell in row[1]} for row in rows]
     return next((row for each in choices for row, there in zip(rows, cells, strict=True) if each <= there), None)
+
+
+def _cut_list_header(rows: Sequence[Row], name: str) -> Row | None:
+    """The row that names a start and an end, else the first. Bare numbers could be seconds or frames."""
+    header = next((row for row in rows if span_columns(row[1])), rows[0] if rows else None)
+    if header and header[1][0].strip() and is_time(re.split(r"[\s,;|]", header[1][0].strip())[0]):
+        raise ListError(f"{name}: has no header; add one such as start,end or start_frame,end_frame")
+    return header
 
 
 def _widest(rows: Sequence[Row]) -> Sequence[str]:

@@ -41,6 +41,7 @@ def read_records(
 
     Args:
         known: names of columns, by one of which the header is found. A list without a header has the first.
+            Without any, the header is the row that names a start and an end.
         encoding: of a list that is not Unicode; by default it is detected.
     """
     wanted = lists._Wanted(name, known[:1], (), known[1:])
@@ -48,7 +49,7 @@ def read_records(
         if kind == "parquet":
             yield from _parquet(opened, name)
         elif kind == "json":
-            yield from _json(lists._items(opened, name), name, known[0])
+            yield from _json(lists._items(opened, name), name, known[0] if known else "a start")
         else:
             header, parts, separator = _table(kind, opened, wanted)
             yield Records(tuple(header), [], [[] for _ in header])  # a list without rows has its header checked too

@@ -1,4 +1,4 @@
-"""Make a local video file of any source: a file, a URL, a member of an archive, numbered frames or a web page."""
+"""Make a local video file of any source: a file, a URL, a member of an archive, frames, segments or a web page."""
 
 import os
 import re
@@ -11,6 +11,7 @@ from typing import Any
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.errors import CannotDecode
+from curation.fetch import segmented
 from curation.fetch import web_page as _web_page
 from curation.fetch.archives import Archives
 from curation.fetch.failures import failure_of
@@ -48,6 +49,8 @@ def fetched(uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace |
             if "fps" not in place:
                 raise CannotDecode("no_timestamps", f"{uri}: numbered frames need a frame rate; set input.fps")
             yield Fetched(path := f"{folder}/frames.mov", write_video(member, place["fps"], path))
+        elif member.kind == segmented.KIND:
+            yield Fetched(*segmented.write_joined(member, folder))
         else:
             suffix = re.search(r"\.[A-Za-z0-9]{1,5}\Z", member.name)
             archives.copy(member, place, path := f"{folder}/member{suffix[0] if suffix else ''}")

@@ -4,6 +4,7 @@
     tar://000.mp4::s3://bucket/00000.tar
     parquet://mp4/000017::/data/train.parquet      column and row
     frames://shot_*.png::/data/renders             numbered frames in a folder
+    segments://index.m3u8::/data/stream            a saved stream, or the parts of a DVD title
 
 A member's name is only ever looked up in its archive. It never becomes a path.
 """
@@ -12,7 +13,7 @@ import re
 from typing import NamedTuple
 from urllib.parse import quote, unquote
 
-_URI = re.compile(r"(zip|tar|parquet|frames)://(.*?)::(.+)", re.S)
+_URI = re.compile(r"(zip|tar|parquet|frames|segments)://(.*?)::(.+)", re.S)
 _UNSAFE = re.compile(r"[%\x00-\x1f\x7f\udc80-\udcff]|:(?=:|$)")
 _TARS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tar.xz")
 

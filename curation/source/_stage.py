@@ -18,7 +18,7 @@ from curation.clips.plan import Plan
 from curation.clips.remaining import StoredClip, remaining
 from curation.clips.spans import Spans, id_with_spans
 from curation.cuts import detector, detector_version
-from curation.cuts.cut import CutDetector
+from curation.cuts.cut import Cut, CutDetector
 from curation.cuts.margins import with_margins
 from curation.cuts.paper.detector import cuts_per_pass
 from curation.cuts.ranges import Frames, split, tapered
@@ -34,11 +34,12 @@ from curation.source._rows import _identify, _Made, _outcome, _properties
 from curation.source._settings import MOTION_FPS, SourceSettings
 from curation.source._shots import _Detection, _Shots
 from curation.video.combing import with_combed
-from curation.video.probe import probe
+from curation.video.probe import VideoInfo, probe
 from curation.video.remarks import remark
 from curation.weights.registry import load
 
 _FIRST_INDEX = 1_000_000  # of a split video's segments, plus the clips before their range: the names sort by time
+_DAMAGED_END_FRAMES = 8  # the last frame in the file may be shown so many before the end
 _CLIPS_COST = 2.0  # of a range's clips and scores, in passes of shot detection; by tests/benchmarks/speed.py
 
 
@@ -199,6 +200,7 @@ class SourceStage:
             if found.candidates is not None and not found.damaged:  # damage looks like a transition
                 rate_fps, needed = float(info.nominal_rate), chosen.min_confidence
                 cuts = with_margins(cuts, found.candidates, info.frames, rate_fps, chosen.min_s, info.breaks, needed)
+            cuts = [*cuts, *_damaged_ends(info, found.damaged)]
             speech = SourceSpeech(self._speech, info) if self._speech and info.audio else None
             with source.clock("cuts_s"):
                 plan = spans.plan(cuts, mode=chosen.mode, min_s=chosen.min_s, max_s=chosen.max_s, speech=speech)
@@ -232,6 +234,15 @@ class SourceStage:
             steps.save(name, made[name])
             yield from _progress(source, [name], cost)
         return [made[name] for name in ranges]
+
+
+def _damaged_ends(info: VideoInfo, damaged: Sequence[int]) -> Iterator[Cut]:
+    """A recording that was cut off ends in part of a frame. That is cut out like a fade, and its clip stays."""
+    for end in (*info.breaks, info.frames):
+        last = [number for number in damaged if end - _DAMAGED_END_FRAMES <= number < end]
+        if last:
+            time_s = float(info.times_s[end]) if end < info.frames else info.duration_s
+            yield Cut(int(end), time_s, "gradual", min(last), int(end), score=1.0, pass_fps=0.0, exact_start=True)
 
 
 def _progress(source: _Source, names: list[str], cost: float = 1.0) -> Iterator[StepsFinished]:

@@ -19,6 +19,7 @@ _FORMATS = (
 names other files, which no input policy has seen."""
 _HEADER_ONLY = {"skip_frame": "all", "analyzeduration": "1"}
 _PLAYLISTS = (b"#EXTM3U", b"ffconcat version", b"<MPD", b"<CompositionPlaylist")  # near a playlist's beginning
+_LFS_POINTER = b"version https://git-lfs"
 _FLV_MAGIC = b"FLV"
 _MOST_BUFFERED_BYTES = 256 << 20
 _WHOLE_DURATION_US = 10**15
@@ -57,6 +58,10 @@ def open_video(
     except IsADirectoryError as error:
         raise CannotDecode("not_a_file", f"{path}: is a folder") from error
     except (av.error.FFmpegError, OSError) as error:
+        if head.startswith(_LFS_POINTER):
+            raise CannotDecode(
+                "not_a_video", f"{path}: a Git LFS pointer; get the video with `git lfs pull`"
+            ) from error
         if any(mark in head for mark in _PLAYLISTS):
             raise CannotDecode("playlist", f"{path}: a list of other files; name these instead") from error
         raise CannotDecode("not_a_video", f"{path}: not readable as a video ({error.strerror or error})") from error

@@ -1,4 +1,4 @@
-"""The sources among files: videos with their sidecars, the members of archives, and numbered frames."""
+"""The sources among files: videos with their sidecars, the members of archives, numbered frames and segments."""
 
 import os
 import posixpath
@@ -18,6 +18,7 @@ from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path, local_uri
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.version import combined
+from pipelines.job.sources import _segmented
 from pipelines.job.sources._archived import listings
 from pipelines.job.sources._caption_tables import has_captions
 from pipelines.job.sources._metadata import Metadata, may_be_metadata, with_sidecars
@@ -61,16 +62,20 @@ def _matched(files: Sequence[Found], reading: Reading, metadata: Metadata, unwan
         folder, _, name = each.uri.rpartition("/")
         folders[folder][name] = each
     left_out: dict[str, set[str]] = {}
+    segments = _segmented.Segments(reading)
+    segmented = {folder: segments.among(folder, folders[folder]) for folder in sorted(folders, key=len)}
     for folder, matches in folders.items():
         for above in (*unwanted.down_to(folder), folder):
             if above not in left_out:
                 left_out[above] = unwanted.among(above, names_in(above) or set(folders.get(above, ())))
         unwanted.count_trash(matches[name].uri for name in matches.keys() & left_out[folder] if _has_videos_name(name))
         named = {name: each for name, each in matches.items() if name not in left_out[folder]}
+        whole = segmented[folder] if named else []
+        named = {name: each for name, each in named.items() if each.uri not in segments}
         rest = [name for name in named if not _has_videos_name(name)]
         others: list[str] = []
         videos = [named[name] for name in named if _has_videos_name(name)]
-        yield from _among(folder, videos, rest, reading, metadata, unwanted, others)
+        yield from _among(folder, [*videos, *whole], rest, reading, metadata, unwanted, others)
         unknown = [named[name] for name in others if not may_be_metadata(named[name].uri)]
         yield from with_sidecars(_owned(unknown, reading, unwanted), reading, metadata, top=unwanted.top)
 
@@ -82,6 +87,7 @@ def in_folder(
     is_local = isinstance(fs, LocalFileSystem)
     others, unwanted = Others(), NotFootage(_uri(fs, path))
     perhaps_used: list[str] = []  # that is known once all videos are found
+    segments = _segmented.Segments(reading)
 
     def sources() -> Iterator[Found]:
         for folder, videos, rest in _local(path, skip) if is_local else _remote(fs, path, skip):
@@ -93,7 +99,10 @@ def in_folder(
             videos = [each for each in videos if _name(each.uri) not in left_out]
             left: list[str] = []
             rest = [name for name in rest if name not in left_out]
-            yield from _among(folder, videos, rest, reading, metadata, unwanted, left)
+            whole = segments.among(folder, [*rest, *(_name(each.uri) for each in videos)])
+            videos = [each for each in videos if each.uri not in segments]
+            rest = [name for name in rest if _joined(folder, name) not in segments]
+            yield from _among(folder, [*videos, *whole], rest, reading, metadata, unwanted, left)
             for file in (f"{local_path(folder) or folder}/{name}" for name in left):
                 if may_be_metadata(file) or file.lower().endswith(_TABLES):
                     perhaps_used.append(file)
@@ -137,6 +146,9 @@ def members(archives: Iterable[Member], reading: Reading, listed: bool = False) 
             continue
         for asked in same:
             reading.check(asked.archive)
+            if kind == "segments":
+                yield from filter(None, [_segmented.named(_joined(asked.archive, asked.name), reading)])
+                continue
             inside = _frames(asked.archive, None, reading) if kind == "frames" else embedded(asked.archive, reading)
             for source in inside or ():
                 name = (member_of(source.uri) or asked).name
@@ -154,8 +166,12 @@ class Located:
     def sources(self, named: Iterable[Found]) -> Iterator[Found]:
         """What is not found stays, and becomes a row that says so."""
         for source in named:
-            if member := member_of(source.uri):
+            if (member := member_of(source.uri)) and member.kind == "segments":
+                found = []
+            elif member:
                 found = list(filter(None, [self._members(member._replace(name="")).get(member.name)]))
+            elif stream := _segmented.of_playlist(source.uri, self._reading):
+                found = [stream]
             elif kind := archive_kind(source.uri):
                 found = list(members([Member(kind, "", source.uri)], self._reading, listed=bool(source.part)))
             elif self._reading.options.fps and os.path.isdir(local_path(source.uri) or ""):
@@ -186,10 +202,16 @@ class Located:
 def _owned(videos: list[Found], reading: Reading, search: NotFootage) -> Iterator[Found]:
     """Those of this partition."""
     for video in videos:
-        if reading.owner.owns_file(video.uri, search.top):
+        if reading.owner.owns_file(_as_file(video.uri), search.top):
             yield video
         else:
             search.note_video(video.uri)
+
+
+def _as_file(uri: str) -> str:
+    """A segmented video goes by the path of its playlist."""
+    member = member_of(uri)
+    return _joined(member.archive, member.name) if member else uri
 
 
 def _among(
@@ -209,7 +231,7 @@ def _among(
     yield from with_sidecars(list(_owned(videos, reading, search)), reading, metadata, top=search.top)
     used = set[str]()
     if reading.options.sidecars:
-        used.update(name for video in videos for name in names_beside(_name(video.uri)))
+        used.update(name for video in videos for name in names_beside(_name(_as_file(video.uri))))
     if reading.options.fps:
         numbered = {pattern: [name for _, name in frames] for pattern, frames in sequences(rest).items()}
         yield from _frames(folder, [name for pattern in filter(owns, numbered) for name in numbered[pattern]], reading)

@@ -43,6 +43,7 @@ class LeRobot:
             for key, feature in info["features"].items()
             if isinstance(feature, dict) and feature.get("dtype") == "video"
         ]
+        self._depth_cameras = [key for key in self._cameras if _is_depth(key, info["features"][key])]
         self.joins_episodes = "{file_index" in self._template
         self.clips: dict[str, list[Clip]] = defaultdict(list)
         self.errors: list[str] = []
@@ -76,6 +77,10 @@ class LeRobot:
         """Whether the template gives such paths, unlike that of a demo beside the dataset."""
         literals = _FIELD.split(self._template)[::3]
         return bool(re.fullmatch(".+".join(map(re.escape, literals)), video))
+
+    def is_depth_file(self, path: str) -> bool:
+        """Whether a file or folder belongs to a camera whose frames are distances."""
+        return any(f"/{camera}/" in f"/{path}/" or f"/{camera}_episode" in path for camera in self._depth_cameras)
 
     def _episode_files(self) -> list[str]:
         if not self.joins_episodes:
@@ -130,6 +135,14 @@ class LeRobot:
             self.errors.append(f"{self._meta}/{name}: {error}")
             return {}
         return {row["task_index"]: next((str(row[key]) for key in _TASK_COLUMNS if key in row), "") for row in rows}
+
+
+def _is_depth(key: str, feature: Row) -> bool:
+    """By the marks of `is_depth_map` in lerobot/configs/video.py, or by name: many converters set none."""
+    infos = (info for name in ("info", "video_info") if isinstance(info := feature.get(name), dict))
+    is_marked = any(info.get("is_depth_map") or info.get("video.is_depth_map") for info in infos)
+    words = re.split(r"[._]", key.lower())
+    return is_marked or ("depth" in words and {"rgb", "color"}.isdisjoint(words))
 
 
 def _filled(template: str, fields: Mapping[str, object]) -> str:

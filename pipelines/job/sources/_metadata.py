@@ -105,6 +105,9 @@ class Metadata:
             path = video.removeprefix(f"{folder}/")
             if dataset is None or not dataset.is_camera_file(path):
                 continue
+            if top is not None and dataset.is_depth_file(path) and not dataset.is_depth_file(top):
+                self._tell(folder, "depth", f"left out depth maps such as {path}; to curate them, name their folder")
+                return None
             if dataset.joins_episodes and options.span == "off":
                 return []
             if dataset.joins_episodes and path not in dataset.clips:
@@ -185,6 +188,9 @@ def with_sidecars(
     def files(source: Found) -> tuple[Files, Files]:
         """Those in a folder of captions, and those beside the source."""
         member = member_of(source.uri)
+        if member and member.kind == "segments":  # beside the playlist, or else beside its folder
+            beside = files_beside(f"{member.archive}/{member.name}", reading, None)
+            return {}, beside or files_beside(member.archive, reading, None)
         if member and member.kind != "frames":
             return {}, {}
         beside = files_beside(member.archive if member else source.uri, reading, listing if remote else None)

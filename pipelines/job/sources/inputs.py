@@ -37,6 +37,7 @@ from pipelines.job.sources._caption_tables import VIDEO_LINES, paired_lines
 from pipelines.job.sources._files import Located, globbed, in_folder, members, of_files, top_of
 from pipelines.job.sources._metadata import Metadata, with_sidecars
 from pipelines.job.sources._rows import Rows, embedded
+from pipelines.job.sources._segmented import of_playlist
 from pipelines.job.sources._tree import Stored
 from pipelines.job.sources.folder import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from pipelines.job.sources.folder import _has_videos_name, has_films_name
@@ -47,7 +48,7 @@ from pipelines.job.spec.sections import Input
 logger = logging.getLogger(__name__)
 
 _AT_ONCE = 1000
-_PACKED = r"(?i)::|\.(zip|tar|tgz|gz|bz2|xz)$"
+_PACKED = r"(?i)::|\.(zip|tar|tgz|gz|bz2|xz|m3u8|mpd)$"
 LONG_LIST = 100_000
 """A list with more sources is not asked about each of them: that would take longer than to begin. Their sizes are then
 unknown, so that copies of a source are found when they are read, not before."""
@@ -193,7 +194,7 @@ def _expand(uri: str, reading: Reading, metadata: Metadata, skip: str | None) ->
             if member:
                 owned = filter(partial(reading.owner.owns_file, top=top_of(whole)), (each.uri for each in matches))
                 yield from tables(members((member._replace(archive=each) for each in owned), reading))
-            elif is_list:
+            elif is_list and not any(of_playlist(each.uri, reading) for each in matches):
                 for each in matches:
                     reading.check(each.uri)
                     yield from _expand(each.uri, reading, metadata, skip)
@@ -208,6 +209,8 @@ def _expand(uri: str, reading: Reading, metadata: Metadata, skip: str | None) ->
             yield from tables(in_folder(fs, path, uri, reading, metadata, skip))
         elif suffix_of(name) == "parquet" and (videos := _embedded(uri, reading)) is not None:
             yield from tables(videos if is_owned() else [])
+        elif stream := of_playlist(uri, reading):
+            yield from tables(with_sidecars([stream] if is_owned() else [], reading, metadata))
         elif is_list:
             with fs.open(path, "rb") as file, _seekable(file, fs, path) as opened:
                 yield from _listed(opened, _plain(uri), uri, reading, metadata, reading.owner)
@@ -237,11 +240,11 @@ def _embedded(uri: str, reading: Reading) -> Iterator[Found] | None:
 
 def _inside(asked: Member, reading: Reading, metadata: Metadata, owner: Owner) -> Iterator[pa.Table]:
     """The videos of one archive; where it has none, those that its lists name and `owner` owns."""
-    if asked.kind in ("parquet", "frames"):
+    if asked.kind in ("parquet", "frames", "segments"):
         sources = list(members([asked], reading))
         if not sources:
             raise InputError(f"input: {asked.uri}: no such videos" + " (set input.fps)" * (asked.kind == "frames"))
-        yield from tables(sources)
+        yield from tables(with_sidecars(sources, reading, metadata) if asked.kind == "segments" else sources)
         return
     (listing,) = listings([asked], reading)
     names = [name for name in listing.files if listing.matches(name)]

@@ -6,6 +6,7 @@ are bytes there, since names of files need not be Unicode.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import Any, NamedTuple
@@ -29,6 +30,7 @@ from pipelines.job.spill import enough_room
 
 MEMORY = "256MB"
 _AT_ONCE = 10_000
+_SEGMENTS = pa.schema({"uri": pa.binary(), "file": pa.string()})
 _MAY_PASS = f"""(
     done.reason IN ('fetch_failed', 'unreadable', 'forbidden', 'internal_error', 'web_page', '{CHANGED}')
     OR (done.reason = 'missing' AND (named.size IS NOT NULL OR NOT regexp_matches(named.uri::VARCHAR, '^https?://')))
@@ -236,7 +238,9 @@ def survey(named: Named, dataset: Dataset, retry_failed: bool = False) -> Survey
         for table in dataset.source_parts(list(stored)):
             _insert(con, "stored", table.rename_columns(names), rows)
             rows += table.num_rows
-        _leave_out_removed(named, dataset)
+        removed = [each.source_uri for each in read_removed(dataset.storage)]
+        _leave_out_removed(named, removed, dataset)
+        _leave_out_curated_in_parts(named, removed)
         _once_each(con, "named", "listed", size="arg_min(size, place)", version="arg_min(version, place)")  # if known
         _once_each(con, "done", "stored", **{name: f"arg_max_null({name}, place)" for name in names[1:]})
         retried = "done.status = 'failed'" if retry_failed else _MAY_PASS
@@ -256,11 +260,31 @@ def survey_again(named: Named, uris: Collection[str]) -> Survey:
     return Survey(named.con, named.parts)
 
 
-def _leave_out_removed(named: Named, dataset: Dataset) -> None:
-    if uris := [each.source_uri.encode(errors="surrogateescape") for each in read_removed(dataset.storage)]:
+def _leave_out_removed(named: Named, removed: list[str], dataset: Dataset) -> None:
+    if uris := [uri.encode(errors="surrogateescape") for uri in removed]:
         named.con.register("removed", pa.table({"uri": pa.array(uris, pa.binary())}))
         if gone := named.con.execute("DELETE FROM listed WHERE uri IN (FROM removed)").fetchall()[0][0]:
             named.remarks.append(f"left out ({gone}): videos that are listed in {dataset.storage.url(REMOVED)}")
+
+
+def _leave_out_curated_in_parts(named: Named, removed: list[str]) -> None:
+    """Earlier releases curated each file of a segmented video alone. Its footage must not come twice, or come back."""
+    con = named.con
+    new = """
+        SELECT uri, part FROM parts SEMI JOIN listed USING (uri) ANTI JOIN stored USING (uri)
+        WHERE starts_with(decode(uri), 'segments://')
+    """
+    if not (videos := con.execute(new).fetchall()) or not con.execute("FROM stored LIMIT 1").fetchall():
+        return
+    pairs = [(uri, file) for uri, part in videos for file in json.loads(part).get("former", {}).get("files", ())]
+    con.register("segments", pa.table([[uri for uri, _ in pairs], [file for _, file in pairs]], _SEGMENTS))
+    known = "SELECT decode(uri) FROM stored WHERE clips > 0 UNION ALL SELECT unnest(?::VARCHAR[])"
+    sql = f"DELETE FROM listed WHERE uri IN (SELECT uri FROM segments WHERE file IN ({known}))"
+    if gone := con.execute(sql, [removed]).fetchall()[0][0]:
+        named.remarks.append(
+            f"{gone} streams or DVD titles keep the clips that an earlier run cut from their single files; "
+            "to read each as one video, curate into a new folder"
+        )
 
 
 def _once_each(con: duckdb.DuckDBPyConnection, name: str, rows: str, **chosen: str) -> None:

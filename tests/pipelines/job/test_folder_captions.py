@@ -189,6 +189,17 @@ def test_lerobot_3_gives_each_cameras_episodes_as_spans(tmp_path: Path) -> None:
     assert [caption for _, caption, _ in described(folder)[f"{folder}/{TOP}"]] == ["second", "first"]
 
 
+def test_depth_cameras_are_left_out_unless_they_are_named(tmp_path: Path) -> None:
+    features = {"top": {"dtype": "video"}, "far": {"dtype": "video", "info": {"is_depth_map": True}}}
+    features["images.top_depth"] = {"dtype": "video"}
+    info, said = {"video_path": V2_PATH, "features": features}, []
+    videos = {f"videos/chunk-000/{camera}/episode_000000.mp4": camera.encode() for camera in features}
+    filled(tmp_path, {"meta/info.json": json.dumps(info).encode(), "meta/episodes.jsonl": b""} | videos)
+    assert list(described(tmp_path, said)) == [f"{tmp_path}/videos/chunk-000/top/episode_000000.mp4"]
+    assert "left out depth maps" in said[-1]
+    assert len(described(tmp_path / "videos/chunk-000/far")) == 1
+
+
 def test_lerobot_2_gives_each_file_its_task(tmp_path: Path) -> None:
     info = {"codebase_version": "v2.1", "video_path": V2_PATH, "features": CAMERAS, "chunks_size": 2}
     episodes = lines({"episode_index": 0, "tasks": ["take it"]}, {"episode_index": 2, "tasks": ["wait"]})

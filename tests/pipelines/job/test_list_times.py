@@ -10,7 +10,7 @@ from curation.fetch.entry import frame_at
 from pipelines.job.curate import curate
 from pipelines.job.sources.inputs import InputError
 from tests.media import Shot, make_film
-from tests.pipelines.job.described import as_of_a_release, described
+from tests.pipelines.job.described import as_of_a_release, described, filled
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, rows
 
@@ -178,3 +178,23 @@ def test_a_dataset_whose_times_a_release_missed_keeps_its_clips_until_the_list_c
         assert any("1 videos keep the clips of an earlier run" in each for each in warnings)
         path.write_text(f"video,In,Out,caption,stars\n{video},0,1.6,cars,4\n")
         assert curate(spec).clips()["frames"].to_pylist() == [40]
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        (
+            "a.csv",
+            "Timecode List:,00:00:02.500\nScene Number,Start Time (seconds),End Time (seconds)\n1,0,2.5\n2,3,5\n",
+        ),
+        ("a.tsv", "in\tout\n0\t2.5\n3\t5\n"),
+        ("a.csv", "start;end\n0;2,5\n3;5\n"),
+        ("a.json", '[{"start": 0, "end": 2.5}, {"start": 3, "end": 5}]'),
+    ],
+)
+def test_the_cut_list_of_one_video_needs_no_column_for_it(tmp_path: Path, name: str, text: str) -> None:
+    filled(tmp_path, {name: text.encode(), "a.mp4": b"1", "bare.txt": b"0 59\n60 120\n"})
+    found = described(tmp_path / name, path="a.mp4")
+    assert [span for span, _, _ in found[f"{tmp_path}/a.mp4"]] == [(0, 2.5), (3, 5)]
+    with pytest.raises(InputError, match="has no header; add one"):
+        described(tmp_path / "bare.txt", path="a.mp4")
