@@ -65,7 +65,7 @@ def with_text_detector(spec: Spec) -> Spec:
 def _with_fast_version(spec: Spec) -> Spec:
     """`fast` means the version that the dataset has scores of."""
     is_fast = spec.scores.text.implementation == "fast"
-    if not is_fast or ("text", _FAST_V1) not in _models(Dataset(spec.output), ["text"]):
+    if not is_fast or ("text", _FAST_V1) not in _models(Dataset(earlier_dataset(spec)), ["text"]):
         return spec
     _point_out_fast_v2(spec.output)
     return _with_text(spec, "fast_v1")
