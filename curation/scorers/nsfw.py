@@ -107,7 +107,8 @@ class _Classifier:
         return np.array(self._batches.map(self._probabilities, [_image(frame) for frame in frames]), np.float32)
 
     def _probabilities(self, images: Sequence[Image.Image]) -> list[float]:
-        inputs = self._processor(images=list(images), return_tensors="pt").to(self._model.device)
+        device = self._model.device  # the processor moves the bytes there, and then resizes
+        inputs = self._processor(images=list(images), return_tensors="pt", device=device).to(device)
         return list(self._model(**inputs).logits.softmax(-1)[:, self._label].tolist())
 
 

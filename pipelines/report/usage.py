@@ -257,7 +257,7 @@ class UsageLog:
             self._read, self._seen = read, deque([(time.monotonic(), Usage())])
 
     def end_pass(self) -> Usage | None:
-        """Returns its totals; None if it was not on Ray."""
+        """Return its totals; None if it was not on Ray."""
         with self._lock:
             read, self._read = self._read, None
             return usage if read is not None and (usage := read()).stages else None

@@ -143,15 +143,17 @@ class VisionLanguageModel:
     def _inputs(self, clips: Sequence[Frames], prompt: str, size_px: int, *, at_once: bool = False) -> Any:
         """`at_once`: end the reasoning that the template has begun, so that the next token is the answer's first."""
         images = [[_image(frame, size_px) for frame in frames] for frames in clips]
+        # The processor moves the bytes to the device, and then resizes and normalises them.
+        options: dict[str, Any] = {"return_tensors": "pt", "device": self._model.device}
         if not self.follows_prompts:  # BLIP, GIT: they caption one image unasked
-            return self._processor(images=[image for (image,) in images], return_tensors="pt")
+            return self._processor(images=[image for (image,) in images], **options)
         texts = [self._chat(frames, prompt) for frames in clips]
         if at_once:
             texts = [f"{text}\n{CLOSE}\n\n" if text.rstrip().endswith(OPEN) else text for text in texts]
-        options = self._one_tile(size_px) if self._is_smolvlm else {}
+        options |= self._one_tile(size_px) if self._is_smolvlm else {}
         if (start := self._processor.tokenizer.bos_token) and texts[0].startswith(start):
             options["add_special_tokens"] = False  # the template has added it
-        return self._processor(text=texts, images=images, padding=True, return_tensors="pt", **options)
+        return self._processor(text=texts, images=images, padding=True, **options)
 
     def _one_tile(self, size_px: int) -> dict[str, Any]:
         """By default SmolVLM enlarges a 16:9 frame to 13 tiles of 512 px. This makes it one of at most `size_px`."""

@@ -112,7 +112,7 @@ class VideoBlipCaptioner:
         rows = []
         for frames in clips:
             chosen = [frames[k] for k in np.round(np.linspace(0, len(frames) - 1, count)).astype(int)]
-            rows.append(self._processor(images=list(chosen), return_tensors="pt")["pixel_values"])
+            rows.append(self._processor(images=list(chosen), return_tensors="pt", device=self._device)["pixel_values"])
         return torch.stack(rows).to(self._device, self._dtype)
 
     def _language_inputs(self, pixels: Any) -> Any:

@@ -40,6 +40,8 @@ _BLANK_RANGE = 8  # a frame whose brightest and darkest value differ by less tha
 
 # 512x288 and what has the same number of pixels. Drawn text of 3 % of the height is found at 512 px a row and missed at
 # 384; 640 px cost 1.8 times as much and gain only text of 2 % of the height.
+_CRAFT_MEAN = np.array([0.485, 0.456, 0.406], np.float32) * 255
+_CRAFT_STD = np.array([0.229, 0.224, 0.225], np.float32) * 255
 CANVAS_PX = 512 * 288
 
 
@@ -114,11 +116,14 @@ class CraftTextArea:
         self._canvas_px = canvas_px
 
     @functools.cached_property
-    def _network(self) -> Callable[[NDArray[np.float32]], NDArray[np.float32]]:
-        """Pictures (N, 3, H, W) to maps (N, H/2, W/2, 2). Loaded when there is a frame to see: many films have none."""
+    def _network(self) -> Callable[[NDArray[np.uint8]], NDArray[np.float32]]:
+        """Pictures (N, H, W, 3) to maps (N, H/2, W/2, 2). Loaded when there is a frame to see: many films have none."""
         arrays = read_arrays(self._path) if self._device == "cpu" else None
         state = {key.removeprefix("module."): value for key, value in (arrays or read_state(self._path)).items()}
-        return craft_on_cpu(state, self._threads) if self._device == "cpu" else _craft_by_torch(state, self._device)
+        if self._device != "cpu":
+            return _craft_by_torch(state, self._device)
+        network = craft_on_cpu(state, self._threads)
+        return lambda images: network(((images - _CRAFT_MEAN) / _CRAFT_STD).transpose(0, 3, 1, 2))
 
     def boxes(self, frame: NDArray[np.uint8]) -> list[Polygon]:
         """Text boxes of one RGB frame, as corners in its pixels.
@@ -152,12 +157,10 @@ class CraftTextArea:
             reduced = [reduced_to(frames[i], self._canvas_px) for i in indices]
             used_h, used_w = reduced[0].shape[:2]
             # The network halves its input five times. The margin is black before normalisation, as EasyOCR makes it.
-            canvas = np.zeros((len(indices), -(-used_h // 32) * 32, -(-used_w // 32) * 32, 3), np.float32)
+            canvas = np.zeros((len(indices), -(-used_h // 32) * 32, -(-used_w // 32) * 32, 3), np.uint8)
             for row, image in enumerate(reduced):
                 canvas[row, :used_h, :used_w] = image
-            canvas -= np.array([0.485, 0.456, 0.406], np.float32) * 255
-            canvas /= np.array([0.229, 0.224, 0.225], np.float32) * 255
-            maps = self._network(canvas.transpose(0, 3, 1, 2))
+            maps = self._network(canvas)
             # Heat maps are half the canvas, hence the factor 2 back to the frame.
             back = np.array([2 * width / used_w, 2 * height / used_h], np.float32)
             for index, heat in zip(indices, maps, strict=True):
@@ -168,7 +171,7 @@ class CraftTextArea:
         return found
 
 
-def _craft_by_torch(state: Mapping[str, Any], device: str) -> Callable[[NDArray[np.float32]], NDArray[np.float32]]:
+def _craft_by_torch(state: Mapping[str, Any], device: str) -> Callable[[NDArray[np.uint8]], NDArray[np.float32]]:
     ensure_torchvision()
     import torch
     from easyocr import craft
@@ -180,8 +183,10 @@ def _craft_by_torch(state: Mapping[str, Any], device: str) -> Callable[[NDArray[
     network.load_state_dict(state)
     network.eval().to(device, memory_format=torch.channels_last)
 
-    def maps(batch: NDArray[np.float32]) -> NDArray[np.float32]:
-        there = torch.from_numpy(batch).to(device, memory_format=torch.channels_last)
+    mean, std = (torch.from_numpy(each).to(device) for each in (_CRAFT_MEAN, _CRAFT_STD))
+
+    def maps(images: NDArray[np.uint8]) -> NDArray[np.float32]:
+        there = ((torch.from_numpy(images).to(device) - mean) / std).permute(0, 3, 1, 2)  # channels last in memory
         with torch.inference_mode(), torch.autocast(there.device.type, torch.bfloat16):
             found: NDArray[np.float32] = network(there)[0].float().cpu().numpy()
         return found

@@ -11,7 +11,8 @@ from pipelines.job.execution.placement import Card, Model, Placement, Placer
 _PLAN_EVERY_S = 2.0
 _BEHIND_S = 20.0  # for so long after a batch has found no actor, more actors are wanted
 _IDLE_S = 60.0  # then a card is given back
-_ARRIVAL_S = 45.0  # that cards have to arrive, before a stage that fits none of the others moves to the CPUs
+_START_S = 30.0  # that Ray has to find the cards which the cluster had at first
+_ARRIVAL_S = 120.0  # that a further card has to arrive, before a stage that fits none of the others moves to the CPUs
 _WORTH_A_MOVE = 1.04  # the gain in rate; below it, the noise of the costs would move models back and forth
 _LOADS_BETWEEN_MOVES = 10.0  # so that at most a tenth of the time goes into loading models that were moved
 _SPEED_PRIOR_S = 10.0  # a node counts as one of the usual speed, with the weight of so much measured time
@@ -29,7 +30,7 @@ class Cards:
     def __init__(self, pools: Sequence[ActorPool], share: GpuShare, crew: Crew) -> None:
         self._all_pools, self._share, self._crew = pools, share, crew
         self.held: list[HeldCard] = []
-        self._began_at, self._moved_at = now(), -math.inf
+        self._began_at, self._arrived_at, self._moved_at = now(), now(), -math.inf
         self._planned_for: list[HeldCard] | None = None
         self._planned_at = -math.inf
         self.nodes: set[str] = set()
@@ -70,6 +71,8 @@ class Cards:
         most = self._share.most(resources)
         self._keep_within(most)
         is_first, cards = self._planned_for is None, self.there
+        if set(cards).difference(self._planned_for or ()):
+            self._arrived_at = now()
         self._planned_for, self._planned_at = cards, now()
         self.nodes = {card.reserved.node for card in cards if card.reserved}
         pools = self.pools.values()
@@ -81,13 +84,15 @@ class Cards:
         for card, residents in zip(cards, placement, strict=True):
             card.planned = residents
         missing = placer.missing(placement)
-        wanted = max(placer.cards_wanted(placement, demand), len(set(missing)))
+        # A model that fits no empty card would fit no further one either, unless it has lost the one that it had.
+        needs_card = any(all(placement) or self.pools[name].loaded for name in missing)
+        wanted = max(placer.cards_wanted(placement, demand), int(needs_card))
         if is_first:  # those that are there cost nothing more, and tell their memory
             wanted = max(1, math.ceil(self.present(resources)))
-        elif now() - self._began_at < _ARRIVAL_S:
+        elif now() - self._began_at < _START_S:
             wanted = max(wanted, len(self.held) - len(cards))
         self._ask_for(wanted, most)
-        if missing and cards and (len(self.held) == len(cards) or now() - self._began_at > _ARRIVAL_S):
+        if missing and cards and (len(self.held) == len(cards) or now() - self._arrived_at > _ARRIVAL_S):
             self._do_without(Counter(missing))
         if not wanted:
             self._release_idle(placer, placement)

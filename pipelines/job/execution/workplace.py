@@ -154,7 +154,8 @@ class Workplace(ExitStack):
         try:
             yield
         finally:
-            if usage := self._progress.usage.end_pass():
+            usage = self._progress.usage.end_pass()
+            if usage and any(stage.totals.segments for stage in usage.stages):  # a refused job leaves nothing
                 add_usage(self._dataset.storage, usage)
 
     def shares(self, work: Work, items: int) -> list[StartExecutor]:

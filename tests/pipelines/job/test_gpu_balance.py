@@ -107,7 +107,7 @@ def test_an_autoscaler_is_asked_for_the_gpus_that_would_be_used():
     with simulated([Node(8)], {"clipmill_most_gpus": 64}) as world:
         executor, items = world.executor(stages_of(MODELS, 8)), feed(read_s=0.2)
         world.run([executor], items, 10)
-        assert 1 <= world.gpus_asked_for <= len(MODELS)
+        assert world.gpus_asked_for == 1
         world.join(Node(0, 1, 40))
         world.run([executor], items, 70)
         # Eight CPUs read about 32 clips a second, which take six GPUs.
