@@ -37,6 +37,7 @@ from tests.benchmarks.harness import new_parser
 ROOT = Path(__file__).parents[2]
 _SCALED = ("a", "b", "prepare_s", "load_s")
 _STORE = {"object_store_memory": 1 << 30}
+_SHOW_EVERY_S = 20
 _TUNED = {"flow": 0.51, "captions": 0.45}  # so that Ray puts no two actors of one stage on a card
 
 
@@ -52,8 +53,13 @@ def run_job(models: dict[str, Model], feed: Iterator, folder: str, *_: object) -
     tasks = [Task(each, each.columns, {}) for each in scorers]
     work = Work((sleeping_models.Reader, ()), tasks, (), (sleeping_models.Writer, (folder,)))
     items = ((name, pa.Table.from_pylist([{"uri": name} | video._asdict()])) for name, video in feed)
-    with Workplace(spec, None, Dataset(spec.output), Progress()) as place:
-        yield from place.run(work, items, 10**6, math.inf)
+    progress, shown_at = Progress(), 0.0
+    with Workplace(spec, None, Dataset(spec.output), progress) as place:
+        for event in place.run(work, items, 10**6, math.inf):
+            if hasattr(progress, "usage") and progress.elapsed_s - shown_at > _SHOW_EVERY_S:
+                shown_at = progress.elapsed_s
+                print(f"after {shown_at:.0f} s", *progress.usage.recent().lines(), sep="\n", file=sys.stderr)
+            yield event
 
 
 def run_ray_data(models: dict[str, Model], feed: Iterator, folder: str, system: str, node: Node) -> Iterator:

@@ -164,7 +164,7 @@ _AutoActors = Annotated[
     int | tuple[int, int] | Literal["auto"],
     BeforeValidator(lambda value: value if value == "auto" else _checked_actors(value)),
 ]
-"""`auto`: as many as the stage's measured cost calls for; one for a stage on a GPU or behind a server."""
+"""`auto`: as many as the stage's measured cost calls for; one for a stage behind a server."""
 
 Gpus = Annotated[float | Literal["auto"], BeforeValidator(_checked_gpus)]
 """GPUs of one actor: a share of one, or several whole ones. auto: by its memory, of those that are there."""
@@ -263,10 +263,10 @@ class Workers(_Section):
     cpus: float = Field(default=1.0, gt=0)
     """CPUs per actor. On a machine too small for all stages, actors with at most 1 share it."""
     gpus: Gpus = "auto"
-    """GPUs per actor: 0, a fraction such as 0.25, or a whole number. `auto`: the stages share the available GPUs."""
+    """GPUs per actor: 0, a fraction such as 0.25, or a whole number. `auto`: the stages share the GPUs by their cost."""
     actors: _AutoActors = "auto"
     """A number, or `[minimum, maximum]` for a pool that grows while work waits. `auto`: by the stage's measured cost;
-    one for a stage on a GPU or behind a server."""
+    one for a stage behind a server."""
 
 
 def _checked_coordinators(value: Any) -> Any:
