@@ -21,6 +21,7 @@ SizedBy = Literal["cpus", "gpus", "spec", "server"]
 
 _RECENT_S = 30.0
 _SATURATED = 0.9  # readers pause whenever a later stage is behind, so those that hardly pause are the bottleneck
+_GPUS_FULL = 0.75
 _UNUSED = 0.3  # if nothing is busier, the workers are not what the job waits for
 _STARVED = 0.25  # of its time at work that a GPU stage may wait for its inputs
 
@@ -142,7 +143,7 @@ class Usage:
     @property
     def bottleneck(self) -> StageUsage | None:
         """The stage that the others wait for; None if all of them wait."""
-        loads = [(self.gpu_busy if each.sized_by == "gpus" else each.busy, each.totals.gpu_s) for each in self.stages]
+        loads = [(self.gpu_busy if self._fills_gpus(each) else each.busy, each.totals.gpu_s) for each in self.stages]
         if not loads or max(loads)[0] < _UNUSED:
             return None
         return self.stages[0 if self.stages[0].busy >= _SATURATED else loads.index(max(loads))]
@@ -159,10 +160,12 @@ class Usage:
                 return "No stage is at work: the job is loading its models, or waits for nodes."
             return "No stage is a bottleneck: the workers wait for the driver, or too few videos are left to fill them."
         busy = f"Stage {stage.name} is the bottleneck, at work {_percent(stage.busy)} of the time"
-        if stage.sized_by == "gpus":
+        if self._fills_gpus(stage):
             part = _percent(stage.totals.gpu_s / (sum(each.totals.gpu_s for each in on_gpus) or 1))
             said = f"The GPUs are the bottleneck, and {stage.name} takes {part} of their time"
             return f"{said}; more GPUs, a smaller model or a gate before it would speed the job up."
+        if stage.sized_by == "gpus":
+            return f"{busy}; it gets the idle GPUs if their memory holds it, and enough work is left to pay for loading it."
         if stage.sized_by == "server":
             return f"{busy}; if its server has room, raise models.chat.requests or {stage.key}.actors."
         if stage.name == "writer":
@@ -194,6 +197,10 @@ class Usage:
         table = ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]) for name, *cells in rows]
         gpus = [self.gpu_words(is_recent=True)] if self.gpu_s else []
         return [*table, "", *(f"{node.name}: {node}" for node in self.nodes), "", *gpus, self.advice()]
+
+    def _fills_gpus(self, stage: StageUsage) -> bool:
+        """Whether it competes for GPUs that are all in use. Then the stage that takes most of them is to blame."""
+        return stage.sized_by == "gpus" and self.gpu_busy >= _GPUS_FULL
 
     def _more_cpus(self, key: str = "") -> str:
         # For each segment, because the early stages are ahead of the later ones.

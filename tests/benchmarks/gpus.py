@@ -37,7 +37,7 @@ from tests.benchmarks.harness import new_parser
 ROOT = Path(__file__).parents[2]
 _SCALED = ("a", "b", "prepare_s", "load_s")
 _STORE = {"object_store_memory": 1 << 30}
-_SHOW_EVERY_S = 20
+_SHOW_EVERY_S = 60
 _TUNED = {"flow": 0.51, "captions": 0.45}  # so that Ray puts no two actors of one stage on a card
 
 
@@ -158,8 +158,8 @@ def main() -> None:
     parser.add_argument("--release", help="a commit to compare with")
     parser.add_argument("--ray-data", action="store_true")
     parser.add_argument("--rate", type=float, default=8.0)
-    parser.add_argument("--warm-up", type=float, default=80, help="seconds after the first clip is stored")
-    parser.add_argument("--seconds", type=float, default=120)
+    parser.add_argument("--warm-up", type=float, default=110, help="seconds after the first clip is stored")
+    parser.add_argument("--seconds", type=float, default=100)
     parser.add_argument("--system", help="run only this one, in this process")
     options = parser.parse_args()
     if options.system:

@@ -172,7 +172,9 @@ class RayExecutor:
         """Give the first blocks of the queue to an actor, unless they should wait. `is_last`: no more are coming."""
         waiting = pool.waiting
         is_full = waiting.has_batch()
-        if not (is_full or is_last or now() - waiting.first.since >= pool.stage.wait_s):
+        # A first call is not measured, so it is kept short: no model gets a second card before all costs are known.
+        warms_up = pool.is_on_cards and not pool.totals.segments and not pool.batches
+        if not (is_full or is_last or warms_up or now() - waiting.first.since >= pool.stage.wait_s):
             return False
         able = pool.ready
         if pool.stage.prefetch_threads:
@@ -183,7 +185,8 @@ class RayExecutor:
             pool.behind_at = now() if is_full else pool.behind_at
             return False
         actor = _best_of(able, waiting.first.node, self._balancer.cards.nodes)
-        blocks = waiting.take(math.ceil(max(1, waiting.clips) / len(able)) if is_last else math.inf)
+        its_part = math.ceil(max(1, waiting.clips) / len(able)) if is_last else math.inf
+        blocks = waiting.take(1 if warms_up else its_part)
         actor.count_work()
         actor.batches.append(blocks)
         pool.batches += 1
