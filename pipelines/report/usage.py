@@ -165,7 +165,7 @@ class Usage:
             said = f"The GPUs are the bottleneck, and {stage.name} takes {part} of their time"
             return f"{said}; more GPUs, a smaller model or a gate before it would speed the job up."
         if stage.sized_by == "gpus":
-            return f"{busy}; it gets the idle GPUs if their memory holds it, and enough work is left to pay for loading it."
+            return f"{busy}; it gets idle GPUs if their memory holds it, and the work that is left is worth a load."
         if stage.sized_by == "server":
             return f"{busy}; if its server has room, raise models.chat.requests or {stage.key}.actors."
         if stage.name == "writer":

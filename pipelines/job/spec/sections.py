@@ -263,7 +263,7 @@ class Workers(_Section):
     cpus: float = Field(default=1.0, gt=0)
     """CPUs per actor. On a machine too small for all stages, actors with at most 1 share it."""
     gpus: Gpus = "auto"
-    """GPUs per actor: 0, a fraction such as 0.25, or a whole number. `auto`: the stages share the GPUs by their cost."""
+    """GPUs per actor: 0, a fraction such as 0.25, or a whole number. `auto`: the stages share the GPUs by cost."""
     actors: _AutoActors = "auto"
     """A number, or `[minimum, maximum]` for a pool that grows while work waits. `auto`: by the stage's measured cost;
     one for a stage behind a server."""

@@ -143,11 +143,11 @@ def test_a_video_that_kills_a_model_costs_no_other_an_attempt():
 
 
 def test_a_batch_waits_no_longer_than_its_limit_and_not_at_the_end():
-    items = [("fast", Video((1,), 0.1)), ("slow", Video((1,), 100))]
+    items = [("warm-up", Video((1,), 0.1)), ("fast", Video((1,), 5)), ("slow", Video((1,), 100))]
     with simulated([Node(8, 1, 40)]) as world:
         world.run([world.executor(stages_of(MODELS, 8))], items, 1000)
-    first, last = (at for at, _ in world.stored)
-    assert (first, last) == (pytest.approx(27, abs=3), pytest.approx(107, abs=3))
+    _, first, last = (at for at, _ in world.stored)
+    assert (first, last) == (pytest.approx(29, abs=3), pytest.approx(107, abs=3))
 
 
 def test_coordinators_strand_no_gpu():

@@ -15,6 +15,7 @@ from pipelines.commands.main import main
 from pipelines.job._after_scoring import steps
 from pipelines.job.plan import Node, PlanError, make_plan, measured
 from pipelines.job.spec import parse_spec
+from pipelines.report.usage import StageUsage, Totals, Usage, add_usage
 
 
 @pytest.fixture
@@ -196,3 +197,19 @@ def test_numbers_beyond_all_corpora_are_refused_and_others_planned(
     result = CliRunner().invoke(main, ["plan", str(tmp_path / "job.yaml"), "--measured", str(sample), *options])
     assert result.exit_code == (2 if message else 0), result.output
     assert (message or "comes out") in result.output
+
+
+def test_stages_that_ran_on_gpus_are_placed_on_the_planned_cards(sample: Dataset) -> None:
+    totals = Totals(cpu_s=40.0, gpu_s=80.0, segments=10)
+    add_usage(sample.storage, Usage([StageUsage("text", "scores.text", "gpus", 1, 1.0, 0, totals)]))
+    rates, node = measured(sample), Node(cpus=64, gpus=8, gpu_gb=24)
+    plan = make_plan(spec(text="craft"), rates, 1000, node, nodes=25)
+    text = next(group for group in plan.groups if group.name == "text")
+    assert (text.gpu_hours, text.actors, plan.bottleneck) == (pytest.approx(800), 200, "text")
+    assert plan.hours == plan.balanced_hours == pytest.approx(4)
+    assert make_plan(spec(text={"implementation": "craft", "actors": 2}), rates, 1000, node).hours == pytest.approx(400)
+    assert make_plan(spec(text="craft"), rates, 1000, node, within_h=10).nodes >= 10
+    with pytest.raises(PlanError, match="text ran on GPUs in the measured dataset; give --node-gpus"):
+        make_plan(spec(text="craft"), rates, 1000, Node())
+    with pytest.raises(PlanError, match="text would not fit on 8 GPUs of 1 GB"):
+        make_plan(spec(text="craft"), rates, 1000, Node(gpus=8, gpu_gb=1))
