@@ -15,6 +15,7 @@ from curation.clips.correction import CORRECTION, MANUAL_CROP, WHOLE_FRAME
 from curation.clips.delivery import plan_delivery
 from curation.clips.join import joined
 from curation.clips.render import render
+from curation.cuts.continuity import continuity, possible_cuts
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
 from curation.scoring.scorer import LumaFrames
@@ -58,12 +59,21 @@ class StoredClipStage:
                 if all(pts in pictures for pts in keys):
                     clip.frames = [pictures[pts] for pts in keys]
                 clip.luma, clip.source = LumaFrames(*luma.frames()), {"timing": luma.timing()}
+                if self._trims_cuts(clip.row):
+                    cuts = possible_cuts(info)
+                    clip.source |= {"candidates": cuts, "continuity": continuity(cuts, 0, info.frames)}
                 clip.rough = luma.key_frames() if chosen.rough_key_frames else []
                 self._scorers.score(clip, info, frames, grid, int(info.pts[0]))
         except CannotDecode as error:
             self._scorers.fail(clip, error.reason)
         except Exception as error:  # the boundary of one item, whatever it does to a library
             self._scorers.fail(clip, f"internal_error: {type(error).__name__}: {error}")
+
+    def _trims_cuts(self, row: dict[str, Any]) -> bool:
+        """Whether the clip's clean range is found again, and the clip may have a cut to trim off."""
+        chosen = self.settings
+        finds_range = chosen.motion and chosen.overlays and (chosen.columns is None or "crop_area" in chosen.columns)
+        return finds_range and row.get("continuity") != 1
 
 
 def fill_in(clip: FinishedClip, stored: Sequence[bytes]) -> None:

@@ -34,5 +34,10 @@ def continuity_of_file(data: bytes | memoryview) -> float:
         path = Path(folder) / "clip.mp4"
         path.write_bytes(data)
         info = probe(path, stored=True)
-        cuts, rejected = LearnedDetector().cuts_and_candidates(info)
-    return continuity(cuts + rejected, 0, info.frames)
+        return continuity(possible_cuts(info), 0, info.frames)
+
+
+def possible_cuts(info: VideoInfo) -> list[Cut]:
+    """Every sign of a transition in a stored clip, which is decoded for it. Raises CannotDecode."""
+    cuts, rejected = LearnedDetector().cuts_and_candidates(info)
+    return cuts + rejected

@@ -1,6 +1,6 @@
 """A lock on a file of a dataset, which ends with its process.
 
-NFS and cluster file systems share the lock of a file that is open for writing between machines, unless they are
+NFS and some cluster file systems share the lock of a file that is open for writing between machines, unless they are
 mounted with local locks. They never share that of a directory.
 """
 
@@ -14,9 +14,14 @@ from pathlib import Path
 from curation.dataset.storage import Storage
 from curation.mounts import mount_of
 
-_LOCAL_LOCKS = {"nolock", "local_lock=all", "local_lock=flock", "nobrl", "localflock", "noflock"}
-"""Mount options of NFS, SMB and Lustre."""
-_REMOTE_WITH_LOCAL_LOCKS = {"fuse.sshfs", "fuse.s3fs", "fuse.gcsfuse", "fuse.rclone"}
+_LOCAL_LOCKS = {
+    "nolock",
+    "local_lock=all",
+    "local_lock=flock",
+    "nobrl",
+}
+"""Mount options of NFS and SMB."""
+_REMOTE_WITH_LOCAL_LOCKS = {"gpfs", "beegfs", "fuse.sshfs", "fuse.s3fs", "fuse.gcsfuse", "fuse.rclone"}
 
 
 def shares_locks(storage: Storage) -> bool:
@@ -24,6 +29,8 @@ def shares_locks(storage: Storage) -> bool:
     if not storage.is_local:
         return False
     mount = mount_of(Path(storage.path()))
+    if mount and mount.kind == "lustre":
+        return "flock" in mount.options
     return mount is None or not (mount.options & _LOCAL_LOCKS or mount.kind in _REMOTE_WITH_LOCAL_LOCKS)
 
 

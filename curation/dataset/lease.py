@@ -3,7 +3,7 @@
     with leased(storage): ...
 
 Who finds the object waits to see whether it changes: if it does, its owner lives, and `Held` is raised. One whose owner
-has died (at once, if that was a process of this machine; else after `SILENT_S` without a renewal) is replaced. No
+has died (at once, if that was a process of this container; else after `SILENT_S` without a renewal) is replaced. No
 clocks are compared. A process that finds that it was replaced, because it was cut off from the store for so long, ends
 itself on the spot: what it would write from then on is another's to write.
 """
@@ -27,6 +27,7 @@ RENEW_S = 10.0
 SILENT_S = 60.0
 _SETTLE_S = 3.0  # two who replace an object at the same moment see after this whose was last
 _LOST = 75  # exit code: EX_TEMPFAIL
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 log = logging.getLogger("clipmill.lease")
 
 
@@ -57,7 +58,7 @@ def leased(storage: Storage) -> Iterator[None]:
 
 def _acquire(storage: Storage) -> dict[str, Any]:
     mine = {"id": secrets.token_hex(8), "host": socket.gethostname(), "pid": os.getpid(), "renewed": 0}
-    mine["born"] = _born(os.getpid())
+    mine |= {"born": _born(os.getpid()), "namespace": _namespace()}
     found = _read(storage)  # a store that knows no condition would replace it
     if not found:
         with suppress(FileExistsError):
@@ -121,14 +122,23 @@ def _renew(storage: Storage, mine: dict[str, Any], over: threading.Event) -> Non
 
 
 def _is_dead(owner: dict[str, Any]) -> bool:
-    """Whether the owner was a process of this machine, and is no more."""
-    return owner.get("host") == socket.gethostname() and _born(owner.get("pid")) != owner.get("born")
+    """Whether the owner was a process that this one could see, and is no more. Containers may share a hostname."""
+    is_visible = _namespace() is not None and owner.get("namespace") == _namespace()
+    return is_visible and _born(owner.get("pid")) != owner.get("born")
+
+
+def _namespace() -> str | None:
+    """What processes that see each other have in common: the machine's boot, the PID namespace and the user."""
+    try:
+        return f"{_BOOT_ID.read_text().strip()} {os.readlink('/proc/self/ns/pid')} {os.getuid()}"
+    except OSError:
+        return None
 
 
 def _born(pid: object) -> str | None:
     """What tells a process from a later one of the same number: when the machine and the process started."""
     try:
-        boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+        boot = _BOOT_ID.read_text().strip()
         return f"{boot} {Path(f'/proc/{pid}/stat').read_text().rpartition(')')[2].split()[19]}"
     except (OSError, IndexError):
         return None

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Any
+from contextlib import AbstractContextManager
+from typing import Any, cast
 
 import duckdb
 
@@ -12,9 +13,11 @@ from curation.decisions.score_table import ScoreTable
 from pipelines.catalog import clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.sets import save_set
+from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.snapshot import ClipTable as ClipTable
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.search.find import Found, told
+from pipelines.catalog.transaction import open_for_reading, transaction
 
 
 def open_scores(dataset: Dataset, only: Collection[str] | None = None) -> ScoreTable:
@@ -42,3 +45,18 @@ def save_found(dataset: Dataset, scores: ScoreTable, found: Found, name: str) ->
     """Save what was found as a set of clips, and as a decision that keeps this set. Returns its record."""
     ids = [row["clip_id"] for row in told(scores, found.places)]
     return clips.open_clips(dataset).decide(save_set(dataset, name, ids, found.likeness), name)
+
+
+def locked(dataset: Dataset) -> AbstractContextManager[None]:
+    """Keep other threads and processes from changing any decision. Raises DatasetError if there is no dataset."""
+    return cast(AbstractContextManager[None], transaction(dataset))
+
+
+def settle(dataset: Dataset) -> None:
+    """Finish an interrupted change, or raise DatasetError if only its own command can."""
+    open_for_reading(dataset, settled=True)
+
+
+def finish_correction(catalog: Catalog) -> None:
+    """`settle` for a catalog."""
+    settle(catalog.dataset)

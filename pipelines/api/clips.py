@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, Self
 import pyarrow as pa
 
 from pipelines.catalog import clips as catalog
-from pipelines.catalog.choices.clip_changes import finish_change
 from pipelines.catalog.clip import Clip as Clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.search.examples import answers
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.shards.write import export
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ def open_clips(path: str | Path, decision: str | None = None) -> Clips:
         ValueError: there is no such dataset or decision.
     """
     clips = Clips(open_catalog(Dataset(path).storage.uri))  # a script may change its working directory
-    finish_change(clips.dataset)
+    open_for_reading(clips.dataset)
     len(clips)  # raises now if it cannot be read
     return clips if decision is None else clips.decision(decision)
 

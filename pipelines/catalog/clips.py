@@ -23,10 +23,9 @@ from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rules
 from curation.decisions.trims import delivered_s
 from pipelines.catalog.choices import corrections, manual_edits
-from pipelines.catalog.choices.clip_changes import finish_change, settle
 from pipelines.catalog.clip import Clip
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import check_name, locked, names, read_decision, write_decision
+from pipelines.catalog.decisions.files import check_name, names, read_decision, write_decision
 from pipelines.catalog.decisions.given_rules import GivenRules, read_rules
 from pipelines.catalog.queries import clip_columns
 from pipelines.catalog.queries.cache import Catalog, open_catalog
@@ -35,6 +34,7 @@ from pipelines.catalog.queries.snapshot import Snapshot, Stamps
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Change, conflict_warnings
 from pipelines.catalog.search import listing, selection, selection_rules
 from pipelines.catalog.search.selection import Selected, Step
+from pipelines.catalog.transaction import open_for_reading, transaction
 from pipelines.catalog.words import formatting
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def open_clips(dataset: str | Path | Dataset, decision: str | None = None) -> Cl
         SchemaError: its tables cannot be read, or are of another schema version.
     """
     clips = Clips(open_catalog(dataset))
-    finish_change(clips.dataset)
+    open_for_reading(clips.dataset)
     clips.catalog.now()
     return clips if decision is None else clips.decision(decision)
 
@@ -274,8 +274,7 @@ class Clips:
         """
         if self._steps:
             raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")
-        with self.catalog.lock, locked(self.dataset):
-            settle(self.dataset)
+        with self.catalog.lock, transaction(self.dataset):
             scores = whole_scores(self.catalog)
             return write_decision(self.dataset, scores, read_rules(rules, self.dataset, scores, _warn), name, seen)
 
@@ -286,8 +285,7 @@ class Clips:
         that no single set of rules describes, such as a slice, is saved as a list of clip ids.
         """
         check_name(name)
-        settle(self.dataset)
-        with self.catalog.lock, locked(self.dataset), self.current() as (snapshot, selected):
+        with self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
             write_decision(
                 self.dataset, whole_scores(self.catalog), selection_rules.rules_for(snapshot, selected), name
             )
@@ -372,7 +370,7 @@ class Clips:
         return self._set_texts(TRANSCRIPT, transcripts)
 
     def _set_texts(self, field: str, texts: Mapping[str, str | None]) -> int:
-        finish_change(self.dataset)
+        open_for_reading(self.dataset)
         with self.catalog.lock:
             scores = self.catalog.now().scores
             originals = listing.originals(scores, listing.places_of(scores, list(texts)), field)
@@ -410,7 +408,7 @@ class Clips:
     def _editing(self) -> Iterator[tuple[Snapshot, np.ndarray]]:
         """The clips that an edit goes to. An edit can take them out of the selection, or bring others in; the next
         one still goes to the same clips, so that `bad.drop(); bad.tag("bad")` tags those that were dropped."""
-        finish_change(self.dataset)
+        open_for_reading(self.dataset)
         with self.current() as (snapshot, selected):
             places, last = selected.places, self._edited
             if last and last.tables == snapshot.files and np.array_equal(last.places_after, places):

@@ -1,14 +1,144 @@
-"""Recovery of interrupted changes."""
+"""The one way to change a dataset, and the matching way to read one.
 
+    with transaction(dataset):                # choices and decisions: waits for its turn, also beside a running job
+    with transaction(dataset, tables=True):   # the tables, the media and the job too: refused beside another one
+    open_for_reading(dataset)
+
+A change of several files first writes down what it will do (`tables.unfinished`). Whichever transaction comes next
+finishes that, in the order of `_recover`. Only a merge, and a job's remaining videos, need their own command again.
+"""
+
+import logging
+import os
+import threading
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from pkgutil import resolve_name
+from typing import Any
 
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.tables.unfinished import REMOVAL
+from pipelines.catalog.dataset import COMPACTION, Dataset, check_is_dataset
+from pipelines.catalog.tables.locks import Busy, exclusive, tables_locked
+from pipelines.catalog.tables.unfinished import HELD, JOB, MERGE, PRUNING, REMOVAL, WRITES, check_finished
 
-_FINISHERS = {REMOVAL: "pipelines.changes.removal.remove:finish_removal"}
+Show = Callable[[str], None]
+"""Is told what is being done, in a few words."""
+
+_FINISHERS = {
+    COMPACTION: "pipelines.job.store.commit:finish_compaction",
+    REMOVAL: "pipelines.changes.removal.remove:finish_removal",
+    WRITES: "pipelines.catalog.choices.clip_changes:finish_change",
+    PRUNING: "pipelines.changes.removal.prune:finish_pruning",
+    HELD: "pipelines.job.store.joined_columns:follow_footage",
+}
+"""By the file that a change leaves, what finishes it. These use transactions themselves, so each is loaded when due."""
+
+log = logging.getLogger("clipmill.job")
 
 
-def finish_removal(dataset: Dataset) -> None:
-    """Finish an interrupted removal. The caller holds the dataset's lock."""
+class _Open(threading.local):
+    """The uris of the datasets whose tables and whose choices this thread has locked, or whose choices it recovers."""
+
+    def __init__(self) -> None:
+        self.tables: set[str] = set()
+        self.choices: set[str] = set()
+        self.recovering: set[str] = set()
+
+
+_open = _Open()
+os.register_at_fork(after_in_child=_open.__init__)  # type: ignore[misc]
+
+
+@contextmanager
+def transaction(
+    dataset: Dataset, *, tables: bool = False, resumes: Collection[str] = (), show: Show = log.info
+) -> Iterator[list[str]]:
+    """Lock the dataset, finish what was interrupted, and give the warnings of that. Transactions may be nested.
+
+    Whoever also needs a catalog's lock takes it after `tables`, and before a transaction without them.
+
+    Args:
+        tables: lock `clips/`, `sources/`, `media/` and `job.yaml`. Choices then change in nested transactions, so that
+            people can work meanwhile.
+        resumes: with `tables`, the commands (`JOB`, `MERGE`) whose unfinished work stays as it is.
+
+    Raises:
+        DatasetError: there is no dataset, another process has its tables, or a merge into it is unfinished.
+    """
+    uri = dataset.storage.uri
+    if uri in (_open.tables if tables else _open.choices):
+        yield []
+    elif tables:
+        with tables_locked(dataset.storage), _among(_open.tables, uri):
+            yield _recover(dataset, resumes, show)
+    else:
+        with _choices_locked(dataset), _among(_open.choices, uri):
+            yield []
+
+
+def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
+    """Let every clip have its choices, wherever a change was interrupted.
+
+    Args:
+        settled: for exports and merges, which must not pass on a clip that was removed or dropped. Finish a removal
+            too, and raise DatasetError while a removal is running or a merge is unfinished.
+    """
+    uri = dataset.storage.uri
+    if uri in _open.choices | _open.recovering:
+        return
+    is_own = uri in _open.tables  # that transaction has recovered, and the work that is unfinished now is its own
+    if settled and not is_own and dataset.storage.exists(REMOVAL):
+        try:
+            with transaction(dataset, tables=True, resumes=[JOB, MERGE]):
+                pass
+        except Busy:
+            check_finished(dataset)
+    if dataset.storage.exists(WRITES) or (not is_own and dataset.storage.exists(HELD)):
+        _finish_choices(dataset)
+    if settled and not is_own:
+        check_finished(dataset)
+
+
+def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> list[str]:
+    _finish(COMPACTION, dataset)  # also without a plan, to delete the files that were staged for one
     if dataset.storage.exists(REMOVAL):
-        resolve_name(_FINISHERS[REMOVAL])(dataset)
+        show("finishing an interrupted removal")
+        _finish(REMOVAL, dataset, show)
+    _finish_choices(dataset)
+    if dataset.storage.exists(PRUNING):
+        show("finishing an interrupted prune")
+        _finish(PRUNING, dataset, show)
+    if MERGE not in resumes:
+        check_finished(dataset)
+    return [] if JOB in resumes else list(_finish(HELD, dataset))
+
+
+def _finish_choices(dataset: Dataset) -> None:
+    with _among(_open.recovering, dataset.storage.uri):
+        _finish(WRITES, dataset)
+
+
+def _finish(file: str, *arguments: Any) -> Any:
+    return resolve_name(_FINISHERS[file])(*arguments)
+
+
+@contextmanager
+def _choices_locked(dataset: Dataset) -> Iterator[None]:
+    """Recovery needs the catalog's lock, which comes first. So it runs before this lock is taken."""
+    storage = dataset.storage
+    if storage.uri not in _open.tables:
+        check_is_dataset(dataset)
+    while True:
+        open_for_reading(dataset, settled=True)
+        with exclusive(storage):
+            if storage.uri in _open.recovering or not storage.exists(WRITES):  # else its writer has died just now
+                yield
+                return
+
+
+@contextmanager
+def _among(uris: set[str], uri: str) -> Iterator[None]:
+    uris.add(uri)
+    try:
+        yield
+    finally:
+        uris.discard(uri)

@@ -22,9 +22,8 @@ from curation.scorers.embedding.frame_size import MIN_SIDE_PX
 from curation.weights.fetch import fetch_missing
 from curation.weights.implementations import IMPLEMENTATIONS, SEARCH_MODEL
 from curation.weights.registry import formerly
-from pipelines.catalog.choices.clip_changes import settle
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import locked, names, read_decision, write_decision
+from pipelines.catalog.decisions.files import names, read_decision, write_decision
 from pipelines.catalog.footage.record import discard
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
@@ -32,6 +31,7 @@ from pipelines.catalog.rows.journal import CONCEPT, Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
 from pipelines.catalog.search import examples
 from pipelines.catalog.search.find import is_clip_id, read_picture
+from pipelines.catalog.transaction import transaction
 from pipelines.job.curate import Show
 from pipelines.job.errors import Refused
 from pipelines.job.preflight import check_weights
@@ -39,8 +39,6 @@ from pipelines.job.score import score
 from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import resolve
 from pipelines.job.spec.former_models import with_former_models
-from pipelines.job.store import output
-from pipelines.job.store.commit import finish_compaction
 from pipelines.job.store.concepts import check_names, drop_concept, update_concepts
 
 Example = str | os.PathLike[str]
@@ -142,7 +140,7 @@ def apply(dataset: Dataset, name: str) -> list[dict[str, Any]]:
     with _changing(dataset) as spec:
         update_concepts(spec, dataset, cache=True)
         catalog, made = open_catalog(dataset), []
-        with catalog.lock, locked(dataset):
+        with catalog.lock, transaction(dataset):
             for record in _decisions_using(dataset, name):
                 scores = whole_scores(catalog)
                 rules = parse_rules(record, scores=scores.filterable)
@@ -194,11 +192,9 @@ def _plain_errors() -> Iterator[None]:
 
 @contextmanager
 def _changing(dataset: Dataset) -> Iterator[Spec]:
-    """Hold the job's lock, and give its spec."""
+    """A transaction on the tables, which gives the job's spec."""
     stored_spec(dataset)  # no lock is left in a folder that is no dataset
-    with _plain_errors(), output.locked(dataset.storage):
-        finish_compaction(dataset)
-        settle(dataset)
+    with _plain_errors(), transaction(dataset, tables=True):
         yield stored_spec(dataset)
 
 

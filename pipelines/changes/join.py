@@ -7,20 +7,18 @@ import pyarrow as pa
 
 from curation.dataset.parts import NAME as PARTS
 from curation.moved import former
-from pipelines.catalog.choices.clip_changes import settle
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.footage.record import restate
 from pipelines.catalog.footage.rule import COLUMN
+from pipelines.catalog.transaction import transaction
 from pipelines.job.errors import Refused
 from pipelines.job.store.joined_columns import (
     JOINED_HERE,
     Joined,
     columns_joined_here,
-    follow_footage,
     listed_ids,
     write_columns,
 )
-from pipelines.job.store.output import locked
 
 __getattr__ = former(__name__, "pipelines.job.store.joined_columns")
 
@@ -35,9 +33,7 @@ def join(dataset: Dataset, table: pa.Table, show: Callable[[int, int], None] = l
     """
     check_is_dataset(dataset)
     try:
-        with locked(dataset.storage):
-            settle(dataset)
-            follow_footage(dataset)
+        with transaction(dataset, tables=True):
             done = write_columns(dataset, table, show)
             for name in done.columns:
                 restate(dataset, COLUMN + name, listed_ids(table))

@@ -24,7 +24,6 @@ from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.decisions.files import (
     bounds_of,
     check_name,
-    locked,
     outdated,
     read_decision,
     saved_name,
@@ -33,6 +32,7 @@ from pipelines.catalog.decisions.files import (
 from pipelines.catalog.decisions.given_rules import preset_rules, rules_of_data
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.transaction import transaction
 from pipelines.catalog.words.formatting import by_hand_words, clock, count, percent, repair_words, rule_words, value
 from pipelines.catalog.words.formatting import size as file_size
 from pipelines.commands import _sampling, trainer_folder
@@ -115,7 +115,7 @@ def decide_command(
     name = check_name(name or preset or "default")
     catalog = open_catalog(dataset)
     where = catalog.dataset
-    with in_parts(address), catalog.lock, locked(where):  # the rules may start from the decision that they replace
+    with in_parts(address), catalog.lock, transaction(where):  # the rules may start from the saved ones
         scores = whole_scores(catalog)
         if not scores.clips:
             raise DatasetError(f"{dataset} holds no clips, so there is nothing to decide")

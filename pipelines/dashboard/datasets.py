@@ -23,7 +23,6 @@ from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.rules import Rule, Rules, parse_rules
 from curation.decisions.score_columns import over_blocks, spread
 from curation.decisions.score_table import ScoreTable, high_column, low_column
-from pipelines.catalog.choices.clip_changes import finish_change
 from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
@@ -33,6 +32,7 @@ from pipelines.catalog.queries.snapshot import Snapshot, table_files
 from pipelines.catalog.rows.parts import Show, showing
 from pipelines.catalog.search.find import Finder, Found, Question, finder_of, told
 from pipelines.catalog.tables.sample import Sample
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.words import formatting
 from pipelines.report.page import sources_of
 
@@ -125,7 +125,7 @@ class OpenDataset:
 
     def _advance(self) -> Snapshot:
         with self.lock:
-            finish_change(self.dataset)
+            open_for_reading(self.dataset)
             snapshot = self.shown.now()
             if snapshot is not self._snapshot:
                 snapshot.all_scores.prepare()

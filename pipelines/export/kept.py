@@ -3,12 +3,12 @@
 from typing import Any, NamedTuple
 
 from curation.decisions.stale import stale_warnings
-from pipelines.catalog.choices.corrections import finish_correction
 from pipelines.catalog.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.decisions.splits import splits_of
 from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.transaction import open_for_reading
 
 
 class Kept(NamedTuple):
@@ -29,8 +29,7 @@ class Kept(NamedTuple):
 
 def open_kept(dataset: str | Dataset, name: str) -> Kept:
     """Raises DatasetError if there is no such dataset or decision, or if some of its clips are gone."""
-    catalog = open_catalog(dataset)
-    finish_correction(catalog)
+    open_for_reading(open_catalog(dataset).dataset, settled=True)
     clips = open_clips(dataset, check_name(name))
     record = clips.record
     assert record is not None

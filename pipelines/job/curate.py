@@ -19,7 +19,8 @@ from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.parts import showing
-from pipelines.catalog.transaction import finish_removal
+from pipelines.catalog.tables.unfinished import JOB
+from pipelines.catalog.transaction import transaction
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
 from pipelines.job._replaced_clips import hold_for_new_sources
@@ -34,7 +35,6 @@ from pipelines.job.preflight import (
     Refused,
     check_space,
     check_weights,
-    locked,
     open_output,
     traceless,
 )
@@ -49,10 +49,11 @@ from pipelines.job.spec.concepts import with_stored_concepts
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import Progress, describe, told
-from pipelines.job.store.commit import Committer, compact, duplicate_row, finish_compaction
+from pipelines.job.store.commit import Committer, compact, duplicate_row
 from pipelines.job.store.concepts import update_concepts
 from pipelines.job.store.duplicates import near_duplicates_of
 from pipelines.job.store.joined_columns import follow_footage
+from pipelines.job.store.output import job_transaction
 from workers.wire import Kind
 
 _FEW_FILES = 10_000
@@ -109,9 +110,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
     dataset, named = prepare(spec, show, add)
     named.remarks += remarks
     spec = with_former_models(spec)
-    with locked(dataset.storage):
-        finish_compaction(dataset)
-        finish_removal(dataset)
+    with job_transaction(dataset, resumes=[JOB]):
         try:
             with written(dataset):
                 spec = with_inputs(spec, named, dataset)
@@ -232,7 +231,6 @@ def finish(
 
     `rules`: of the decision, where they are not to be the spec's. `on_decided` is called once it is saved.
     """
-    from pipelines.catalog.decisions.files import locked as decisions_locked
     from pipelines.catalog.decisions.files import write_decision
     from pipelines.catalog.queries.cache import open_catalog
     from pipelines.catalog.queries.parted_scores import whole_scores
@@ -252,7 +250,7 @@ def finish(
         if rules is None:
             gaps = find_gaps(spec, scores)
             fitted = without_gaps(spec, gaps)
-            with decisions_locked(dataset):  # a person may be saving filters just now
+            with transaction(dataset):  # a person may be saving filters just now
                 changes = SavedChanges(spec, dataset, scores, gaps)
                 changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
                 progress.warn(changes.remember(write_decision(dataset, scores, changed, name)))

@@ -12,7 +12,7 @@ from curation.clips.delivery import BOX_COLUMNS
 from curation.decisions.by_part import id_numbers
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import checksum
-from pipelines.catalog.choices.corrections import finish_correction, update_decisions
+from pipelines.catalog.choices.corrections import update_decisions
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import open_catalog
@@ -21,13 +21,12 @@ from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_c
 from pipelines.job.curate import Show, _compact, finish, score_concepts, written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
-from pipelines.job.preflight import Refused, check_weights, locked
+from pipelines.job.preflight import Refused, check_weights
 from pipelines.job.saved_rules import saved_rules
 from pipelines.job.spec import Spec
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.status.live import Progress, describe, told
-from pipelines.job.store.commit import finish_compaction
-from pipelines.job.store.joined_columns import follow_footage
+from pipelines.job.store.output import job_transaction
 from pipelines.job.store.unscored import Only, Unscored
 
 Run = Callable[..., Iterator[Any]]
@@ -64,16 +63,11 @@ def score(
     dataset = Dataset(spec.output)
     spec = with_stored_inputs(spec, dataset)
     catalog = open_catalog(dataset)
-    try:
-        finish_correction(catalog)
-    except DatasetError as error:
-        raise Refused(str(error)) from None
-    before = _checksum(_decided(dataset, decision))
-    crop_limit = _crop_limit(spec, dataset, decision)
-    with locked(dataset.storage):
-        finish_compaction(dataset)
+    with job_transaction(dataset) as warnings:
+        before = _checksum(_decided(dataset, decision))
+        crop_limit = _crop_limit(spec, dataset, decision)
         progress = Progress(unit="clips")
-        progress.warn(follow_footage(dataset))
+        progress.warn(warnings)
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
             unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only, columns)
             progress.warnings += _said(unscored, decision or spec.decision.name)

@@ -3,7 +3,7 @@
     a correction:      correct
     a job or a merge:  hold -> the stored clips are replaced -> follow_held
 
-Whoever reads a dataset calls `finish_change` first, so that it does not matter where one of these was interrupted.
+Transactions and readers call `finish_change` first, so that it does not matter where one of these was interrupted.
 """
 
 import hashlib
@@ -13,10 +13,10 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from curation.dataset.video_identity import video_id
+from curation.moved import former
 from pipelines.catalog.choices.pending_changes import Fixed, Following
 from pipelines.catalog.choices.writes import finish_writes, write
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import locked
 from pipelines.catalog.footage.cuts import Layout
 from pipelines.catalog.footage.layouts import videos_of
 from pipelines.catalog.footage.record import File, Record, read_records, write_records
@@ -25,17 +25,19 @@ from pipelines.catalog.footage.spans import without
 from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.queries.snapshot import table_files
 from pipelines.catalog.rows.journal import CONCEPT, FOLLOWED, FOOTAGE, TRANSCRIPT, Change, Values
-from pipelines.catalog.tables.unfinished import HELD, JOB, WRITES, Held, check_finished, read_held
+from pipelines.catalog.tables.unfinished import HELD, JOB, WRITES, Held, read_held
+from pipelines.catalog.transaction import transaction
+
+__getattr__ = former(__name__, "pipelines._released.opening")
 
 _TAKES_DROPPED = ", which takes in frames that were dropped"
 
 
 @contextmanager
 def changing(dataset: Dataset) -> Iterator[Catalog]:
-    """Lock the dataset's choices, and give its catalog once any interrupted change of them is written."""
+    """A `transaction` for whoever also queries the dataset. It gives the catalog, whose lock it holds."""
     catalog = open_catalog(dataset)  # the caller's may show a sample
-    with catalog.lock, locked(dataset):
-        finish_writes(catalog)
+    with catalog.lock, transaction(dataset):
         yield catalog
 
 
@@ -51,6 +53,7 @@ def finish_change(dataset: Dataset) -> None:
         return
     try:
         with changing(dataset) as catalog:
+            finish_writes(catalog)
             if is_behind and read_held(dataset):
                 tables = _digest(dataset)
                 _follow(catalog, is_final=False)
@@ -58,12 +61,6 @@ def finish_change(dataset: Dataset) -> None:
     except PermissionError as error:
         way_out = "open it once with the right to write to it"
         raise DatasetError(f"{dataset} has an unfinished change of its manual choices ({error}); {way_out}") from None
-
-
-def settle(dataset: Dataset) -> None:
-    """Finish an interrupted change, or raise DatasetError if only its own command can. Exports call this first."""
-    finish_change(dataset)
-    check_finished(dataset)
 
 
 def correct(
@@ -134,7 +131,7 @@ def hold(
         files: for videos without a content hash, which file they are. The choices go to what is curated from it.
         prepare: may change the records before they take in what the clips have.
     """
-    finish_change(dataset)
+    finish_change(dataset)  # follow the clips that this job has stored so far
     recorded = read_records(dataset).keys()
     if not videos and not recorded:
         return
@@ -151,7 +148,7 @@ def hold(
 
 
 def follow_held(dataset: Dataset) -> list[Conflict]:
-    """Give the clips that a job has stored the choices about their frames. The caller holds the job's lock."""
+    """Give the clips that a job has stored the choices about their frames. The caller has locked the tables."""
     held = read_held(dataset)
     if held is None or held.command != JOB:
         return []

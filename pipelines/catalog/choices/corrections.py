@@ -16,10 +16,10 @@ from typing import Any, NamedTuple
 from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, Footage, correction_of, stored_parts
 from curation.clips.delivery import SMALLEST_PX, Delivery, even_span, plan_delivery
 from curation.errors import CannotDecode
+from curation.moved import former
 from pipelines.catalog.choices import clip_changes
 from pipelines.catalog.choices.writes import judge_corrected
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.decisions.files import locked
 from pipelines.catalog.footage.cuts import footage_between, journal_value, nearest_edge, split_ids
 from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.snapshot import Snapshot
@@ -27,6 +27,9 @@ from pipelines.catalog.rows.corrected_rows import JOINED, Row, leaves_clean_rang
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, Change, Values
 from pipelines.catalog.search import listing
 from pipelines.catalog.tables.media import frame_times
+from pipelines.catalog.transaction import transaction
+
+__getattr__ = former(__name__, "pipelines._released.opening")
 
 _END_SLACK_S = 0.05  # a duration that was read with one decimal may lie this far beyond the end
 
@@ -142,8 +145,7 @@ def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle, crop_limit: float
 
 def undo(catalog: Catalog, number: int) -> Change | None:
     """Take back a change that is a correction. Its footage goes back as a whole or not at all."""
-    with catalog.lock, locked(catalog.dataset):
-        finish_correction(catalog)
+    with catalog.lock, transaction(catalog.dataset):
         edits = catalog.edits.refresh()
         rows = [row for row in edits.read_change(f"{number:08d}.parquet").to_pylist() if row["field"] == FOOTAGE]
         is_undone = all(edits.value(FOOTAGE, row["clip_id"]) == row["before"] for row in rows)
@@ -177,15 +179,9 @@ def update_decisions(catalog: Catalog, parents: Mapping[str, str] | None = None)
             judge_corrected(whole, parents or {})
 
 
-def finish_correction(catalog: Catalog) -> None:
-    """Finish an interrupted change of the dataset. Raises DatasetError if only its own command can."""
-    clip_changes.settle(catalog.dataset)
-
-
 @contextmanager
 def _locked(catalog: Catalog) -> Iterator[Snapshot]:
-    with catalog.lock, locked(catalog.dataset):
-        finish_correction(catalog)
+    with catalog.lock, transaction(catalog.dataset):
         yield catalog.now()
 
 

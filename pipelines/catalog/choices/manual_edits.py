@@ -11,11 +11,9 @@ from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rules
 from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog.choices import corrections
-from pipelines.catalog.choices.clip_changes import finish_change
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import (
     bounds_of,
-    locked,
     names,
     outdated,
     read_decision,
@@ -37,7 +35,7 @@ from pipelines.catalog.rows.journal import (
     conflict_warnings,
     counted,
 )
-from pipelines.catalog.tables.unfinished import check_finished
+from pipelines.catalog.transaction import open_for_reading, transaction
 
 _LONGEST_CAPTION = 20_000
 _MOST_CHOICES = 20_000  # they are listed in the decision's YAML, which is parsed whenever the decision is used
@@ -142,7 +140,7 @@ def set_tag(edits: Edits, clip_ids: Sequence[str], tag: str, on: bool = True) ->
 
 def undo(edits: Edits, number: int | None = None) -> str:
     """Take back a change, by default the last one that still has an effect. Returns what was done, in words."""
-    finish_change(edits.dataset)
+    open_for_reading(edits.dataset)
     changes = {each.number: each for each in edits.refresh().changes}
     if number is None:
         undone = {each.undoes for each in changes.values()}
@@ -195,8 +193,7 @@ class Chosen(NamedTuple):
 
 def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, str]) -> Chosen:
     """Save manual choices into a decision, beside those that it has. A dataset's first decision is created."""
-    with locked(dataset):
-        check_finished(dataset)
+    with transaction(dataset):
         name = saved_name(dataset, name) or name
         rules, warning = Rules(), ""
         if names(dataset):

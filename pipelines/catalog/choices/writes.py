@@ -1,7 +1,7 @@
 """Write choices into the journal, the sets, the columns, the decisions and the records as one change.
 
 They are saved together in `edits/unfinished.json` first. Each step can be repeated, so whoever opens the dataset after
-an interruption finishes the change. The caller of these functions holds the locks of the catalog and the decisions.
+an interruption finishes the change. The caller of these functions is inside `clip_changes.changing`.
 """
 
 import json

@@ -10,14 +10,15 @@ nor a kill nor two processes that save at once can mix the rules of one decision
 this package look at it alone. The YAML file is a copy that follows it; it goes before the Parquet file is replaced, so
 that a kill in between leaves none, not one of another decision.
 
-Only this package reads and writes these files. Whoever changes a decision holds `locked` from reading it to saving it.
+Only this package reads and writes these files.
+Whoever changes a decision is in a `transaction` from reading it to saving it.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -42,7 +43,7 @@ from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, VERSION, PartedRows, fraction_of, write_parts
 from pipelines.catalog.decisions._parts import DecisionPart as DecisionPart
 from pipelines.catalog.decisions.splits import with_split
-from pipelines.catalog.tables.locks import exclusive
+from pipelines.catalog.transaction import transaction
 
 __getattr__ = former(__name__, "pipelines._released.opening")
 
@@ -190,12 +191,6 @@ def outdated(scores: Scores, bounds: Sequence[Bound], decision: dict[str, Any]) 
     return decision.get("digest") not in (None, decisions.digest(scores, bounds))  # None: of an older clipmill
 
 
-def locked(dataset: Dataset) -> AbstractContextManager[None]:
-    """Keep other threads and processes from changing any decision. Raises DatasetError if there is no dataset."""
-    check_is_dataset(dataset)
-    return exclusive(dataset.storage)
-
-
 def with_choices(dataset: Dataset, rules: Rules, name: str, seen: Rules | None = None) -> Rules:
     """The rules as they would be saved under this name: with the manual choices of the decision that they replace.
 
@@ -221,12 +216,12 @@ def write_decision(
     check_name(name)
     # Those of a page's controls have never been read, and must be readable later.
     rules = parse_rules(rules.as_data(), scores=scores.filterable)
-    with locked(dataset):
+    with transaction(dataset):
         return save(dataset, scores, decisions.resolve(scores, with_choices(dataset, rules, name, seen)), name)
 
 
 def save(dataset: Dataset, scores: Scores, bounds: Sequence[Bound], name: str) -> dict[str, Any]:
-    """Save what bounds say of every clip. Returns the record. The caller holds `locked`."""
+    """Save what bounds say of every clip. Returns the record. The caller is in a transaction."""
     if isinstance(scores, ScoreTable):
         schema, rows = decided_rows(scores, bounds)
     else:
@@ -244,7 +239,7 @@ def decided_rows(scores: ScoreTable, bounds: Sequence[Bound]) -> tuple[pa.Schema
 
 
 def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Iterable[pa.RecordBatch]) -> None:
-    """Replace a decision's files. The caller holds `locked`, and has since before it read the decision."""
+    """Replace a decision's files. The caller is in a transaction, since before it read the decision."""
     name = record["name"]
     written = yaml.safe_dump(record, sort_keys=False, allow_unicode=True).encode()
     schema = schema.with_metadata({**schema.metadata, _RECORD: written})
@@ -255,7 +250,7 @@ def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Ite
 
 
 def remove_unlisted_parts(dataset: Dataset) -> None:
-    """Delete the rows that no decision lists: of replaced ones, and of interrupted saves. The caller holds `locked`."""
+    """In a transaction, delete the rows that no decision lists: of replaced ones, and of interrupted saves."""
     storage = dataset.storage
     if not (spent := {f"{FOLDER}/{name}" for name in storage.list(FOLDER)}):
         return

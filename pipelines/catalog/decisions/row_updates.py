@@ -1,6 +1,6 @@
 """Change some rows of a saved decision and leave the others, file by file: after a removal or a correction.
 
-The caller holds `locked`.
+The caller is in a `transaction`.
 """
 
 import zlib

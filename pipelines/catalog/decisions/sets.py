@@ -17,6 +17,7 @@ from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.footage import rule
 from pipelines.catalog.footage.record import discard
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.transaction import transaction
 
 SET: pa.Schema = pa.schema(
     [
@@ -30,8 +31,9 @@ def write_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Se
     """Write a set of clips, in the place of one of the same name. Raises RulesError for what is no name."""
     if not re.fullmatch(DECISION_NAME, name):
         raise RulesError(f"{name!r} cannot name a set of clips: use letters, digits, and - _ . after the first letter")
-    discard(dataset, rule.SET + name)
-    dataset.storage.write(f"sets/{name}.parquet", parquet_bytes(pa.table([clip_ids, likeness], SET)))
+    with transaction(dataset):
+        discard(dataset, rule.SET + name)
+        dataset.storage.write(f"sets/{name}.parquet", parquet_bytes(pa.table([clip_ids, likeness], SET)))
 
 
 def stored_sets(dataset: Dataset) -> Iterator[tuple[str, pa.Table]]:

@@ -1,7 +1,7 @@
 """`edits/footage.parquet`: the choices about each video whose clips have changed, or that was merged.
 
 A row has the `video`, the `clip_ids` that it had when its choices last followed them, and its `record` as JSON.
-Whoever writes the file holds the lock on the dataset's decisions.
+Whoever writes the file is in a `transaction`.
 """
 
 import json
@@ -17,7 +17,7 @@ from curation.decisions.score_table import SchemaError, check_version
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.footage.rule import Choice, VideoChoices
 from pipelines.catalog.footage.spans import Span
-from pipelines.catalog.tables.locks import exclusive
+from pipelines.catalog.transaction import transaction
 
 _FILE = "edits/footage.parquet"
 _ROWS = pa.schema(
@@ -98,7 +98,7 @@ def restate(dataset: Dataset, name: str, clip_ids: Collection[str] | pa.ChunkedA
 
     A joined clip may have had that value already, from only one of its pieces.
     """
-    with exclusive(dataset.storage):
+    with transaction(dataset):
         table = _read(dataset)
         lists = table["clip_ids"].combine_chunks()
         listed = clip_ids.combine_chunks() if isinstance(clip_ids, pa.ChunkedArray) else pa.array(clip_ids, pa.string())
@@ -112,7 +112,7 @@ def restate(dataset: Dataset, name: str, clip_ids: Collection[str] | pa.ChunkedA
 
 def discard(dataset: Dataset, name: str) -> None:
     """Forget a field that is replaced as a whole, also on the frames that no clip has now."""
-    with exclusive(dataset.storage):
+    with transaction(dataset):
         table = _read(dataset)
         records = _parsed(table.filter(pc.match_substring(table["record"], json.dumps(name))))
         for record in records.values():

@@ -16,7 +16,7 @@ class Catalog:
     """An open dataset: its edits, and a snapshot of its tables that is replaced when their files change.
 
     Attributes:
-        lock: held by whoever runs a query on a snapshot. Take it before the lock on decisions, never after.
+        lock: held by whoever runs a query on a snapshot. Take it before a transaction on choices, never after.
     """
 
     def __init__(self, dataset: Dataset) -> None:

@@ -26,7 +26,7 @@ from curation.scorers.captions.kinds import EDITED
 from curation.scorers.transcript import words
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows import corrected_columns, corrected_scores
-from pipelines.catalog.tables.locks import exclusive
+from pipelines.catalog.transaction import transaction
 from pipelines.catalog.words.formatting import count, some_of
 
 CAPTION, TRANSCRIPT, TAG = "caption", "transcript", "tag:"
@@ -189,7 +189,7 @@ class Edits:
 
     def commit(self, action: str, values: Callable[[], Values], undoes: int | None = None) -> Change | None:
         """Append a change; None if it would change nothing. `values` is called again after another writer was first."""
-        with exclusive(self.dataset.storage), self._lock:
+        with transaction(self.dataset), self._lock:
             while True:
                 self.refresh()
                 rows = [
@@ -231,7 +231,7 @@ class Edits:
 def forget(dataset: Dataset, clip_ids: Sequence[str] | pa.Array) -> None:
     """Erase these clips from every change. Emptied files stay, so that no number is used twice."""
     edits, gone = Edits(dataset), pa.array(clip_ids, pa.string())
-    with exclusive(dataset.storage):
+    with transaction(dataset):
         for name in filter(_FILE.match, dataset.storage.list("edits")):
             table = edits.read_change(name)
             rest = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))

@@ -1,4 +1,4 @@
-"""`dataset.json`: a dataset's own id, which stays when its folder is renamed or moved."""
+"""`dataset.json`: a dataset's own id, which stays when its folder is renamed or moved. A copy has it too."""
 
 import json
 import uuid
@@ -6,7 +6,7 @@ import uuid
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.tables.locks import exclusive
 
-_FILE = "dataset.json"
+ID_FILE = "dataset.json"
 
 
 def dataset_id(dataset: Dataset) -> str:
@@ -16,14 +16,14 @@ def dataset_id(dataset: Dataset) -> str:
         DatasetError: the file is damaged.
     """
     storage = dataset.storage
-    if not storage.exists(_FILE):
+    if not storage.exists(ID_FILE):
         try:
             with exclusive(storage):
-                if not storage.exists(_FILE):
-                    storage.write(_FILE, (json.dumps({"id": uuid.uuid4().hex}) + "\n").encode())
+                if not storage.exists(ID_FILE):
+                    storage.write(ID_FILE, (json.dumps({"id": uuid.uuid4().hex}) + "\n").encode())
         except OSError:
             return storage.url()
     try:
-        return str(json.loads(storage.read(_FILE))["id"])
+        return str(json.loads(storage.read(ID_FILE))["id"])
     except (ValueError, KeyError, TypeError):
-        raise DatasetError(f"{storage.url(_FILE)} is damaged; restore it, or delete it to get a new id") from None
+        raise DatasetError(f"{storage.url(ID_FILE)} is damaged; restore it, or delete it to get a new id") from None

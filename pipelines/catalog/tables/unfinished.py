@@ -1,4 +1,4 @@
-"""The files that say that a change of a dataset has begun and not ended."""
+"""The files that say that a change of a dataset has begun and not ended. `transaction` finishes these."""
 
 import json
 from typing import NamedTuple
@@ -7,6 +7,8 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 
 REMOVAL = ".removal.json"
 """The plan of a removal: see `pipelines.changes.removal.remove`."""
+PRUNING = ".pruning"
+"""Is there until the tars of pruned clips are deleted: see `pipelines.changes.removal.prune`."""
 WRITES = "edits/unfinished.json"
 """The choices that are being written: see `pipelines.catalog.choices.clip_changes`."""
 HELD = "edits/held.json"

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from pipelines.catalog.choices.by_clip import Fields, videos_with_choices, with_prefix
-from pipelines.catalog.choices.clip_changes import changing, hold, settle
+from pipelines.catalog.choices.clip_changes import changing, hold
 from pipelines.catalog.choices.pending_changes import Following
 from pipelines.catalog.choices.writes import write
 from pipelines.catalog.dataset import Dataset
@@ -23,6 +23,7 @@ from pipelines.catalog.footage.spans import without
 from pipelines.catalog.rows import corrected_scores
 from pipelines.catalog.rows.journal import TAG, Edits, conflict_warnings
 from pipelines.catalog.tables.unfinished import HELD, MERGE
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.merging._carried import Carried
 from pipelines.changes.merging._members import Member, reading
@@ -49,7 +50,7 @@ class PartChoices:
         videos = videos_with_choices(merged) | read_records(merged).keys()
         for member in members:
             with reading(member):
-                settle(member.dataset)
+                open_for_reading(member.dataset, settled=True)
                 recorded.append(set(read_records(member.dataset)))
                 videos |= videos_with_choices(member.dataset) | recorded[-1]
                 columns.update(joined_columns(member.dataset.clip_schema()))

@@ -25,15 +25,15 @@ from curation.weights.versions import have_one_scale
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.snapshot import table_files
 from pipelines.catalog.search.examples import copy_files
+from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.merging import _additions
 from pipelines.changes.merging._choices import PartChoices
 from pipelines.changes.merging._clips import StagedClips, stage_clips
-from pipelines.changes.merging._copy import with_own_media
 from pipelines.changes.merging._members import Member, open_members, reading
 from pipelines.changes.merging._rules import PartRules
 from pipelines.changes.merging._sources import MergedSources
-from pipelines.changes.removal.remove import finish_removal, remove_only_here
+from pipelines.changes.removal.remove import remove_only_here
 from pipelines.job.curate import Show, finish, score_concepts, written
 from pipelines.job.errors import Refused
 from pipelines.job.execution.workplace import Workplace
@@ -48,7 +48,8 @@ from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import compact, finish_compaction, replace_tables
 from pipelines.job.store.dependents import register
 from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.job.store.output import locked
+from pipelines.job.store.output import job_transaction
+from pipelines.job.store.own_media import with_own_media
 
 _QUIET_S = 3.0
 
@@ -115,7 +116,7 @@ def merge(
     progress = Progress()
     with reading(output):
         dataset = Dataset(output)
-    with written(dataset), _claimed(dataset.storage) as before:
+    with written(dataset), _claimed(dataset) as before:
         members, left_out = open_members(names, dataset.storage, before, options.partial, progress.warnings)
         run = _Run(members, left_out, dataset, before, options, progress, show)
         spec = _spec(run)
@@ -128,8 +129,6 @@ def merge(
 
 def _merge(run: _Run, spec: Spec) -> Merged:
     dataset, progress = run.dataset, run.progress
-    finish_compaction(dataset)
-    finish_removal(dataset, run.step)
     rules = PartRules(run.members, dataset, progress.warnings)
     sources = _chosen_sources(run)
     choices = PartChoices(run.members, dataset, sources, progress.warnings)
@@ -154,17 +153,18 @@ def _merge(run: _Run, spec: Spec) -> Merged:
 
 
 @contextmanager
-def _claimed(storage: Storage) -> Iterator[Parts]:
+def _claimed(dataset: Dataset) -> Iterator[Parts]:
     """Lock the output, and give the parts of its last merge. A first merge that is refused leaves nothing behind."""
+    storage = dataset.storage
     is_new = not storage.exists()
     if storage.is_local:
         os.makedirs(storage.path(), exist_ok=True)
     try:
-        with locked(storage):
-            with reading(storage.root):
-                before = read_parts(storage)
-            if before is None and _has_files(storage):
+        with reading(storage.root):  # first, since a transaction would recover whatever is in the folder
+            if read_parts(storage) is None and _has_files(storage):
                 raise Refused(f"{storage.root} is not empty and is no merged dataset; choose another output folder")
+        with job_transaction(dataset, resumes=[JOB, MERGE]):
+            before = read_parts(storage)
             if before is None:
                 write_parts(storage, Parts())
             try:

@@ -17,7 +17,6 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import (
     bounds_of,
     copy_record,
-    locked,
     names,
     read_decision,
     remove_unlisted_parts,
@@ -26,6 +25,7 @@ from pipelines.catalog.decisions.files import (
 from pipelines.catalog.decisions.row_updates import change_choices, is_current, replace_rows, saved_rows
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import forget_parts, whole_scores
+from pipelines.catalog.transaction import transaction
 from pipelines.changes.removal.media import Show
 from pipelines.report.page import write_report
 
@@ -42,14 +42,14 @@ def readable(dataset: Dataset) -> Iterator[dict[str, Any]]:
 def drop_rows(dataset: Dataset, seconds: Mapping[str, float]) -> None:
     """Delete the rows and manual choices of these clips, whose durations are given, from decisions and sets."""
     doomed, storage = pa.array(seconds, pa.string()), dataset.storage
-    with locked(dataset):
+    with transaction(dataset):
         for record in readable(dataset):
             _drop_clips(dataset, record, seconds)
         remove_unlisted_parts(dataset)  # those of an interrupted save name the clips too
-    for name in (f"sets/{name}" for name in storage.list("sets") if name.endswith(".parquet")):
-        table = pq.read_table(arrow_file(storage.read(name)))
-        if pc.any(gone := pc.is_in(table["clip_id"], doomed)).as_py():
-            storage.write(name, parquet_bytes(table.filter(pc.invert(gone))))
+        for name in (f"sets/{name}" for name in storage.list("sets") if name.endswith(".parquet")):
+            table = pq.read_table(arrow_file(storage.read(name)))
+            if pc.any(gone := pc.is_in(table["clip_id"], doomed)).as_py():
+                storage.write(name, parquet_bytes(table.filter(pc.invert(gone))))
 
 
 def _drop_clips(dataset: Dataset, record: dict[str, Any], seconds: Mapping[str, float]) -> None:
@@ -78,7 +78,7 @@ def refresh(dataset: Dataset, shown: str | None, show: Show) -> None:
     """Recount the decisions, and write the statistics again, and report.html for the decision `shown`."""
     storage, catalog = dataset.storage, open_catalog(dataset)
     forget_parts(dataset)
-    with catalog.lock, locked(dataset):
+    with catalog.lock, transaction(dataset):
         for record in readable(dataset):
             show(f"counting decision {record['name']}")
             with suppress(RulesError):  # its set or column is gone

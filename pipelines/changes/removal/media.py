@@ -31,11 +31,11 @@ def moved_out(storage: Storage, clips: pa.Table, files: Collection[str], show: S
 
 def with_strays(storage: Storage, explained: Mapping[str, int], clip_ids: Collection[str]) -> list[str]:
     """The tars that hold one of these clips although no row points to it: it was moved, or its video was replaced,
-    and others stayed. Only tars that are larger than the bytes that their rows have `explained` are opened."""
+    and others stayed. Only tars without rows, or larger than the bytes that these have `explained`, are opened."""
     found = []
     for name, (size, *_) in storage.stamps("media").items():
         ends = explained.get(name, 0) + 2 * tarfile.BLOCKSIZE
-        if name.endswith(".tar") and size > ends + -ends % tarfile.RECORDSIZE:
+        if name.endswith(".tar") and (name not in explained or size > ends + -ends % tarfile.RECORDSIZE):
             found += [name] * any(key(member) in clip_ids for member, _ in members(storage, f"media/{name}"))
     return found
 

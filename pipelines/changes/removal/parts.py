@@ -1,6 +1,6 @@
 """What a removal from a merged dataset has to do with its parts."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 import pyarrow as pa
@@ -13,7 +13,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.unfinished import REMOVAL
 from pipelines.job.sources.removed import COLUMNS, Removed, is_removed
 from pipelines.job.store.commit import Complete, compact
-from pipelines.job.store.dependents import media_in_use, register
+from pipelines.job.store.dependents import Dependent, media_in_use, register
 from pipelines.job.store.files import read_columns
 from pipelines.job.store.small_sources import LOCATION_COLUMNS, with_new_locations
 
@@ -42,6 +42,26 @@ def uris_of(dataset: Dataset, videos: Sequence[Removed]) -> list[str]:
     """Under which names a dataset has the videos that another one removes."""
     tables = dataset.source_parts(COLUMNS) if videos else ()
     return [uri for table in tables for uri in table.filter(is_removed(table, videos))["source_uri"].to_pylist()]
+
+
+def stranded_clips(part: Dataset, dependent: Dependent, tars: Collection[str], videos: Sequence[Removed]) -> set[str]:
+    """The clips that a merged dataset reads in these tars of its part, which itself no longer has them.
+
+    Those of `videos` are left out.
+    """
+    files = [
+        f"{dependent.key}/{name}" for name in tars if name in dependent.media and part.storage.exists(f"media/{name}")
+    ]
+    if not files or not dependent.is_found:
+        return set()
+    merged, found = Dataset(dependent.place), set()
+    is_staying = ~pc.field("source_uri").isin(pa.array(uris_of(merged, videos), pa.string()))
+    for name in merged.part_files("clips"):
+        clips = merged.clip_part(name, ["clip_id", "source_uri", "media_file"])
+        found.update(clips.filter(pc.field("media_file").isin(files) & is_staying)["clip_id"].to_pylist())
+    for name in part.part_files("clips"):
+        found.difference_update(part.clip_part(name, ["clip_id"])["clip_id"].to_pylist())
+    return found
 
 
 def uses_parts(dataset: Dataset) -> bool:

@@ -15,20 +15,18 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
 from pipelines.catalog.choices.by_clip import manual_choices
-from pipelines.catalog.choices.clip_changes import settle
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.catalog.rows.corrected_rows import CorrectedRows
-from pipelines.catalog.tables.unfinished import check_finished
+from pipelines.catalog.tables.unfinished import PRUNING, check_finished
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.changes.removal.decisions import readable
 from pipelines.changes.removal.media import Show, moved_out
 from pipelines.changes.removal.parts import follow_parts, uses_parts
 from pipelines.changes.removal.plan import Deletion, totals
 from pipelines.changes.removal.remove import Confirm, opened
-from pipelines.job.store.commit import compact, finish_compaction
+from pipelines.job.store.commit import compact
 from pipelines.job.store.dependents import dependents, register
-
-_UNFINISHED = ".pruning"
 
 
 def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: Confirm, show: Show) -> Deletion:
@@ -44,10 +42,6 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
                 "merge with --copy first"
             )
         check_finished(dataset)
-        if not dry_run and storage.exists(_UNFINISHED):
-            show("finishing an interrupted prune")
-            _free_tars(dataset, show)
-            storage.remove(_UNFINISHED)
         clips = dataset.clips(["clip_id", "duration_s", "media_file", "media_size", "thumbnail_size"])
         doomed = clips = clips.filter(pc.field("media_file") != PRUNED)
         corrections = CorrectedRows(dataset)
@@ -69,13 +63,19 @@ def prune_clips(path: str | Path, names: Sequence[str], dry_run: bool, confirm: 
         deletion = Deletion((), *totals(doomed), decisions={name: n.as_py() for name, n in kept.items() if n.as_py()})
         deletion = replace(deletion, merged={place: clips for place, clips in spared.items() if clips})
         if confirm(deletion) and doomed.num_rows and not dry_run:
-            storage.write(_UNFINISHED, b"")
+            storage.write(PRUNING, b"")
             for files in _rounds(dataset, clips, doomed):
                 _prune(dataset, doomed["clip_id"].filter(pc.is_in(doomed["media_file"], pa.array(files))), files, show)
                 if dependents(storage):
                     _free_tars(dataset, show)
-            storage.remove(_UNFINISHED)
+            storage.remove(PRUNING)
     return deletion
+
+
+def finish_pruning(dataset: Dataset, show: Show) -> None:
+    """Delete the tars that an interrupted prune has left. The caller has locked the tables."""
+    _free_tars(dataset, show)
+    dataset.storage.remove(PRUNING)
 
 
 def _kept_elsewhere(dataset: Dataset, part: Dataset, names: Sequence[str]) -> Iterator[tuple[str, pa.ChunkedArray]]:
@@ -92,7 +92,7 @@ def _kept_elsewhere(dataset: Dataset, part: Dataset, names: Sequence[str]) -> It
                 f"`clipmill merge` into its new place; if it is gone, delete {part.storage.url(each.file)}"
             )
         merged = Dataset(each.place)
-        settle(merged)
+        open_for_reading(merged, settled=True)
         corrections, kept = CorrectedRows(merged), []
         for name, choices in manual_choices(merged):
             kept.append(pa.array([clip_id for clip_id in choices if choices[clip_id] == "keep"], pa.string()))
@@ -106,7 +106,6 @@ def _kept_elsewhere(dataset: Dataset, part: Dataset, names: Sequence[str]) -> It
 
 def _free_tars(dataset: Dataset, show: Show) -> None:
     """Delete the old tars. One stays while a merged dataset reads it, so those are pointed to the new ones first."""
-    finish_compaction(dataset)
     _update_merged(dataset, show)
     compact(dataset)
 

@@ -1,7 +1,7 @@
 """Remove videos from a dataset.
 
 A journal is written first. Every later step can be repeated, and they come in an order that leaves a whole dataset
-after each: what refers to a clip goes before the clip. The next `remove`, `prune` or `curate` finishes the journal.
+after each: what refers to a clip goes before the clip. The next transaction finishes the journal.
 """
 
 import json
@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,16 +21,17 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
-from pipelines.catalog.choices.clip_changes import changing, finish_change
 from pipelines.catalog.dataset import SCORED, Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.footage.former_clips import forget_clips
 from pipelines.catalog.footage.record import write_records
 from pipelines.catalog.rows.journal import forget
 from pipelines.catalog.search.vectors import delete_cached
+from pipelines.catalog.tables.unfinished import JOB, MERGE
+from pipelines.catalog.transaction import transaction
 from pipelines.changes.removal import decisions, shards
 from pipelines.changes.removal.media import Show, moved_out
 from pipelines.changes.removal.parts import JOURNAL as JOURNAL
-from pipelines.changes.removal.parts import follow_parts, parts_holding, uris_of
+from pipelines.changes.removal.parts import follow_parts, parts_holding, stranded_clips, uris_of
 from pipelines.changes.removal.plan import Deletion, Removal, plan_removal
 from pipelines.export.shards.card import exported_clips, renew_card
 from pipelines.job.errors import Refused
@@ -40,7 +42,7 @@ from pipelines.job.store.commit import Complete, compact, finish_compaction
 from pipelines.job.store.dependents import dependents
 from pipelines.job.store.duplicates import near_duplicates_of
 from pipelines.job.store.lookups import RowsByFile
-from pipelines.job.store.output import locked
+from pipelines.job.store.own_media import with_own_media
 
 Confirm = Callable[[Deletion], bool]
 _at_work: ContextVar[frozenset[str]] = ContextVar("at_work", default=frozenset())
@@ -49,16 +51,14 @@ _at_work: ContextVar[frozenset[str]] = ContextVar("at_work", default=frozenset()
 
 @contextmanager
 def opened(path: str | Path, dry_run: bool, show: Show) -> Iterator[Dataset]:
-    """The dataset; unless `dry_run`, locked, and with an interrupted removal finished. Raises DatasetError."""
+    """The dataset; unless `dry_run`, in a transaction on its tables. Raises DatasetError."""
     dataset = Dataset(path)
     check_is_dataset(dataset)
     try:
         if dry_run:
             yield dataset
             return
-        with locked(dataset.storage):
-            finish_removal(dataset, show)
-            finish_change(dataset)
+        with transaction(dataset, tables=True, resumes=[JOB, MERGE], show=show):  # a takedown waits for neither
             yield dataset
     except Refused as error:
         raise DatasetError(str(error)) from None
@@ -117,10 +117,24 @@ def _with_merged(changed: list[Dataset], videos: Sequence[Removed], deletion: De
 
 
 def _carry_out(dataset: Dataset, plan: Removal, show: Show, in_parts: bool) -> None:
+    _copy_stranded(dataset, plan, show)
     journal = {"videos": plan.videos, "seconds": plan.seconds, "media": plan.media, "parts": in_parts}
     journal["exports"] = sorted({folder.split("/")[1] for folder in plan.deletion.shards})
     dataset.storage.write(JOURNAL, json.dumps(journal | {"report": decisions.reported(dataset)}).encode())
     finish_removal(dataset, show)
+
+
+def _copy_stranded(part: Dataset, plan: Removal, show: Show) -> None:
+    """Give merged datasets their own copy of the other videos' clips that would go with the part's tars."""
+    for each in dependents(part.storage):
+        if clip_ids := stranded_clips(part, each, plan.media, plan.videos):
+            show(f"copying clips into {each.place}")
+            try:
+                with opened(each.place, False, show) as merged:
+                    compact(merged, partial(with_own_media, merged, show=lambda _: None, only=clip_ids))
+            except (DatasetError, OSError) as error:
+                need = f"{each.place} first needs a copy of {len(clip_ids)} other clips that only it still has"
+                raise DatasetError(f"nothing was removed from {part}: {need} ({error})") from None
 
 
 def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
@@ -152,7 +166,7 @@ def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
     shards.purge(storage, journal["seconds"], show)
     forget(dataset, list(journal["seconds"]))
     forget_clips(dataset, journal["seconds"])
-    with changing(dataset):
+    with transaction(dataset):
         write_records(dataset, dict.fromkeys(identities(videos)))
     show("updating tables")
     _drop_videos(dataset, videos, journal["media"], show)

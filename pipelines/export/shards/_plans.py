@@ -21,13 +21,13 @@ import numpy as np
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.decisions.crop import limit_of
 from curation.decisions.stale import stale_words
-from pipelines.catalog.choices.corrections import finish_correction
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name, decision_parts, read_decision
 from pipelines.catalog.decisions.splits import splits_of
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.snapshot import readable
 from pipelines.catalog.rows.parts import clip_parts, is_large, over_parts
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.kept import check_none_gone
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._kept_files import (
@@ -65,7 +65,7 @@ class Plans:
     def __init__(self, dataset: Dataset, name: str) -> None:
         """Raises DatasetError if there is no such dataset or decision, or if some of its clips are gone."""
         catalog = open_catalog(dataset)
-        finish_correction(catalog)
+        open_for_reading(dataset, settled=True)
         self._dataset, self.record = dataset, read_decision(dataset, check_name(name))
         decided = decision_parts(dataset, name)
         self._stamps = {folder: dataset.storage.stamps(folder) for folder in ("clips", "edits", "decisions")}

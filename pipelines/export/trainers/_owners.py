@@ -5,12 +5,13 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
+from curation.dataset.parts import canonical_uri
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.footage.former_clips import former_ids_among
 from pipelines.catalog.footage.layouts import videos_of
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.tables.identity import dataset_id
+from pipelines.catalog.tables.identity import ID_FILE, dataset_id
 from pipelines.export.trainers._destination import Destination
 
 Files = Mapping[str, Mapping[str, str]]
@@ -39,11 +40,13 @@ class Owner:
         Args:
             source_uris: the videos that it exports now.
         """
-        by_dataset: dict[str, dict[str, Mapping[str, str]]] = defaultdict(dict)
+        by_dataset: dict[tuple[str, str], dict[str, Mapping[str, str]]] = defaultdict(dict)
         for name, file in files.items():
-            by_dataset[file["dataset"]][name] = file
+            by_dataset[file["dataset"], file.get("place", "")][name] = file
+        copies = [key for key in by_dataset if key[0] == self._id and self._is_copy(key[1], by_dataset.keys())]
         found = {name for name in files if clip_id_of(name) in self._removed}
-        return found.union(*(its for key, its in by_dataset.items() if self._is_this(key, its, source_uris)))
+        candidates = ((key, its) for (key, place), its in by_dataset.items() if (key, place) not in copies)
+        return found.union(*(its for key, its in candidates if self._is_this(key, its, source_uris)))
 
     def delete_removed(self, out: Destination, folders: Collection[str]) -> None:
         """Delete what is left of removed videos, such as a caption that a person has changed."""
@@ -51,6 +54,18 @@ class Owner:
             for name in (f"{folder}/{name}" for name in out.storage.list(folder)):
                 if clip_id_of(name) in self._removed:
                     out.remove(name)
+
+    def _is_copy(self, place: str, exporters: Collection[tuple[str, str]]) -> bool:
+        """Whether the dataset that has exported from there with this one's id is another. Else this one has moved."""
+        if place in ("", self._place):
+            return False
+        try:
+            there = Dataset(place)
+            if there.storage.exists(ID_FILE) and dataset_id(there) == self._id:
+                return canonical_uri(there.storage) != canonical_uri(self._dataset.storage)
+        except (OSError, ValueError, ImportError):
+            pass
+        return (self._id, self._place) in exporters  # an export takes over all its files at once
 
     def _is_this(self, key: str, files: Files, source_uris: Collection[str]) -> bool:
         if key in (self._id, self._place):  # earlier releases recorded the place

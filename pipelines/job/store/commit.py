@@ -8,7 +8,7 @@ order of the rows also depend on the runs in which their sources came (`_clip_fi
 
 A merge replaces several files, which no file system does at once. So the new files are first written under names that
 no reader looks at; then `clips/.compaction.json` says what is to be renamed and deleted. From there on a kill does not
-matter: `finish_compaction`, called first by every run, carries on. The clips' own files are written before these
+matter: `finish_compaction`, called first by every transaction, resumes. The clips' own files are written before these
 (`pipelines.job.store.small_sources`), and deleted after them, when no row points there any more.
 """
 

@@ -1,24 +1,25 @@
 """A job's output folder: claim it, lock it and check its free space."""
 
-import fcntl
 import json
-import logging
 import os
 import shlex
 import shutil
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import reduce
 from operator import getitem
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from curation.data_files import read_yaml
-from curation.dataset.file_lock import file_locked, shares_locks
-from curation.dataset.lease import Held, leased
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import DESKTOP_FILES, Storage
+from curation.decisions.score_table import SchemaError
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.tables.locks import TABLES_LOCK, tables_locked
+from pipelines.catalog.tables.unfinished import JOB
+from pipelines.catalog.transaction import transaction
 from pipelines.job.errors import Refused
 from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import roles_turned_off
@@ -27,9 +28,8 @@ from pipelines.job.status.live import NAME as LIVE
 from pipelines.job.store.job_filters import note_earlier_filters
 from pipelines.job.store.lowered_minimum import note_lowered
 
+_T = TypeVar("_T")
 _SPARE_BYTES = 64 * 2**20
-_LOCK = ".lease.lock"
-log = logging.getLogger("clipmill.lease")
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
 _FREE_KEYS = (
@@ -60,6 +60,7 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
                 f"{spec.output} is a merged dataset; curate into one of its parts or into a new folder, and add that "
                 "with `clipmill merge`"
             )
+        former = None
         if storage.exists("job.yaml"):
             theirs = read_yaml(storage.read("job.yaml"))
             differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
@@ -88,15 +89,16 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
                     f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
                     f"choose another output folder, or run that job's spec{_without_captions(former, spec)}"
                 )
-            if former:
-                note_earlier_filters(storage, former)
-            if spec.clips.min < former_min_s:
-                note_lowered(storage, former_min_s, spec.clips.min)
         elif storage.is_local and any(
-            not name.startswith((_LOCK, *DESKTOP_FILES)) for name in os.listdir(storage.path())
+            not name.startswith((TABLES_LOCK, *DESKTOP_FILES)) for name in os.listdir(storage.path())
         ):
             raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
-        storage.write("job.yaml", spec.as_yaml().encode())
+        with job_transaction(Dataset(storage.root), resumes=[JOB]):
+            if former:
+                note_earlier_filters(storage, former)
+            if former and spec.clips.min < former.clips.min:
+                note_lowered(storage, former.clips.min, spec.clips.min)
+            storage.write("job.yaml", spec.as_yaml().encode())
     except ValueError as error:
         raise Refused(f"{spec.output}/job.yaml is not YAML ({error})") from None
     except OSError as error:
@@ -191,47 +193,24 @@ def _differences(theirs: Any, ours: Any, path: str = "") -> list[str]:
     return found
 
 
-@contextmanager
-def locked(storage: Storage) -> Iterator[None]:
-    """Keep a second run out of an output folder while the block runs. The lock dies with the process.
+def job_transaction(dataset: Dataset, **options: Any) -> AbstractContextManager[list[str]]:
+    """Return a `transaction` on the tables that raises Refused if it cannot begin."""
+    return _refusing(transaction(dataset, tables=True, **options))
 
-    Raises:
-        Refused: another run holds it.
-    """
-    with ExitStack() as held:
+
+def locked(storage: Storage) -> AbstractContextManager[None]:
+    """Keep a second run out of a folder, without recovering anything. Raises Refused if one is there."""
+    return _refusing(tables_locked(storage))
+
+
+@contextmanager
+def _refusing(context: AbstractContextManager[_T]) -> Iterator[_T]:
+    with ExitStack() as stack:
         try:
-            if storage.is_local:
-                held.enter_context(_directory_locked(storage))
-            if shares_locks(storage):
-                _lock_file(held, storage)
-            else:
-                held.enter_context(leased(storage))
-        except BlockingIOError:
-            raise Refused(f"{storage.root}: another clipmill is writing to it now") from None
-        except Held as error:
-            raise Refused(f"{storage.root}: {error}") from None
-        yield
-
-
-@contextmanager
-def _directory_locked(storage: Storage) -> Iterator[None]:
-    """This keeps out the runs of this machine only, but also those of earlier releases."""
-    handle = os.open(storage.path(), os.O_RDONLY)
-    try:
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        yield
-    finally:
-        os.close(handle)
-
-
-def _lock_file(held: ExitStack, storage: Storage) -> None:
-    """Keep out the runs of other machines, as far as that is possible: `prune` must work on a full disk."""
-    try:
-        held.enter_context(file_locked(storage.local(_LOCK), wait=False))
-    except BlockingIOError:
-        raise
-    except OSError as error:
-        log.warning("%s: cannot be locked (%s); runs on other machines are not kept out", storage.root, error.strerror)
+            given = stack.enter_context(context)
+        except (DatasetError, SchemaError) as error:
+            raise Refused(str(error)) from None
+        yield given
 
 
 def check_space(storage: Storage, sources: int, size: int) -> None:

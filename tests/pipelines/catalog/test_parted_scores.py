@@ -25,7 +25,6 @@ from curation.decisions.decide import resolve
 from curation.decisions.rules import RulesError, parse_rules
 from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import per_source, statistics
-from pipelines.catalog.choices.corrections import finish_correction
 from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions import _parts
@@ -34,6 +33,7 @@ from pipelines.catalog.decisions.files import bounds_of, decision_parts, open_de
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import PartedScores, whole_scores
 from pipelines.catalog.rows import part_cache, parts
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands import _part_progress
 from pipelines.commands.decide import decide_command
@@ -310,7 +310,7 @@ def test_a_correction_during_a_compaction_reaches_the_decision_later(tmp_path: P
         before = open_clips(tmp_path).decide({})
         with parts.showing(compact_meanwhile), pytest.raises(DatasetError, match="changed while"):
             open_clips(tmp_path).split_clip(ids[0], 0.25)
-        finish_correction(open_catalog(tmp_path))
+        open_for_reading(Dataset(tmp_path))
     assert read_decision(Dataset(tmp_path), "default")["clips"]["kept"] == before["clips"]["kept"] + 1
 
 

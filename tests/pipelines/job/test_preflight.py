@@ -3,6 +3,7 @@
 import os
 import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -193,8 +194,8 @@ def test_a_refusal_takes_back_only_what_it_made(tmp_path: Path) -> None:
     with pytest.raises(Refused):
         refused_after()
     assert list(out.iterdir()) == []
-    with locked(Storage(out)), pytest.raises(Refused):
-        refused_after()
+    with ExitStack() as other_run, pytest.raises(Refused):
+        refused_after(lambda: other_run.enter_context(locked(Storage(out))))
     assert (out / "job.yaml").exists(), "another run has begun"
     (out / "job.yaml").unlink()
     open_output(mine)

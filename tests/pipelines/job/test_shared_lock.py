@@ -77,6 +77,9 @@ def test_the_lock_of_a_killed_run_is_free_at_once(out: Path) -> None:
         ("nfs4", "rw,local_lock=flock", False),
         ("lustre", "rw,flock", True),
         ("lustre", "rw,localflock", False),
+        ("lustre", "rw,lazystatfs", False),
+        ("gpfs", "rw", False),
+        ("beegfs", "rw", False),
         ("fuse.sshfs", "rw", False),
     ],
 )
@@ -97,11 +100,24 @@ def test_a_mount_with_local_locks_gets_a_lease(out: Path, monkeypatch: pytest.Mo
     assert list(out.rglob(".*")) == []
 
 
+def test_the_lease_of_another_container_with_this_hostname_is_not_taken(out: Path, monkeypatch) -> None:
+    """Its process is not among those that this one sees."""
+    monkeypatch.setattr(lease, "RENEW_S", 0.05)
+    readlink, exits = os.readlink, []
+    with lease.leased(Storage(out)):
+        monkeypatch.setattr(os, "readlink", lambda path: "pid:[1]" if str(path).endswith("ns/pid") else readlink(path))
+        monkeypatch.setattr(lease, "_born", lambda pid: None)
+        monkeypatch.setattr(os, "_exit", exits.append)  # of an owner that was replaced
+        with pytest.raises(lease.Held), lease.leased(Storage(out)):
+            pass
+    assert not exits
+
+
 def test_a_full_disk_can_still_be_locked(out: Path, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
     def full(*_: object, **__: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("pipelines.job.store.output.file_locked", full)
+    monkeypatch.setattr("pipelines.catalog.tables.locks.file_locked", full)
     with locked(Storage(out)), pytest.raises(Refused), locked(Storage(out)):
         pass
     assert "runs on other machines are not kept out" in caplog.text

@@ -1,10 +1,10 @@
-"""`merge --copy`: the clips that lie in a part's tars go into tars of the merged dataset.
+"""Clips that lie in a part's tars go into tars of the merged dataset: for `merge --copy`, and before a removal.
 
 Clips are copied, not tars: these also hold videos that were removed, or that are taken from another part.
 """
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any
 
 import pyarrow as pa
@@ -21,11 +21,18 @@ from workers.tasks import each
 Row = dict[str, Any]
 
 
-def with_own_media(merged: Dataset, clips: pa.Table, show: Callable[[float], None]) -> pa.Table:
-    """These rows of `clips/`, after their clips are copied. `show` is told the fraction done. Raises Refused."""
+def with_own_media(
+    merged: Dataset, clips: pa.Table, show: Callable[[float], None], only: Container[str] | None = None
+) -> pa.Table:
+    """These rows of `clips/`, after their clips are copied. Raises Refused.
+
+    Args:
+        show: is told the fraction done.
+        only: the ids of the clips to copy; by default all.
+    """
     by_file: dict[str, list[Row]] = defaultdict(list)
     for row in clips.select(LOCATION_COLUMNS).to_pylist():
-        if is_in_part(row["media_file"]):
+        if is_in_part(row["media_file"]) and (only is None or row["clip_id"] in only):
             by_file[row["media_file"]].append(row)
     moved: list[Row] = []
     for done, rows in enumerate(each(_copy, ((merged.storage.uri, rows) for rows in by_file.values())), start=1):
