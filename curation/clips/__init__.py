@@ -13,13 +13,13 @@ from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from curation.clips.clip import MODES, Clip, ClipFailure, ClipSpan, Mode
+from curation.clips.clip import MODES, Clip, ClipFailure, ClipSpan, EncodedClip, Mode
 
 if TYPE_CHECKING:
     from curation.clips.cut import cut_clips
     from curation.clips.plan import Plan, plan
 
-__all__ = ["MODES", "Clip", "ClipFailure", "ClipSpan", "Mode", "Plan", "cut_clips", "plan"]
+__all__ = ["MODES", "Clip", "ClipFailure", "ClipSpan", "EncodedClip", "Mode", "Plan", "cut_clips", "plan"]
 _ON_DEMAND = {"cut_clips": "cut", "Plan": "plan", "plan": "plan"}
 
 

@@ -20,7 +20,7 @@ from av.video.stream import VideoStream
 
 from curation.clips._retag import retagged
 from curation.clips.check import check_clip
-from curation.clips.clip import Clip, ClipSpan
+from curation.clips.clip import ClipSpan, EncodedClip
 from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, output_codec
 from curation.clips.keys import COPIED_CODECS
 from curation.clips.layout import Layout
@@ -126,7 +126,7 @@ class Job:
         first, end = self.span.start_frame, self.span.end_frame
         logger.warning("%s: the clip of frames %d to %d has no audio (%s)", self.info.path, first, end, error)
 
-    def finish(self, sound: Sound | None, mode: str) -> Clip:
+    def finish(self, sound: Sound | None, mode: str) -> EncodedClip:
         """The clip, checked.
 
         Raises:
@@ -178,7 +178,7 @@ class Job:
         edges = [*info.pts[span.start_frame : span.end_frame].tolist(), span.end_pts]
         copied = edges[layout.copy_end - span.start_frame] - edges[layout.copy_start - span.start_frame]
         frames = span.frames if self.given is None else int(self.given[span.start_frame : span.end_frame].sum())
-        return Clip(
+        return EncodedClip(
             span=span,
             data=data,
             frames=frames,

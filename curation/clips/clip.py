@@ -33,7 +33,7 @@ class Stretch:
 
 
 @dataclass(frozen=True)
-class Clip:
+class EncodedClip:
     """A finished clip."""
 
     span: ClipSpan
@@ -55,3 +55,6 @@ class ClipFailure:
     span: ClipSpan
     reason: str
     message: str
+
+
+Clip = EncodedClip  # its released name

@@ -17,7 +17,7 @@ from av.container import InputContainer
 from av.video.frame import VideoFrame
 
 from curation.clips.assemble import ClipError, Job
-from curation.clips.clip import MODES, Clip, ClipFailure, ClipSpan, Mode
+from curation.clips.clip import MODES, ClipFailure, ClipSpan, EncodedClip, Mode
 from curation.clips.encode import keeps_pixels, output_codec
 from curation.clips.keys import SPLICED_CODECS, entry_frames
 from curation.clips.layout import Layout, exact_layout, keyframe_layout, smart_layout
@@ -36,7 +36,7 @@ _SOUND_LAG_S = 5  # sound that lies this far behind its picture in the file is g
 
 def cut_clips(
     info: VideoInfo, spans: Sequence[ClipSpan], *, mode: Mode = "smart", threads: int = 1
-) -> Iterator[Clip | ClipFailure]:
+) -> Iterator[EncodedClip | ClipFailure]:
     """Clips of `spans` in order, each as soon as it is complete. One failing leaves the others alone.
 
     Args:
@@ -115,7 +115,7 @@ class _Pass:
         self._begun = False  # a listed packet was read
         self._unlisted = False  # the packet before this one shows no frame of the film
 
-    def run(self) -> Iterator[Clip | ClipFailure]:
+    def run(self) -> Iterator[EncodedClip | ClipFailure]:
         container, stream, audio = open_with_audio(self.info)
         with container:
             self.stream = stream
@@ -236,7 +236,7 @@ class _Pass:
             self.decoder.flush_buffers()
             self._decoding = False
 
-    def _finished(self, packet: av.Packet) -> Iterator[Clip | ClipFailure]:
+    def _finished(self, packet: av.Packet) -> Iterator[EncodedClip | ClipFailure]:
         """The clips at the head of the line that nothing more will be added to."""
         at = packet.dts if packet.dts is not None else packet.pts
         shown_at = packet.pts if packet.pts is not None else packet.dts  # now: a clip that is written changes it
@@ -266,7 +266,7 @@ class _Pass:
             return False
         return not (self._decoding and self.ranges and self.ranges[0][0] <= job.last_rank)
 
-    def _finish(self, job: Job, broken: str | None) -> Clip | ClipFailure:
+    def _finish(self, job: Job, broken: str | None) -> EncodedClip | ClipFailure:
         span = self.spans[job.index]  # the job's own may count in the times of a film's pictures
         try:
             if broken is not None and not job.complete and job.failure is None:

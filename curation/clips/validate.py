@@ -1,6 +1,6 @@
 """The last check before a clip is committed: whatever its source did, it must be what its row will say."""
 
-from curation.clips.clip import Clip, ClipFailure
+from curation.clips.clip import ClipFailure, EncodedClip
 from curation.video.frames import FilmFrames
 from curation.video.timeline import usual_step
 
@@ -8,7 +8,7 @@ _SLACK_S = 1e-3  # bounds are rounded to the source's time base
 _RATE_FACTOR = 3  # phones halve their frame rate in the dark
 
 
-def failure_of(clip: Clip, frames: FilmFrames, min_s: float, max_s: float) -> ClipFailure | None:
+def failure_of(clip: EncodedClip, frames: FilmFrames, min_s: float, max_s: float) -> ClipFailure | None:
     """Why the clip is unfit, if it is. `frames`: of its source; only those decoded so far tell their size."""
     span, info, sizes = clip.span, frames.info, frames.decoded_sizes
     seconds = float((span.end_pts - span.start_pts) * info.time_base)

@@ -61,7 +61,7 @@ class Choices(NamedTuple):
     caption: str = "auto"
 
 
-class Clip(NamedTuple):
+class ListedClip(NamedTuple):
     """What a row says about one span, or about its whole video."""
 
     span: Span | None
@@ -159,7 +159,7 @@ class Layout:
         self.unused_times: dict[tuple[str, ...], None] = {}
         """Columns that look like spans, and were not read as such."""
 
-    def clips(self, row: Mapping[str, Any]) -> list[Clip]:
+    def clips(self, row: Mapping[str, Any]) -> list[ListedClip]:
         """One for each span of the row, or one for its whole video. Raises ValueError."""
         record = flattened({key: literal(cell) if key == "json" else cell for key, cell in row.items()})
         try:
@@ -178,7 +178,7 @@ class Layout:
                 if name not in ("auto", "off") and column_of(name.partition(".")[0], header) is None:
                     _required(name, header, key)
 
-    def _nested(self, record: dict[str, Any]) -> Iterator[Clip]:
+    def _nested(self, record: dict[str, Any]) -> Iterator[ListedClip]:
         """The clips of the first list of records that holds spans; they inherit the cells beside that list."""
         for key, cell in record.items() if self._span != ["off"] else ():
             items = literal(cell) if isinstance(cell, str) and cell.startswith("[{") else cell
@@ -193,7 +193,7 @@ class Layout:
                 yield from (clip for clip in clips if clip.span)
                 return
 
-    def _own(self, record: dict[str, Any], inside: str = "") -> Iterator[Clip]:
+    def _own(self, record: dict[str, Any], inside: str = "") -> Iterator[ListedClip]:
         keys = (inside, *record)
         if keys not in self._known:
             self._known[keys] = self._columns(keys[1:], inside)
@@ -213,7 +213,7 @@ class Layout:
         for number, span in enumerate(spans):
             own = cells | {key: items[number] for key, items in each.items() if len(items) == len(spans)}
             text = own.pop(caption) if caption else None
-            yield Clip(span, next(iter(text), None) if isinstance(text, list) else text, own)
+            yield ListedClip(span, next(iter(text), None) if isinstance(text, list) else text, own)
 
     def _holds_times(self, record: dict[str, Any], names: list[str]) -> bool:
         """`from` and `to` may be places or dates. Once they have held times, any other value is a mistake."""
@@ -340,3 +340,6 @@ def _required(name: str, header: Sequence[str], key: str) -> str:
 def _missing(name: str, header: Sequence[str], key: str) -> ValueError:
     there = ", ".join(each.strip() for each in header if each.strip()) or "none, the list is empty"
     return ValueError(f"no column {name!r}; columns: {there} (set input.{key})")
+
+
+Clip = ListedClip  # its released name

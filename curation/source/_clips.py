@@ -8,7 +8,7 @@ from typing import Any
 import cv2
 import numpy as np
 
-from curation.clips import Clip, ClipFailure, ClipSpan, Mode, cut_clips
+from curation.clips import ClipFailure, ClipSpan, EncodedClip, Mode, cut_clips
 from curation.clips.clean_range import clean_range
 from curation.clips.delivery import plan_delivery
 from curation.clips.remaining import StoredClip
@@ -133,7 +133,7 @@ class _ClipMaker:
         frames: FilmFrames,
         source: str,
         spans: Spans,
-        clips: Sequence[Clip],
+        clips: Sequence[EncodedClip],
         candidates: Sequence[Cut] | None,
         overview: SourceLuma,
         layout: SourceLayout | None,
@@ -243,10 +243,10 @@ def damage_in(info: VideoInfo, frames: FilmFrames, span: ClipSpan) -> ClipFailur
 
 def _batches(
     clock: _Clock, info: VideoInfo, spans: Sequence[ClipSpan], mode: Mode, failures: list[ClipFailure]
-) -> Iterator[list[Clip]]:
+) -> Iterator[list[EncodedClip]]:
     """Clips as they are cut, a few of one format at a time; those that fail go to `failures`."""
     clips = (clip for some in disjoint(spans) for clip in cut_clips(info, some, mode=mode))
-    batch: list[Clip] = []
+    batch: list[EncodedClip] = []
     held = 0
     while True:
         try:
@@ -279,19 +279,19 @@ def _in_clip(candidates: Sequence[Cut], span: ClipSpan, luma: ClipLuma) -> list[
     return [replace(each, start_frame=start, end_frame=end) for each, (start, end) in zip(inside, edges, strict=True)]
 
 
-def _shown(info: VideoInfo, clip: Clip) -> np.ndarray:
+def _shown(info: VideoInfo, clip: EncodedClip) -> np.ndarray:
     """Numbers of the film's frames that the clip shows, in order."""
     span, found = clip.span, cadence(info) if clip.scan == "detelecined" else None
     numbers = np.arange(span.start_frame, span.end_frame)
     return numbers if found is None else numbers[found.new[numbers]]
 
 
-def _middle_pts(info: VideoInfo, clip: Clip) -> int:
+def _middle_pts(info: VideoInfo, clip: EncodedClip) -> int:
     shown = _shown(info, clip)
     return int(info.pts[shown[(len(shown) - 1) // 2]])
 
 
-def _key_pts(info: VideoInfo, clip: Clip) -> list[int]:
+def _key_pts(info: VideoInfo, clip: EncodedClip) -> list[int]:
     """First, middle and last frame."""
     shown = _shown(info, clip)
     return [int(info.pts[shown[0]]), _middle_pts(info, clip), int(info.pts[shown[-1]])]

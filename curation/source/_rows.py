@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from curation.clips import Clip, ClipFailure, Mode
+from curation.clips import ClipFailure, EncodedClip, Mode
 from curation.clips.plan import Plan
 from curation.errors import CannotDecode
 from curation.fetch.identity import clip_id, source_id
@@ -135,7 +135,7 @@ def _outcome(
     }
 
 
-def _clip_row(uri: str, info: VideoInfo, source: str, mode: Mode, clip: Clip) -> dict[str, Any]:
+def _clip_row(uri: str, info: VideoInfo, source: str, mode: Mode, clip: EncodedClip) -> dict[str, Any]:
     span = clip.span
     base = float(info.time_base)
     return {

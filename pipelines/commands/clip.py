@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from curation.clips import MODES, Clip, ClipFailure, Mode, Plan, cut_clips, plan
+from curation.clips import MODES, ClipFailure, EncodedClip, Mode, Plan, cut_clips, plan
 from curation.clips.mark import MARK, has_mark
 from curation.clips.validate import failure_of
 from curation.cuts import detector
@@ -116,13 +116,13 @@ def _clip(
     except CannotDecode as error:
         bar.print(f"error: {error} [{error.reason}]", error=True)
         return False
-    spans, made = plans[mode].spans, list[Clip]()
+    spans, made = plans[mode].spans, list[EncodedClip]()
     well = True
     for number, result in enumerate(cut_clips(info, spans, mode=mode)):
         seen(_CUTS_SHARE + (1 - _CUTS_SHARE) * (number + 1) / len(spans))
-        if isinstance(result, Clip):
+        if isinstance(result, EncodedClip):
             result = _looked_at(info, frames, result, lengths_s)
-        if not isinstance(result, Clip):
+        if not isinstance(result, EncodedClip):
             well = False
             bar.print(f"error: {result.message} [{result.reason}]", error=True)
             continue
@@ -144,7 +144,9 @@ def _clip(
     return well
 
 
-def _looked_at(info: VideoInfo, frames: FilmFrames, made: Clip, lengths_s: tuple[float, float]) -> Clip | ClipFailure:
+def _looked_at(
+    info: VideoInfo, frames: FilmFrames, made: EncodedClip, lengths_s: tuple[float, float]
+) -> EncodedClip | ClipFailure:
     """The clip, unless the film is damaged there, which copied packets do not tell; a job scores motion and sees it."""
     span = made.span
     frames.prefetch(frames.grid(MOTION_FPS, span.start_pts, span.end_pts), [], None, loop_filter=False)

@@ -9,7 +9,7 @@ from pipelines.catalog.choices.writes import Writes
 from pipelines.catalog.footage.cuts import Layout, take_in_cuts, with_chosen_cuts
 from pipelines.catalog.footage.layouts import read_layouts, stored_times
 from pipelines.catalog.footage.record import Record, read_records
-from pipelines.catalog.footage.rule import COLUMN, DECISION, SET, Clip, Conflict
+from pipelines.catalog.footage.rule import COLUMN, DECISION, SET, Conflict, PlacedClip
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, TAG, TRANSCRIPT, Edits
 
 Fixed = Mapping[tuple[str, str], str | None]
@@ -52,7 +52,7 @@ class Following:
         """Record what people have changed since the videos were held, by the ids that the clips had then."""
         for video, record in self.records.items():
             present = {clip: clip for clip in self.layouts[video].clips()}
-            held = (Clip(clip_id, span) for clip_id, span in record.clips.items())
+            held = (PlacedClip(clip_id, span) for clip_id, span in record.clips.items())
             self._take_in(record, {present.get(clip, clip): self._now.of(clip.clip_id) for clip in held})
 
     def values(self, video: str) -> dict[str, dict[str, str]]:
@@ -109,7 +109,9 @@ class Following:
         records |= {video: record.as_json() for video, record in self.records.items()}
         return Writes(action, undoes, after, dict(self.fields), sorted(self._gone), sorted(self._judged), records)
 
-    def _take_in(self, record: Record, values: Mapping[Clip, Mapping[str, str]], with_columns: bool = False) -> None:
+    def _take_in(
+        self, record: Record, values: Mapping[PlacedClip, Mapping[str, str]], with_columns: bool = False
+    ) -> None:
         for name in record.chosen.fields().union(*values.values()):
             if name.startswith(DECISION) and name not in self._now.decisions:
                 record.chosen.choices.pop(name, None)  # its choices went with it

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from curation.clips.correction import Footage
 from curation.fetch.identity import clip_id as id_of
-from pipelines.catalog.footage.rule import OWN_CLIP_ONLY, Choice, Clip, Row, VideoChoices
+from pipelines.catalog.footage.rule import OWN_CLIP_ONLY, Choice, PlacedClip, Row, VideoChoices
 from pipelines.catalog.footage.spans import Span, united, without
 from pipelines.catalog.rows.corrected_rows import JOINED, read_footage
 
@@ -36,10 +36,10 @@ class Layout(NamedTuple):
     stored: Sequence[Row]
     footages: Mapping[str, str]
 
-    def clips(self) -> list[Clip]:
+    def clips(self) -> list[PlacedClip]:
         """Return the clips as readers see them, in the order of time."""
         by_id = {row["clip_id"]: row for row in self.stored}
-        found = [Clip(key, _span_of(row), [row]) for key, row in by_id.items() if key not in self.footages]
+        found = [PlacedClip(key, _span_of(row), [row]) for key, row in by_id.items() if key not in self.footages]
         for clip_id, value in self.footages.items():
             if (footage := read_footage(value)) and by_id.keys() >= footage.clips.keys():
                 found.append(_corrected(clip_id, footage, by_id))
@@ -123,7 +123,7 @@ def _span_of(row: Row) -> Span:
     return Span(row["start_pts"], row["end_pts"])
 
 
-def _corrected(clip_id: str, footage: Footage, by_id: Mapping[str, Row]) -> Clip:
+def _corrected(clip_id: str, footage: Footage, by_id: Mapping[str, Row]) -> PlacedClip:
     origin, ranges = by_id[next(iter(footage.clips))], list(footage.ranges())
     stored = [by_id[stored_id] for stored_id, _, _ in ranges]
     start, end = (origin["start_pts"] + round(time / origin["time_base"]) for time in (footage.start_s, footage.end_s))
@@ -133,7 +133,7 @@ def _corrected(clip_id: str, footage: Footage, by_id: Mapping[str, Row]) -> Clip
         start = stored[0]["start_pts"]
     if end_frame == stored[-1]["frames"]:
         end = stored[-1]["end_pts"]
-    return Clip(clip_id, Span(start, end), stored)
+    return PlacedClip(clip_id, Span(start, end), stored)
 
 
 def _tick(pts: int) -> Span:
@@ -170,10 +170,10 @@ def _cuts_of(layout: Layout) -> dict[str, _Cuts]:
     return found
 
 
-def _pieces(stored: Sequence[Row], cuts: Mapping[str, _Cuts]) -> Iterator[Clip]:
+def _pieces(stored: Sequence[Row], cuts: Mapping[str, _Cuts]) -> Iterator[PlacedClip]:
     """Yield the clips that these cuts make, without ids."""
     for _, rows in groupby(stored, itemgetter("source_id")):
-        pieces: list[Clip] = []
+        pieces: list[PlacedClip] = []
         for row in rows:
             own = cuts[row["clip_id"]]
             splits = [pts for span in own[_SPLIT] for pts in range(*span)]
@@ -183,14 +183,14 @@ def _pieces(stored: Sequence[Row], cuts: Mapping[str, _Cuts]) -> Iterator[Clip]:
                     is_joined = own[_JOIN] and start == row["start_pts"]
                     before = _ending_at(pieces, row) if is_joined else None
                     if before is None:
-                        pieces.append(Clip("", Span(start, end), [row]))
+                        pieces.append(PlacedClip("", Span(start, end), [row]))
                     else:
                         early = pieces[before]
-                        pieces[before] = Clip("", Span(early.span.start, end), [*early.stored, row])
+                        pieces[before] = PlacedClip("", Span(early.span.start, end), [*early.stored, row])
         yield from pieces
 
 
-def _ending_at(pieces: Sequence[Clip], row: Row) -> int | None:
+def _ending_at(pieces: Sequence[PlacedClip], row: Row) -> int | None:
     """Return the place of the piece that this stored clip continues."""
     for place, piece in enumerate(pieces):
         if piece.span.end == row["start_pts"] and _edge(piece.stored[-1], "end_pts") == _edge(row, "start_pts"):
@@ -198,7 +198,7 @@ def _ending_at(pieces: Sequence[Clip], row: Row) -> int | None:
     return None
 
 
-def _named(piece: Clip, times: Sequence[float], taken: Collection[str]) -> dict[str, str | None]:
+def _named(piece: PlacedClip, times: Sequence[float], taken: Collection[str]) -> dict[str, str | None]:
     """Return a new clip's id with its value in the journal, or nothing if it has no whole frame."""
     first = piece.stored[0]
     start, end = (nearest_edge(times, (pts - first["start_pts"]) * first["time_base"]) for pts in piece.span)

@@ -30,7 +30,7 @@ Row = Mapping[str, Any]
 
 
 @dataclass(frozen=True)
-class Clip:
+class PlacedClip:
     """A clip's place in its video.
 
     Attributes:
@@ -89,7 +89,7 @@ class VideoChoices:
     def fields(self) -> set[str]:
         return set(self.choices).union(*(part.fields() for part in self.parts))
 
-    def value(self, name: str, clip: Clip) -> str | None:
+    def value(self, name: str, clip: PlacedClip) -> str | None:
         """Return what the rule gives this clip."""
         if name == TRANSCRIPT:
             return _transcript(self.meeting(name, clip), clip)
@@ -100,11 +100,11 @@ class VideoChoices:
             return YES
         return values[0] if values else None
 
-    def candidates(self, name: str, clip: Clip) -> list[str]:
+    def candidates(self, name: str, clip: PlacedClip) -> list[str]:
         """Return the values that hold for this clip, in the order in which they count."""
         return [each.value for each in self.meeting(name, clip) if each.value is not None and _holds(name, each, clip)]
 
-    def meeting(self, name: str, clip: Clip) -> list[Choice]:
+    def meeting(self, name: str, clip: PlacedClip) -> list[Choice]:
         """Return the choices that share a frame with this clip: its dataset's own, and then those of the parts."""
         own = sorted((each for each in self.choices.get(name, ()) if each.span.overlaps(clip.span)), key=_start)
         exact = [each for each in own if each.span == clip.span]
@@ -119,21 +119,21 @@ class VideoChoices:
         inherited = without((span for part in self.parts for span in part.chosen(name, value)), (c.span for c in own))
         return united([*inherited, *(c.span for c in own if c.value is not None and value in (None, c.value))])
 
-    def withdraw(self, name: str, spans: Sequence[Span], spared: Collection[Clip] = ()) -> None:
+    def withdraw(self, name: str, spans: Sequence[Span], spared: Collection[PlacedClip] = ()) -> None:
         """Take the dataset's own choices off these frames, except those that were made on the `spared` clips."""
         own = self.choices.get(name, ())
-        staying = [each for each in own if Clip(each.clip_id, each.span) in spared]
-        others = [each for each in own if Clip(each.clip_id, each.span) not in spared]
+        staying = [each for each in own if PlacedClip(each.clip_id, each.span) in spared]
+        others = [each for each in own if PlacedClip(each.clip_id, each.span) not in spared]
         self.choices[name] = staying + cut_out(others, spans)
 
-    def take_in(self, name: str, values: Mapping[Clip, str | None], restated: Collection[str] = ()) -> None:
+    def take_in(self, name: str, values: Mapping[PlacedClip, str | None], restated: Collection[str] = ()) -> None:
         """Make the choices that give these clips these values.
 
         Args:
             restated: ids of clips whose value a person has set, which may be the one that they had before.
         """
 
-        def differing() -> list[Clip]:
+        def differing() -> list[PlacedClip]:
             return [clip for clip, value in values.items() if self.value(name, clip) != value]
 
         changed = {*differing(), *(clip for clip in values if clip.clip_id in restated)}
@@ -167,7 +167,7 @@ def _start(choice: Choice) -> int:
     return choice.span.start
 
 
-def _holds(name: str, choice: Choice, clip: Clip) -> bool:
+def _holds(name: str, choice: Choice, clip: PlacedClip) -> bool:
     if name.startswith(DECISION) and choice.value == DROP:
         return True
     shared = choice.span.common(clip.span).length
@@ -176,12 +176,12 @@ def _holds(name: str, choice: Choice, clip: Clip) -> bool:
     return 2 * shared >= min(choice.made_on.length, clip.span.length)
 
 
-def _choice(name: str, clip: Clip, value: str | None) -> Choice:
+def _choice(name: str, clip: PlacedClip, value: str | None) -> Choice:
     words = list(_timed_words(clip)) if name == TRANSCRIPT else []
     return Choice(clip.span, value, clip.span, clip.clip_id, words)
 
 
-def _timed_words(clip: Clip) -> Iterable[Row]:
+def _timed_words(clip: PlacedClip) -> Iterable[Row]:
     for row in clip.stored:
         offset = row["start_pts"] - clip.span.start
         for word in row["transcript_words"] or ():
@@ -190,7 +190,7 @@ def _timed_words(clip: Clip) -> Iterable[Row]:
                 yield {"word": word["word"], "start_s": start, "end_s": end}
 
 
-def _transcript(choices: Sequence[Choice], clip: Clip) -> str | None:
+def _transcript(choices: Sequence[Choice], clip: PlacedClip) -> str | None:
     """Frames that no edit has covered keep their recognised words."""
     edited = sorted((each for each in choices if each.value is not None), key=_start)
     if not edited:
@@ -207,5 +207,8 @@ def _transcript(choices: Sequence[Choice], clip: Clip) -> str | None:
     return " ".join(filter(None, pieces + _recognised(clip, Span(done, clip.span.end))))
 
 
-def _recognised(clip: Clip, span: Span) -> list[str]:
+def _recognised(clip: PlacedClip, span: Span) -> list[str]:
     return [words_between(row, *((pts - row["start_pts"]) * row["time_base"] for pts in span)) for row in clip.stored]
+
+
+Clip = PlacedClip  # its released name

@@ -15,7 +15,7 @@ from pipelines.catalog.choices.pending_changes import Following
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.sets import stored_sets
 from pipelines.catalog.footage.cuts import Layout, take_in_cuts
-from pipelines.catalog.footage.rule import COLUMN, DECISION, SET, Clip, VideoChoices
+from pipelines.catalog.footage.rule import COLUMN, DECISION, SET, PlacedClip, VideoChoices
 from pipelines.catalog.rows.journal import FOOTAGE
 
 _FILE = ".carried.parquet"
@@ -74,7 +74,7 @@ class Carried:
             take_in_cuts(carried, self._carried_cuts(layout))
             record.chosen.parts = [carried] if carried else []
 
-    def _value(self, name: str, clip: Clip, likely: tuple[str | None, ...]) -> str | None:
+    def _value(self, name: str, clip: PlacedClip, likely: tuple[str | None, ...]) -> str | None:
         if name.startswith((SET, COLUMN)):
             return None
         kind = "choice" if name.startswith(DECISION) else "edit"

@@ -18,7 +18,7 @@ from pipelines.catalog.footage.cuts import Layout
 from pipelines.catalog.footage.former_clips import remember_clips
 from pipelines.catalog.footage.layouts import joined_columns
 from pipelines.catalog.footage.record import read_records
-from pipelines.catalog.footage.rule import COLUMN, DECISION, DROP, SET, Clip, Conflict, VideoChoices
+from pipelines.catalog.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices
 from pipelines.catalog.footage.spans import without
 from pipelines.catalog.rows import corrected_scores
 from pipelines.catalog.rows.journal import TAG, Edits, conflict_warnings
@@ -128,7 +128,9 @@ class _Conflicts(NamedTuple):
     kept: set[Conflict]
     dropped: set[Conflict]
 
-    def find(self, name: str, clips: list[Clip], own: VideoChoices, before: VideoChoices, after: VideoChoices) -> None:
+    def find(
+        self, name: str, clips: list[PlacedClip], own: VideoChoices, before: VideoChoices, after: VideoChoices
+    ) -> None:
         for clip in clips:
             conflict, theirs = Conflict(name, clip.clip_id), after.value(name, clip)
             if not own.meeting(name, clip):

@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 
-from curation.dataset.list_layout import Choices, Clip, Layout, Video, header_names
+from curation.dataset.list_layout import Choices, Layout, ListedClip, Video, header_names
 from curation.dataset.lists import ListError, suffix_of
 from curation.dataset.path_lines import split_line
 from curation.dataset.records import Records, read_records
@@ -47,7 +47,7 @@ class CaptionTable:
         """Raises ValueError, which names the list."""
         self.path, self._folder, self._tree = path, path.rpartition("/")[0], tree
         self.has_semicolons = False
-        self._clips: dict[str, list[Clip]] = defaultdict(list)
+        self._clips: dict[str, list[ListedClip]] = defaultdict(list)
         rows = Rows(path, reading)
         for records in _records(path, tree, reading):
             self.has_semicolons = records.separator == ";"
@@ -79,7 +79,7 @@ class CaptionTable:
     def __bool__(self) -> bool:
         return bool(self._clips)
 
-    def clips(self, video: str) -> list[Clip]:
+    def clips(self, video: str) -> list[ListedClip]:
         """Those of the row with the video's path, or else of the only row that names it in part."""
         path = _plain(video.removeprefix(f"{self._folder}/"))
         for form in (path, posixpath.splitext(path)[0]):

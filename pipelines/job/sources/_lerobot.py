@@ -15,7 +15,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.list_layout import Clip
+from curation.dataset.list_layout import ListedClip
 from curation.fetch.entry import Span
 from pipelines.job.sources._tree import Tree
 
@@ -45,7 +45,7 @@ class LeRobot:
         ]
         self._depth_cameras = [key for key in self._cameras if _is_depth(key, info["features"][key])]
         self.joins_episodes = "{file_index" in self._template
-        self.clips: dict[str, list[Clip]] = defaultdict(list)
+        self.clips: dict[str, list[ListedClip]] = defaultdict(list)
         self.errors: list[str] = []
         for path in self._episode_files():
             try:
@@ -98,7 +98,7 @@ class LeRobot:
         rows: list[Row] = file.read(columns, use_threads=False).to_pylist()
         return rows
 
-    def _clips_of(self, episode: Row) -> Iterator[tuple[str, Clip]]:
+    def _clips_of(self, episode: Row) -> Iterator[tuple[str, ListedClip]]:
         """One for each camera, with the path of its video."""
         number, caption = int(episode["episode_index"]), self._caption(episode)
         chunk = number // int(self._info.get("chunks_size") or _CHUNK_EPISODES)
@@ -117,7 +117,7 @@ class LeRobot:
                 if not 0 <= start_s <= end_s < float("inf"):
                     raise ValueError(f"episode {number} lasts from {start_s} s to {end_s} s")
             cells = {"episode_index": number, "video_key": camera, "robot_type": self._info.get("robot_type")}
-            yield _filled(self._template, fields), Clip(span, caption, cells)
+            yield _filled(self._template, fields), ListedClip(span, caption, cells)
 
     def _caption(self, episode: Row) -> str:
         """The episode's tasks. Some converters write their numbers instead of their texts."""

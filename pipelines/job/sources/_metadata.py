@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Any
 
 from curation.dataset.entries import CAPTION
-from curation.dataset.list_layout import Clip
+from curation.dataset.list_layout import ListedClip
 from curation.fetch.location import local_path
 from curation.fetch.member import member_of
 from pipelines.job.sources._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable
@@ -96,7 +96,7 @@ class Metadata:
         of_lerobot = _OF_LEROBOT.fullmatch(path.rpartition("/")[0])
         return path in self._used or bool(of_lerobot and f"{of_lerobot[1]}/meta/info.json" in self._used)
 
-    def _episodes(self, video: str, top: str | None) -> list[Clip] | None:
+    def _episodes(self, video: str, top: str | None) -> list[ListedClip] | None:
         """None for a file of joined episodes whose bounds are unknown, as its clips would cross them."""
         options = self._reading.options
         above_videos = [video[: found.start()] for found in re.finditer("(?=/videos/)", video) if not is_web(video)]

@@ -12,7 +12,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.list_layout import Clip, Layout, Video
+from curation.dataset.list_layout import Layout, ListedClip, Video
 from curation.dataset.lists import ListError
 from curation.dataset.path_lines import MAY_BE_MORE, Line, split_line
 from curation.dataset.records import Records, file_columns, read_records
@@ -92,7 +92,7 @@ class Rows:
             self._reading.say(f"{self._name}: the text after each path is the column {_LABEL}; {how}")
         return line
 
-    def clips(self, line: int, row: dict[str, Any]) -> list[Clip]:
+    def clips(self, line: int, row: dict[str, Any]) -> list[ListedClip]:
         with self._at(line):
             return self._layout.clips(row)
 
