@@ -9,6 +9,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
+from curation.dataset.footers import open_parquet
 from curation.dataset.schema import VERSION
 from curation.dataset.storage import Storage
 
@@ -63,9 +64,9 @@ class ColumnReader:
     """
 
     def __init__(self, source: Any, *, threads: bool = False) -> None:
-        self._source, self._file = source, pq.ParquetFile(source, pre_buffer=False)
+        self._source = source
+        self._file, written = open_parquet(source)
         self._threads = threads and self._file.metadata.num_rows > _THREADED_ABOVE
-        written = self._file.schema_arrow  # once: every call converts the whole schema
         self.stored = with_free_names(written)
         self._written_name = dict(zip(self.stored.names, written.names, strict=True))
 

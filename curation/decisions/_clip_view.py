@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 import duckdb
 import numpy as np
 import pyarrow as pa
-import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.column_reader import check_version
 from curation.dataset.extra_columns import merged_schema
+from curation.dataset.footers import read_footer
 
 _SQL_TYPES = {
     pa.string(): "VARCHAR",
@@ -90,12 +90,14 @@ def view_clips(con: duckdb.DuckDBPyConnection, clips: Sequence[str] | pa.Table) 
 
 
 def _clip_schema(clips: Sequence[str] | pa.Table) -> pa.Schema:
-    return merged_schema([clips.schema] if isinstance(clips, pa.Table) else map(pq.read_schema, clips))
+    if isinstance(clips, pa.Table):
+        return merged_schema([clips.schema])
+    return merged_schema(read_footer(path).schema for path in clips)
 
 
 def _starts(files: Sequence[str]) -> np.ndarray:
     """The first row of each file, and the number of rows."""
-    return np.cumsum([0, *(pq.read_metadata(path).num_rows for path in files)])
+    return np.cumsum([0, *(read_footer(path).metadata.num_rows for path in files)])
 
 
 def _columns(con: duckdb.DuckDBPyConnection, source: str) -> dict[str, str]:

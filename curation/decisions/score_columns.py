@@ -13,11 +13,11 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.column_reader import ColumnReader
 from curation.dataset.extra_columns import merged_schema
+from curation.dataset.footers import read_footer
 from curation.errors import NO_AUDIO
 from curation.machine import cpu_count
 
@@ -79,7 +79,7 @@ def needed(known: Sequence[schema.Score]) -> list[str]:
 
 def read_files(files: Sequence[str], known: Sequence[schema.Score]) -> Columns:
     """The score columns of local Parquet files. A column that a file lacks is null."""
-    starts = np.cumsum([0, *(pq.read_metadata(path).num_rows for path in files)])
+    starts = np.cumsum([0, *(read_footer(path).metadata.num_rows for path in files)])
     return gather(known, starts, lambda number: read_table(files[number], needed(known), _schema_of(known)))
 
 

@@ -25,6 +25,7 @@ import pyarrow.parquet as pq
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.column_reader import open_columns
 from curation.dataset.extra_columns import merged_schema, with_free_names
+from curation.dataset.footers import read_footer
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.storage import Storage
@@ -90,7 +91,10 @@ class Dataset:
         return merged_schema(each(_schema_of, calls))
 
     def part_schema(self, name: str) -> pa.Schema:
-        with self.storage.fs.open(self.storage.path(f"clips/{name}"), "rb") as file:
+        path = self.storage.path(f"clips/{name}")
+        if self.storage.is_local:
+            return with_free_names(read_footer(path).schema)
+        with self.storage.fs.open(path, "rb") as file:
             return with_free_names(pq.read_schema(file))
 
     def clips(self, columns: list[str] | None = None) -> pa.Table:

@@ -22,6 +22,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.extra_columns import with_free_names
+from curation.dataset.footers import read_footer
 from curation.dataset.schema import SCORES
 from curation.decisions.score_table import SchemaError, ScoreTable, connect, view_clips
 from curation.decisions.statistics import open_sources
@@ -155,7 +156,7 @@ class Snapshot:
         with readable(self.dataset):
             files = self._tables.clips
             view_clips(con, files)
-            rows = [pq.read_metadata(path).num_rows for path in files] or [0]
+            rows = [read_footer(path).metadata.num_rows for path in files] or [0]
         return ClipTable(con, files, np.cumsum([0, *rows]))
 
     def connect(self, places: np.ndarray | None = None) -> duckdb.DuckDBPyConnection:
@@ -259,7 +260,7 @@ def _local_clips(dataset: Dataset, part: ClipPart, folder: str) -> str:
 
 def _has_renamed_column(path: str) -> bool:
     try:
-        written = pq.read_schema(path)
+        written = read_footer(path).schema
     except (ValueError, OSError):  # whoever reads its rows says what is wrong
         return False
     return bool(with_free_names(written).names != written.names)
