@@ -141,7 +141,7 @@ def _dash_files(path: str, levels: list[Element]) -> Iterator[str]:
             yield located(template["initialization"])
         yield from _numbered(located(_COUNTER.sub("$Number$", template["media"])))  # `%05` is no escape
     elif listed := representation.findall("{*}SegmentList/*"):
-        yield from (located(each.get("sourceURL") or each.get("media", "")) for each in listed if len(each) == 0)
+        yield from (located(each.get("sourceURL") or each.get("media") or "") for each in listed if len(each) == 0)
     else:
         yield located("")
 
