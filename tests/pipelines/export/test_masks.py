@@ -169,7 +169,7 @@ def export(root, folder, trainer):
     return Path(kept(root).export(folder, trainer=trainer, lengths=(5,), exact_size=(128, 96)))
 
 
-def test_diffusion_pipe_gets_no_masks_for_ltx_video(root, tmp_path):
+def test_diffusion_pipe_gets_no_masks_for_ltx_video(root, ids, tmp_path):
     folder = Path(kept(root).export(tmp_path / "out", trainer="diffusion-pipe", model="ltx-video", lengths=(9,)))
     assert "mask_path" not in (folder / "dataset.toml").read_text()
     assert "does not read loss masks" in (folder / "left-out.csv").read_text()
