@@ -161,6 +161,15 @@ _ALL = (
         options={"size": "small", "pixels": 400 * 225},
     ),
     Implementation(
+        "flow",
+        "dis",
+        "curation.scorers.motion.dis_flow:DisMotion",
+        (),
+        "Dense Inverse Search (Kroeger et al. 2016), OpenCV's, for a CPU",
+        source_frames=True,
+        gpu=False,
+    ),
+    Implementation(
         "similarity",
         "conse",
         "curation.scorers.embedding.conse:ConseSimilarity",
@@ -348,7 +357,7 @@ IMPLEMENTATIONS: dict[str, dict[str, Implementation]] = {
 PROFILES: dict[str, dict[str, str]] = {
     "offline": {
         "text": "fast",
-        "flow": "rife",
+        "flow": "dis",
         "similarity": "clip_vit_b32_openai",
         "aesthetic": "live_niqe",
         "nsfw": "open_nsfw",
@@ -366,7 +375,7 @@ PROFILES: dict[str, dict[str, str]] = {
     },
     "small": {
         "text": "fast",
-        "flow": "rife",
+        "flow": "dis",
         "similarity": "clip_vit_b32_openai",
         "aesthetic": "laion_linear_vit_b32",
         "quality": "niqe",
@@ -387,11 +396,12 @@ PROFILES: dict[str, dict[str, str]] = {
 SEARCH_MODEL = "siglip2_b16"
 """The `similarity` model for search and concepts in a dataset that has no embeddings: tests/benchmarks/concepts.py."""
 
-SUCCESSORS = {"flow": ("rife", "raft_small_400"), "nsfw": ("open_nsfw", "falconsai_vit")}
+SUCCESSORS = {"nsfw": ("open_nsfw", "falconsai_vit")}
 """By role: a model that only a third-party package offers in a form we can verify, and the published one that profiles
 take where that package is not installed."""
 
 FORMERLY = {
+    "flow": {"rife": "rife", "raft_small_400": "raft_small_400"},
     "aesthetic": {"niqe": "niqe"},
     "similarity": {"conse": "conse"},
     "caption_merge": {"SmolLM2-135M-Instruct.Q4_1": "smollm2_135m"},
@@ -401,8 +411,8 @@ FORMERLY = {
 """What a profile had before, by role and by how the names begin that datasets have of these models: a dataset goes on
 with the model that its scores are from."""
 CHANGED_ROLES = {
-    "offline": ("aesthetic", "similarity", "caption_merge"),
-    "small": ("caption_spatial", "caption_temporal"),
+    "offline": ("flow", "aesthetic", "similarity", "caption_merge"),
+    "small": ("flow", "caption_spatial", "caption_temporal"),
 }
 """By profile, its roles in `FORMERLY`."""
 

@@ -75,8 +75,7 @@ def choose(
         overrides: per role: `implementation` (a name from IMPLEMENTATIONS, or `off`), `weights` (a path that replaces
             the published ones; the first where there are several), `revision` (of a hub repository), `batch` (items per
             call of the network).
-        needs_flow: a rule reads the learned flow. If none does, a profile whose flow model is not installed has
-            none, since the one that would replace it has not been run on its published weights.
+        needs_flow: has no effect, since no profile's flow needs a package.
 
     Raises:
         ValueError: an unknown profile, role, implementation or key; the message lists the known ones.
@@ -89,14 +88,15 @@ def choose(
     for role, (packaged, published) in SUCCESSORS.items():
         default = asked.get(role) == {"implementation": packaged} and "weights" not in (overrides or {}).get(role, {})
         if default and not is_present(IMPLEMENTATIONS[role][packaged].weights[0]):
-            is_wanted = role != "flow" or needs_flow
-            asked[role] = {"implementation": published if is_wanted else "off"}
+            asked[role] = {"implementation": published}
     for role, wanted in (overrides or {}).items():
         if role not in ROLES:
             raise ValueError(f"no role is called {role!r}; known: {', '.join(ROLES)}")
         for key in wanted:
             if key not in _KEYS:
                 raise ValueError(f"{role}: unknown key {key!r}; known: {', '.join(_KEYS)}")
+        if "weights" in wanted and asked.get(role) == {"implementation": "dis"}:
+            asked[role] = {"implementation": "rife"}  # a path has always meant RIFE's weights in these profiles
         asked[role] = {**asked.get(role, {}), **wanted}
         if "weights" in wanted and (family := [each for each in IMPLEMENTATIONS[role].values() if each.family]):
             asked[role].setdefault("implementation", family[0].name)

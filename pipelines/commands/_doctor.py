@@ -113,7 +113,7 @@ def _version(package: str) -> str:
 def _checks(parts: tuple[str, ...], profiles: list[str]) -> list[_Check]:
     checks = [_Check("curation job", f"{_CURATION}:job", compared=False)] if "job" in parts else []
     for profile in profiles if "models" in parts else ():
-        choices = registry.choose(profile, needs_flow=False)
+        choices = registry.choose(profile)
         missing = {report.role for report in registry.check(choices) if report.problem}
         for role, choice in choices.items():
             model = choice.implementation

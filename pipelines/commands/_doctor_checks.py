@@ -62,7 +62,7 @@ def job(device: str, video: Path) -> list[str]:
 
 def stage(device: str, video: Path, profile: str, role: str) -> np.ndarray | list[str]:
     """What the model of a role says about the first shot."""
-    choices = registry.choose(profile, needs_flow=False)
+    choices = registry.choose(profile)
     model = registry.load(choices[role], device=device)
     frames, times_s = (each[:3] for each in sample_clip(video.read_bytes(), 2.0, _HEIGHT))
     if role == "text":

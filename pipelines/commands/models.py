@@ -117,7 +117,7 @@ def _choices(
     if override and role is None:
         raise click.UsageError(f"--{next(iter(override))} needs --role")
     try:
-        return choose(profile, {role: override} if role and override else None, needs_flow=role == "flow")
+        return choose(profile, {role: override} if role and override else None)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
 

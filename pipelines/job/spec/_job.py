@@ -201,8 +201,7 @@ class Spec(_Section):
 
     def choices(self) -> dict[str, Choice]:
         """The model of every role that the job has on, the text detector included."""
-        rules = repr((self.gates, self.decision.rules))  # `balance` names a score in a value
-        found = self.models.choices(needs_flow="motion.flow" in rules or "motion_flow" in rules)
+        found = self.models.choices()
         found |= {ROLE + name: answering(self.models, each.ask) for name, each in self.concepts.items() if each.ask}
         name: str = self.scores.text.implementation
         if name == "auto":
@@ -211,13 +210,7 @@ class Spec(_Section):
 
     def notes(self) -> list[str]:
         """What a person who asked for this job may expect and does not get, one line each."""
-        lines = self.models.notes()
-        if "flow" in self.models.choices() and "flow" not in self.choices():
-            lines.append(
-                "models: RIFE is not installed and no rule reads motion.flow, so a new dataset gets none; "
-                "to install it: clipmill models pull --role flow --implementation rife"
-            )
-        return lines
+        return self.models.notes()
 
     def source_settings(
         self, choices: Mapping[str, Choice] | None = None, motion: bool | None = None

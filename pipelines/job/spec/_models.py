@@ -153,16 +153,16 @@ class Models(_Section):
         self.choices()
         return self
 
-    def choices(self, *, needs_flow: bool = True) -> dict[str, Choice]:
-        """The model of every role that is on; `notes` says why others are off. `needs_flow`: as for `choose`."""
-        found = self._chosen(needs_flow)
+    def choices(self) -> dict[str, Choice]:
+        """The model of every role that is on; `notes` says why others are off."""
+        found = self._chosen()
         if not ("caption_spatial" in found or "caption_temporal" in found):  # what is merged
             found.pop("caption_merge", None)
         return found
 
-    def _chosen(self, needs_flow: bool = True) -> dict[str, Choice]:
+    def _chosen(self) -> dict[str, Choice]:
         given = {role: each.model_dump(exclude_none=True) for role, each in self.roles.items()}
-        found = choose(self.profile, given, needs_flow=needs_flow)
+        found = choose(self.profile, given)
         found.pop("text", None)
         local = {role: choice for role, choice in found.items() if choice.implementation.loads == LOCAL_CAPTIONER}
         # Who turns captions off to finish a job need not delete the captioner's settings.

@@ -22,7 +22,7 @@ from pipelines.job.spec import Role, Spec, SpecError, parse_spec
 from pipelines.job.spec.earlier_job import earlier_dataset
 
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}
-_COLUMNS |= {role: f"{role}_model" for role in CHANGED_ROLES["small"]}
+_COLUMNS |= {role: f"{role}_model" for role in ("caption_spatial", "caption_temporal")} | {"flow": "motion_flow_model"}
 _COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(SCORERS).items() if each.role in SUCCESSORS}
 _COLUMNS |= {"text": "text_area_model"}
 _FAST_V1 = "pp_ocr_v6_small_fast"

@@ -138,6 +138,7 @@ STAGES: dict[str, Callable[[Path], Stage]] = {
     "curation.scorers.text.fast_text:FastTextArea": lambda at: TextStage(play("text", "fast")),
     "curation.scorers.learned_flow.rife:RifeMotion": lambda at: FlowStage(play("flow", "rife")),
     "curation.scorers.learned_flow.raft:RaftMotion": raft,
+    "curation.scorers.motion.dis_flow:DisMotion": lambda at: FlowStage(play("flow", "dis")),
     "curation.scorers.motion.farneback_torch:FarnebackTorchMotion": lambda at: FlowStage(
         play("flow", "farneback_torch")
     ),

@@ -111,8 +111,10 @@ def test_transnetv2_loads_from_the_authors_layout(cache: Path, monkeypatch: pyte
 @pytest.mark.parametrize(
     ("installed", "stored", "expected"),
     [
-        (True, None, "rife"),
-        (False, None, None),
+        (True, None, "dis"),
+        (False, None, "dis"),
+        (True, "dis", "dis"),
+        (True, "rife_4_0", "rife"),
         (False, "raft_small_400@01064c6d", "raft_small_400"),
         (False, "rife_4_0", "rife"),
         (True, "raft_small_400@01064c6d", "raft_small_400"),
@@ -129,11 +131,3 @@ def test_a_dataset_keeps_its_model_whatever_is_installed(
     spec = parse_spec({"input": {"uris": ["videos"]}, "output": str(tmp_path), "models": {"profile": "small"}}, "test")
     flow = with_former_models(spec).choices().get("flow")
     assert (flow and flow.implementation.name) == expected
-
-
-def test_without_rife_a_profile_has_a_flow_model_only_where_a_rule_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("curation.weights.registry.is_present", lambda _: False)
-    job = {"input": {"uris": ["videos"]}, "models": {"profile": "small"}}
-    assert "RIFE is not installed" in " ".join(parse_spec(job, "test").notes())
-    reading = parse_spec(job | {"decision": {"rules": {"motion.flow": {"min": 0.1}}}}, "test")
-    assert reading.choices()["flow"].implementation.name == "raft_small_400"

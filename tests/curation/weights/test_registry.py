@@ -87,7 +87,7 @@ def test_a_head_on_embeddings_it_was_not_trained_on_is_a_problem(tmp_path: Path)
 @pytest.mark.usefixtures("_hub_models")
 @pytest.mark.parametrize("role", ["text", "flow", "aesthetic", "nsfw"])
 def test_a_path_replaces_the_weights_that_a_package_carries(role: str) -> None:
-    file = choose("offline")[role].weights[0].path()
+    file = packaged.RIFE.path() if role == "flow" else choose("offline")[role].weights[0].path()
     choice = choose("offline", {role: {"weights": str(file)}})[role]
     assert load(choice).name == name_of(choice)
     assert name_of(choice).startswith(f"{choice.implementation.name}@local-")

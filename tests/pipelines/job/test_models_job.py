@@ -108,7 +108,7 @@ def test_the_offline_profile_fills_every_column_that_it_has_a_model_for(
     assert_foretold(spec, dataset)
     assert_every_column(dataset, MEASURED | {"motion.flow", "niqe", "nsfw"})
     rows = by_name(dataset)
-    assert rows["a.mp4"]["motion_flow_model"] == "rife_4_0"
+    assert rows["a.mp4"]["motion_flow_model"] == "dis"
     assert rows["a.mp4"]["motion_flow"] > 0.1
     assert len(rows["a.mp4"]["niqe"]) == 3
     for column in ("motion_flow", "niqe", "nsfw", "near_duplicate", "embedding", "motion_coarse", "text_area"):

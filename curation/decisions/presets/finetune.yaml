@@ -1,0 +1,13 @@
+description: >-
+  Stage III of Stable Video Diffusion: a small set of the best clips, with motion, a steady camera, good looks, high resolution
+  and captions that match. The paper gives no thresholds for it; these are at least as strict as those of `paper`.
+rules:
+  motion.coarse: {drop_lowest: 25%}
+  motion.flow: {drop_lowest: 35%}
+  shake: {drop_highest: 25%}
+  aesthetic: {drop_lowest: 50%, frames: mean}
+  niqe: {drop_highest: 25%, frames: mean}
+  short_side: {drop_lowest: 25%}
+  similarity: {drop_lowest: 50%, frames: mean}
+  text_area: {drop_highest: 25%, frames: any}
+on_error: drop
