@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -29,6 +30,8 @@ def evaluate() -> None:
     Similarity of samples to the videos of the same names (PSNR; LPIPS, CLIP-S):
       clipmill evaluate likeness references/ samples/
     \b
+    Which of two models has the lower loss on held-out clips:
+      clipmill evaluate loss MODEL OTHER --shards dataset/shards/NAME
     Which of two models people prefer:
       clipmill evaluate study --help
     """
@@ -200,6 +203,44 @@ def likeness_command(
     click.echo(f"  over {len(found):,} videos; the lowest PSNR is that of {worst}, {found[worst]['psnr_db']:.2f} dB")
 
 
+@evaluate.command("loss")
+@click.argument("models", nargs=-1, required=True, type=LocalPath(), metavar="MODEL...")
+@click.option("--shards", multiple=True, required=True, help="Of an export with a split, its held-out clips are taken.")
+@click.option("--clips", type=click.IntRange(min=1), default=256, show_default=True, help="At most so many.")
+@click.option("--frames", type=click.IntRange(min=1), help="Default: the first model's.")
+@click.option("--height", type=click.IntRange(min=1), help="Default: the first model's.")
+@click.option("--width", type=click.IntRange(min=1), help="Default: the first model's.")
+@click.option("--aspect-buckets", is_flag=True, help="Take clips in the nearest shape of the same area.")
+@click.option("--p-mean", type=click.FloatRange(-10, 10), default=0.0, show_default=True, help="Mean of ln sigma.")
+@click.option("--p-std", type=click.FloatRange(0, 5), default=1.4, show_default=True, help="Its standard deviation.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON, with the loss of every clip.")
+def loss_command(models: tuple[str, ...], shards: tuple[str, ...], clips: int, as_json: bool, **stage: Any) -> None:
+    """The held-out loss of each MODEL on the same clips and noise, with 95 % intervals over videos.
+
+    Each model after the first is also compared with it, clip by clip.
+    """
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    from model.evaluation.held_out_loss import held_out_losses
+
+    with _explained():
+        given = {key: value for key, value in stage.items() if value is not None}
+        found = held_out_losses(models, shards, clips=clips, settings=given)
+    if as_json:
+        click.echo(json.dumps(found, indent=1))
+        return
+    shape = f"{found['frames']} frames of {found['width']}x{found['height']}"
+    click.echo(f"{len(found['keys'])} clips of {found['videos']} videos, {shape}, out of {found['usable']}")
+    for each in found["models"]:
+        click.echo(f"{each['model']}: loss {each['loss']:.4f} {_interval(each['interval'])}")
+        click.echo("  " + ", ".join(f"{band} {loss:.4f}" for band, loss in each["bands"].items()))
+        if "difference" in each:
+            click.echo(f"  against the first: {each['difference']:+.4f} {_interval(each['difference_interval'])}")
+
+
+def _interval(ends: list[float] | None) -> str:
+    return "(one video gives no interval)" if ends is None else f"({ends[0]:.4f} to {ends[1]:.4f})"
+
+
 def _finite(numbers: dict[str, float]) -> dict[str, float | None]:
     return {name: each if np.isfinite(each) else None for name, each in numbers.items()}
 
@@ -212,11 +253,12 @@ def _shape(frames: np.ndarray) -> str:
 def _explained() -> Iterator[None]:
     """What a person can mend is one line."""
     from model.data.shards import DataError
+    from model.network.checkpoints import CheckpointError
     from model.tasks.description import ModelDirectoryError
 
     try:
         yield
-    except (EvaluationError, DataError, ModelDirectoryError, OSError) as error:
+    except (EvaluationError, DataError, ModelDirectoryError, CheckpointError, OSError) as error:
         raise click.ClickException(str(error)) from error
 
 

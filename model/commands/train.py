@@ -1,4 +1,4 @@
-"""`clipmill train`: run, template, validate, render, index, precompute, export.
+"""`clipmill train`: run, template, recipe, validate, preview, render, index, precompute, export.
 
 clipmill train RUN.yaml                                       one process
 torchrun --nproc-per-node 8 -m model.commands.train RUN.yaml       one process per GPU
@@ -99,6 +99,31 @@ def template_command(presets: tuple[str, ...], tiny: bool) -> None:
     _explained(lambda: click.echo(template(presets, tiny=tiny), nl=False))
 
 
+@train.command("recipe")
+@click.argument("dataset")
+@click.option("--tiny", is_flag=True, help="Small variants for two CPU cores.")
+@click.option("--images", metavar="DECISION", help="For stage I; default: the job's own.")
+@click.option("--videos", metavar="DECISION", help="For stage II; default: one with the rules of the preset paper.")
+@click.option("--finetune", metavar="DECISION", help="For stage III; default: one with those of the preset finetune.")
+def recipe_command(dataset: str, tiny: bool, images: str | None, videos: str | None, finetune: str | None) -> None:
+    """Print a configuration of the paper's three stages for DATASET, each with the shards of its own decision.
+
+    Frames and sizes are fitted to the clips. What was fitted, what each stage loses, and the commands that make any
+    missing export are printed to stderr.
+    """
+    from model.training.recipe import recipe
+
+    def act() -> None:
+        named = {stage: name for stage, name in (("I", images), ("II", videos), ("III", finetune)) if name}
+        made = recipe(dataset, named, tiny=tiny)
+        click.echo(made.text, nl=False)
+        click.echo("\n".join(made.notes), err=True)
+        if made.missing:
+            click.echo("\n  ".join(["Run these, and then this command again:", *made.missing]), err=True)
+
+    _explained(act)
+
+
 @train.command("render")
 @click.argument("config", type=LocalPath(dir_okay=False))
 def render_command(config: str) -> None:
@@ -112,16 +137,36 @@ def render_command(config: str) -> None:
 @click.argument("config", type=LocalPath(dir_okay=False))
 @click.option("--ranks", default=1, show_default=True, help="Ranks it will run on.")
 @click.option("--memory-gib", type=float, help="Memory of one rank; default: of this machine.")
-def validate_command(config: str, ranks: int, memory_gib: float | None) -> None:
-    """Check CONFIG against the data and the memory, stage by stage, without training."""
+@click.option("--quick", is_flag=True, help="Read only the indexes, and decode no clip.")
+def validate_command(config: str, ranks: int, memory_gib: float | None, quick: bool = False) -> None:
+    """Check CONFIG against the data and the memory, stage by stage, without training.
+
+    Every clip is decoded, so that none stops the run later.
+    """
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
     from model.training.config_file import load_config
     from model.training.validate import validate
 
     def act() -> None:
-        for line in validate(load_config(config), ranks=ranks, memory_gib=memory_gib):
+        for line in validate(load_config(config), ranks=ranks, memory_gib=memory_gib, quick=quick):
             click.echo(line)
 
     _explained(act)
+
+
+@train.command("preview")
+@click.argument("config", type=LocalPath(dir_okay=False))
+@click.option("--samples", type=click.IntRange(min=1), default=6, show_default=True, help="Of each stage.")
+@click.option(
+    "-o", "--output", type=LocalPath(dir_okay=False), default="preview.html", show_default=True, help="Page to write."
+)
+def preview_command(config: str, samples: int, output: str) -> None:
+    """Write a page with the first samples of each stage, as the model gets them."""
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    from model.training.config_file import load_config
+    from model.training.preview import preview
+
+    _explained(lambda: click.echo(f"written: {preview(load_config(config), Path(output), samples=samples)}"))
 
 
 @train.command("index")
@@ -155,7 +200,9 @@ def index_command(shards: tuple[str, ...], summary: bool) -> None:
     "-o", "--output", required=True, type=LocalPath(file_okay=False), help="Folder for the shards of latents."
 )
 def precompute_command(config: str, stage_name: str | None, output: str) -> None:
-    """Encode the clips once: shards of latents, which `data.shards` reads like any others. Resumable.
+    """Encode the clips once: shards of latents, which `data.shards` reads like any others.
+
+    Run it again to resume, or after the clips, their captions or the autoencoder changed: it updates the folder.
 
     RANK and WORLD_SIZE split the shards among processes, and these take the GPUs of a machine in turn.
     """
@@ -171,13 +218,18 @@ def precompute_command(config: str, stage_name: str | None, output: str) -> None
 @click.argument("config", type=LocalPath(dir_okay=False))
 @click.option("--stage", "stage_name", help="Default: the newest stage that has a checkpoint.")
 @click.option("--step", type=int, help="Default: its newest checkpoint.")
+@click.option("--best", is_flag=True, help="Take the checkpoint with the lowest held-out loss.")
 @click.option("-o", "--output", required=True, type=LocalPath(file_okay=False), help="Model directory to write.")
-def export_command(config: str, stage_name: str | None, step: int | None, output: str) -> None:
+def export_command(config: str, stage_name: str | None, step: int | None, output: str, best: bool = False) -> None:
     """Write a checkpoint as a model directory (or LoRA), during or after training."""
     from model.training.config_file import load_config
     from model.training.on_demand import export_checkpoint
 
-    _explained(lambda: click.echo(f"written: {export_checkpoint(load_config(config), stage_name, step, Path(output))}"))
+    if best and step is not None:
+        raise click.UsageError("give --best or --step, not both")
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    _explained(lambda: export_checkpoint(load_config(config), stage_name, step, Path(output), best=best))
+    click.echo(f"written: {output}")
 
 
 def _explained(act: Any) -> None:

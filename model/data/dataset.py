@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import itertools
 import json
 from collections.abc import Iterator, Mapping
@@ -18,10 +19,10 @@ from model.data.latents import read_latents
 from model.data.order import Batch, BatchPlan
 from model.data.randomness import Purpose, Streams
 from model.data.sample import TrainingSample
-from model.data.shards import CAPTION_COLUMNS, MEDIA, SampleError, read_member
+from model.data.shards import CAPTION_COLUMNS, MEDIA, SampleError, member_of
 from model.data.table import SampleTable
 
-_MAX_REPLACEMENTS = 8
+MAX_REPLACEMENTS = 8
 
 
 @dataclass(frozen=True)
@@ -55,19 +56,24 @@ class ClipDataset(Dataset[TrainingSample]):
 
     def __getitem__(self, where: tuple[int, int]) -> TrainingSample:
         step, place = where
+        return self.read_first(self.candidates(step, place), step * self.plan.global_batch + place)
+
+    def candidates(self, step: int, place: int) -> Iterator[tuple[Source, int]]:
+        """The sample of a place in a step, and then without end those that replace it."""
         if self._batch is None or self._batch.step != step:
             self._batch = self.plan[step]
-        source = self.sources[self._batch.bucket]
-        ordinal, number = int(self._batch.ordinals[place]), int(self._batch.samples[place])
-        order = self.plan.orders[self._batch.bucket]
+        batch = self._batch
+        source, order = self.sources[batch.bucket], self.plan.orders[batch.bucket]
+        yield source, int(batch.samples[place])
+        position = int(self.streams.draws(Purpose.REPLACEMENT, int(batch.ordinals[place])).integers(len(order)))
+        for tries in itertools.count(1):
+            yield source, order[position + tries]
 
-        def candidates() -> Iterator[tuple[Source, int]]:
-            yield source, number
-            position = int(self.streams.draws(Purpose.REPLACEMENT, ordinal).integers(len(order)))
-            for tries in itertools.count(1):
-                yield source, order[position + tries]
-
-        return self.read_first(candidates(), ordinal)
+    def with_draws(self, streams: Streams, *, random_crop: bool) -> ClipDataset:
+        """A reader of the same kind of samples with other random numbers."""
+        other = copy.copy(self)
+        other.streams, other._random_crop = streams, random_crop
+        return other
 
     def read_first(self, candidates: Iterator[tuple[Source, int]], ordinal: int) -> TrainingSample:
         """The first of endless candidates (source, sample's number) that can be decoded, with the draws of `ordinal`.
@@ -84,7 +90,7 @@ class ClipDataset(Dataset[TrainingSample]):
                 sample.replaced = tuple(replaced)
                 return sample
             except SampleError as error:
-                if not self._replace_bad or len(replaced) >= _MAX_REPLACEMENTS:
+                if not self._replace_bad or len(replaced) >= MAX_REPLACEMENTS:
                     raise
                 replaced.append(str(error))
 
@@ -97,8 +103,8 @@ class ClipDataset(Dataset[TrainingSample]):
         """
         row: dict[str, Any] = source.table.row(number)
         url, key, bucket = source.table.urls[source.table.shard_of(number)], row["key"], source.bucket
-        data = _member(url, row, "media", row["media"])
-        meta = {} if row["json_offset"] is None else json.loads(_member(url, row, "json", "json"))
+        data = member_of(url, row, "media")
+        meta = {} if row["json_offset"] is None else json.loads(member_of(url, row, "json"))
         crop = self.streams.draws(Purpose.CROP, ordinal) if self._random_crop else None
         sample = TrainingSample(
             ordinal, key, url, 1.0, _number(row["motion"]), self._caption(url, row, meta, ordinal),
@@ -120,7 +126,7 @@ class ClipDataset(Dataset[TrainingSample]):
         except CannotRead as error:
             raise SampleError(f"sample {key} of {url}: {error}") from error
         sample.frames, sample.fps = taken.pixels, max(1.0, taken.fps)
-        sample.mask = taken.mask
+        sample.mask, sample.first_s, sample.crop = taken.mask, taken.first_s, taken.crop
         return sample
 
     def _caption(self, url: str, row: dict[str, Any], meta: dict[str, Any], ordinal: int) -> str:
@@ -135,13 +141,8 @@ class ClipDataset(Dataset[TrainingSample]):
             role = there[min(int(np.searchsorted(ends, draw, side="right")), len(there) - 1)]
             return str(meta[CAPTION_COLUMNS[role]])
         if row["captions"] and row["txt_offset"] is not None:
-            return _member(url, row, "txt", "txt").decode("utf-8", errors="replace").strip()
+            return member_of(url, row, "txt").decode("utf-8", errors="replace").strip()
         return ""
-
-
-def _member(url: str, row: dict[str, Any], kind: str, extension: str) -> bytes:
-    name = f"{row['key']}.{extension}"
-    return read_member(url, name, row[f"{kind}_offset"], row[f"{kind}_size"], row[f"{kind}_crc32"])
 
 
 def _mask(meta: dict[str, Any]) -> Mask:

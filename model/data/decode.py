@@ -8,7 +8,8 @@ from their timestamps. Only the stretch from the key frame before the first want
 from __future__ import annotations
 
 import io
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -32,6 +33,7 @@ class Frames:
     fps: float  # of these frames; 0 for a single one
     first_s: float  # time of the first one in the clip
     mask: np.ndarray | None = None  # bool (T, H, W), true under the clip's mask; None for a clip without one
+    crop: tuple[float, float, float, float] | None = None  # left, top, right, bottom, as fractions of the upright frame
 
 
 class _Window(NamedTuple):
@@ -40,6 +42,20 @@ class _Window(NamedTuple):
     width: int
     height: int
     part: tuple[slice, slice]
+
+
+class _Skipping(NamedTuple):
+    """A container that decodes no H.264 frame which is neither `needed`, by its pts, nor referred to by another."""
+
+    container: av.container.InputContainer
+    needed: set[int]
+
+    def decode(self, stream: av.VideoStream) -> Iterator[av.VideoFrame]:
+        decoder = stream.codec_context
+        for packet in self.container.demux(stream):
+            if decoder.name == "h264":
+                decoder.skip_frame = "DEFAULT" if packet.pts is None or packet.pts in self.needed else "NONREF"
+            yield from packet.decode()
 
 
 def read_clip(
@@ -76,10 +92,38 @@ def read_clip(
             base = float(stream.time_base or 0)
             pts = np.array(sorted(p.pts for p in container.demux(stream) if p.pts is not None), dtype=np.int64)
             wanted, fps = spread(pts * base, frames) if whole else pick_frames(pts * base, frames, rates_fps, choose)
-            pictures, covered = _decode(container, stream, pts, wanted, size, crop, mask)
-            return Frames(pictures, fps, float((pts[wanted[0]] - pts[0]) * base), covered)
+            return replace(_decode(container, stream, pts, wanted, size, crop, mask), fps=fps)
     except av.FFmpegError as error:
         raise CannotRead(f"cannot be decoded ({error})") from error
+
+
+def check_clip(data: bytes) -> None:
+    """Decode all of a clip, so that whichever frames are taken later are there. Raises CannotRead."""
+    try:
+        with av.open(io.BytesIO(data), mode="r") as container:
+            stream = container.streams.video[0]
+            stream.codec_context.thread_count = 1
+            missing = set[int | None]()
+            for packet in container.demux(stream):
+                missing.add(packet.pts)
+                missing.difference_update(frame.pts for frame in packet.decode())
+    except av.FFmpegError as error:
+        raise CannotRead(f"cannot be decoded ({error})") from error
+    if missing - {None}:
+        raise CannotRead(f"has {len(missing - {None})} frames that cannot be decoded")
+
+
+def whole_frame(data: bytes, at_s: float) -> np.ndarray:
+    """The frame at a time of a clip that `read_clip` could read, upright and not cropped: uint8 (H, W, 3)."""
+    with av.open(io.BytesIO(data), mode="r") as container:
+        stream = container.streams.video[0]
+        start_s = None
+        for frame in shown_frames(container, stream):
+            start_s = frame.time if start_s is None else start_s
+            if frame.time - start_s >= at_s - 1e-4:
+                break
+        width = round(frame.width * float(stream.sample_aspect_ratio or 1))
+        return np.ascontiguousarray(turned(to_rgb(frame, width, frame.height), frame))
 
 
 def pick_frames(
@@ -141,14 +185,14 @@ def _decode(
     size: tuple[int, int],
     crop: np.random.Generator | None,
     mask: Mask,
-) -> tuple[np.ndarray, np.ndarray | None]:
-    """`Frames.pixels` and `Frames.mask`."""
+) -> Frames:
+    """The wanted frames, without their rate."""
     aspect = float(stream.sample_aspect_ratio or 1)
     needed = {int(p) for p in pts[wanted]}
     taken: dict[int, np.ndarray] = {}
     place: tuple[float, float] = (0.5, 0.5) if crop is None else (float(crop.random()), float(crop.random()))
     container.seek(int(pts[wanted[0]]), stream=stream, backward=True)
-    for frame in shown_frames(container, stream):
+    for frame in shown_frames(_Skipping(container, needed), stream):  # type: ignore[arg-type]
         if frame.pts in needed:
             taken[frame.pts] = fit(frame, size, place, aspect)
             if len(taken) == len(needed):
@@ -157,19 +201,20 @@ def _decode(
         raise CannotRead(f"gave {len(taken)} of the {len(needed)} frames wanted")
     pixels = np.stack([taken[int(p)] for p in pts[wanted]])
     times_s = (pts[wanted] - pts[0]) * float(stream.time_base or 0)
-    return pixels, _fit_mask(mask, times_s, frame, _window(frame, size, place, aspect))
+    return _with_window(pixels, times_s, mask, frame, _window(frame, size, place, aspect))
 
 
-def _fit_mask(mask: Mask, times_s: np.ndarray, frame: av.VideoFrame, window: _Window) -> np.ndarray | None:
-    """The mask of frames that `fit` took from this window. The window is in the stored frame, the mask upright."""
-    if not mask:
-        return None
+def _with_window(pixels: np.ndarray, times_s: np.ndarray, mask: Mask, frame: av.VideoFrame, window: _Window) -> Frames:
+    """Frames that `fit` took from this window, with their crop and mask. The window is in the stored frame, and these
+    are upright."""
     is_taken = np.zeros((window.height, window.width), bool)
     is_taken[window.part] = True
     is_taken = turned(is_taken, frame)
     height, width = is_taken.shape
-    covered = draw_mask(mask, times_s, (width, height))
-    return covered[:, is_taken.any(axis=1)][:, :, is_taken.any(axis=0)]
+    top, left = int(is_taken.any(axis=1).argmax()), int(is_taken.any(axis=0).argmax())
+    bottom, right = top + pixels.shape[1], left + pixels.shape[2]
+    covered = draw_mask(mask, times_s, (width, height))[:, top:bottom, left:right] if mask else None
+    return Frames(pixels, 0.0, float(times_s[0]), covered, (left / width, top / height, right / width, bottom / height))
 
 
 def read_image(data: bytes, size: tuple[int, int], *, crop: np.random.Generator | None, mask: Mask = ()) -> Frames:
@@ -177,8 +222,7 @@ def read_image(data: bytes, size: tuple[int, int], *, crop: np.random.Generator 
     picture = np.array(open_picture(io.BytesIO(data)))
     place = (0.5, 0.5) if crop is None else (float(crop.random()), float(crop.random()))
     frame = av.VideoFrame.from_ndarray(picture, format="rgb24")
-    covered = _fit_mask(mask, np.zeros(1), frame, _window(frame, size, place, 1.0))
-    return Frames(fit(frame, size, place)[None], 0.0, 0.0, covered)
+    return _with_window(fit(frame, size, place)[None], np.zeros(1), mask, frame, _window(frame, size, place, 1.0))
 
 
 def open_picture(source: str | Path | IO[bytes]) -> Image.Image:

@@ -9,10 +9,12 @@ A clip with a mask also has `mask` (T, h, w) bool, true for the latents that the
 
 from __future__ import annotations
 
+import hashlib
+
 import torch
 from safetensors import SafetensorError
 from safetensors.torch import load, save
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F
 
 from model.conditioning.latents import Autoencoder
@@ -39,6 +41,15 @@ def posterior(autoencoder: Autoencoder, frames: Tensor, *, chunk: int = 16) -> t
         means.append(mean.float())
         logvars.append(logvar.float())
     return torch.cat(means), torch.cat(logvars)
+
+
+def autoencoder_hash(autoencoder: Autoencoder) -> str:
+    """What tells an autoencoder from every other: its kind, its shape and its weights."""
+    digest = hashlib.sha256(f"{autoencoder.kind} {autoencoder.factor} {autoencoder.channels}".encode())
+    weights = autoencoder.state_dict() if isinstance(autoencoder, nn.Module) else {}
+    for _, weight in sorted(weights.items()):
+        digest.update(weight.detach().to("cpu", torch.float32).contiguous().numpy().data)
+    return f"{autoencoder.kind}@{digest.hexdigest()[:16]}"
 
 
 def latent_mask(sample: TrainingSample, latents: Tensor) -> Tensor:
@@ -74,6 +85,8 @@ def read_latents(data: bytes, sample: TrainingSample, bucket: Bucket) -> Trainin
         )
     if len(mean) > bucket.frames and bucket.frames > 1:
         raise CannotRead(f"holds {len(mean)} frames, {bucket.frames} are asked: precompute latents for this stage")
+    if not (mean.isfinite().all() and logvar.isfinite().all()):
+        raise CannotRead("holds latents that are not finite")
     sample.mean = mean[: bucket.frames].float().numpy()
     sample.std = (0.5 * logvar[: bucket.frames].float()).exp().numpy()
     sample.ends, sample.fps = ends.numpy(), max(1.0, float(tensors["fps"]))

@@ -9,8 +9,10 @@ import os
 import signal
 import sys
 from collections.abc import Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import cache, partial
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
 import torch
@@ -20,8 +22,10 @@ from model.data.dataset import ClipDataset
 from model.data.order import micro_batches
 from model.data.sample import TrainingSample
 from model.data.shards import DataError
+from model.data.transfer import Preparation, SharedSlots, Stored
 
 _PR_SET_PDEATHSIG = 1
+_Sample = TypeVar("_Sample")
 
 
 class _Places(Sampler[list[tuple[int, int]]]):
@@ -52,6 +56,30 @@ class _Reported(Dataset[TrainingSample | DataError]):
             return error
 
 
+class _Shared(NamedTuple):
+    """A sample without its arrays, and where those that a step needs are in shared memory."""
+
+    sample: TrainingSample
+    stored: dict[str, Stored]
+
+
+class _Prepared(Dataset[_Shared | DataError]):
+    """The same, prepared for a step. A rank's samples, at `places` in each step, take the slots in turn."""
+
+    def __init__(self, dataset: ClipDataset, preparation: Preparation, slots: SharedSlots, places: list[int]) -> None:
+        self._dataset, self._preparation, self._slots = _Reported(dataset), preparation, slots
+        self._turns = {place: turn for turn, place in enumerate(places)}
+
+    def __getitem__(self, where: tuple[int, int]) -> _Shared | DataError:
+        sample = self._dataset[where]
+        if isinstance(sample, DataError):
+            return sample
+        step, place = where
+        slot = (step * len(self._turns) + self._turns[place]) % self._slots.count
+        stored = self._slots.put(slot, self._preparation.arrays(sample))
+        return _Shared(replace(sample, frames=None, mean=None, std=None, ends=None, mask=None), stored)
+
+
 def load_batches(
     dataset: ClipDataset,
     *,
@@ -62,11 +90,15 @@ def load_batches(
     world: int = 1,
     workers: int = 0,
     prefetch: int = 4,
+    preparation: Preparation | None = None,
 ) -> Generator[list[TrainingSample]]:
     """Lists of `micro_batch` samples: all micro-steps of first_step, then of the next, up to last_step (exclusive).
 
     The dataset is a pure function, so resuming is starting at another step, at no cost. Close the batches to end the
     decoding processes before the last one.
+
+    With `preparation`, the decoding processes also do its work, and a sample has `tensors` in place of its arrays: they
+    are copied to the device while the micro-batch before is trained on.
 
     Raises:
         ValueError: the global batch does not divide among the ranks.
@@ -75,8 +107,15 @@ def load_batches(
     places = micro_batches(dataset.plan.global_batch, micro_batch, rank, world)
     if workers:
         _kill_workers_at_exit()
+    samples: Dataset[Any] = _Reported(dataset)
+    slots = None
+    if workers and preparation is not None:
+        # The DataLoader asks for another micro-batch as it hands one over, whose slots are still being read then.
+        count = (workers * prefetch + 1) * micro_batch
+        slots = SharedSlots(count, max(preparation.most_bytes(s.bucket) for s in dataset.sources), preparation.device)
+        samples = _Prepared(dataset, preparation, slots, np.concatenate(places).tolist())
     loader = DataLoader(
-        _Reported(dataset),
+        samples,
         batch_sampler=_Places(first_step, last_step, places),
         num_workers=workers,
         prefetch_factor=prefetch if workers else None,
@@ -84,7 +123,7 @@ def load_batches(
         worker_init_fn=partial(_begin_worker, os.getpid()),
         multiprocessing_context="fork" if workers else None,
     )
-    return _batches(loader)
+    return _batches(loader) if slots is None else _batches_on_device(loader, slots)
 
 
 def _batches(loader: DataLoader[Any]) -> Generator[list[TrainingSample]]:
@@ -94,6 +133,23 @@ def _batches(loader: DataLoader[Any]) -> Generator[list[TrainingSample]]:
             yield _sound(batch)
     finally:
         del batches  # which ends the decoding processes, though an error's traceback may hold on to this frame
+
+
+def _batches_on_device(loader: DataLoader[Any], slots: SharedSlots) -> Generator[list[TrainingSample]]:
+    batches = [iter(loader)]  # in this thread: a decoding process ends with the thread that forked it
+
+    def fetch() -> list[TrainingSample]:
+        shared: list[_Shared] = _sound(next(batches[0], []))
+        return [replace(each.sample, tensors=slots.take(each.stored)) for each in shared]
+
+    try:
+        with ThreadPoolExecutor(1, "to-device") as ahead:
+            coming = ahead.submit(fetch)
+            while batch := coming.result():
+                coming = ahead.submit(fetch)
+                yield batch
+    finally:
+        batches.clear()
 
 
 @cache
@@ -112,7 +168,7 @@ def _as_list(samples: list[TrainingSample | DataError]) -> list[TrainingSample |
     return samples
 
 
-def _sound(batch: list[TrainingSample | DataError]) -> list[TrainingSample]:
+def _sound(batch: list[_Sample | DataError]) -> list[_Sample]:
     """Raises DataError: the first one in the batch."""
     samples = []
     for each in batch:

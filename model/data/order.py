@@ -92,6 +92,36 @@ class EpochOrder:
         return samples[self._streams.permutation(Purpose.SAMPLE_ORDER, len(samples), place, self._stream)]
 
 
+class MixedOrder:
+    """Endless stream that takes from several in proportion to their weights, evenly spread, so within every batch."""
+
+    def __init__(self, orders: Sequence[EpochOrder], weights: Sequence[float]) -> None:
+        self._orders = list(orders)
+        self._seats = _apportion(np.divide(weights, sum(weights)), MAX_CYCLE)
+        turns = np.concatenate([np.arange(seats) for seats in self._seats])
+        owners = np.repeat(np.arange(len(orders)), self._seats)
+        by_time = np.argsort((turns + 0.5) / self._seats[owners], kind="stable")
+        self._owners, self._turns = owners[by_time], turns[by_time]
+
+    @property
+    def samples(self) -> np.ndarray:
+        """All samples."""
+        return np.concatenate([order.samples for order in self._orders])
+
+    def __len__(self) -> int:
+        return sum(map(len, self._orders))
+
+    def __getitem__(self, position: int) -> int:
+        cycle, place = divmod(position, MAX_CYCLE)
+        owner = self._owners[place]
+        return self._orders[owner][int(cycle * self._seats[owner] + self._turns[place])]
+
+    def taken(self, positions: int) -> list[int]:
+        """How many of the first `positions` come from each of the orders."""
+        cycles, rest = divmod(positions, MAX_CYCLE)
+        return list((cycles * self._seats + np.bincount(self._owners[:rest], minlength=len(self._seats))).tolist())
+
+
 @dataclass(frozen=True)
 class Batch:
     """One global batch: `bucket` says which shape it has; samples and ordinals are int64, one for each place, (GB,)."""
@@ -106,7 +136,13 @@ class BatchPlan:
     """Step -> global batch, over buckets with weights (their sizes, unless images and videos are mixed by share)."""
 
     def __init__(
-        self, orders: Sequence[EpochOrder], global_batch: int, streams: Streams, weights: Sequence[float] | None = None
+        self,
+        orders: Sequence[EpochOrder | MixedOrder],
+        global_batch: int,
+        streams: Streams,
+        weights: Sequence[float] | None = None,
+        *,
+        shortest_cycle: int = 1,
     ) -> None:
         if global_batch < 1:
             raise ValueError(f"global batch {global_batch}: at least 1 is needed")
@@ -114,19 +150,23 @@ class BatchPlan:
         share = np.asarray(weights if weights is not None else [len(o) for o in self.orders], dtype=np.float64)
         share = share / share.sum()
         total = sum(len(o) for o in self.orders)
-        cycle = min(MAX_CYCLE, max(1, total // global_batch, int(np.ceil(1 / share.min()))))
+        cycle = min(MAX_CYCLE, max(shortest_cycle, total // global_batch, int(np.ceil(1 / share.min()))))
         self._cycle = np.repeat(np.arange(len(share)), _apportion(share, cycle)) if len(share) > 1 else np.zeros(1, int)
         self._cycles = lru_cache(maxsize=2)(self._permuted)
 
     def __getitem__(self, step: int) -> Batch:
         cycle, place = divmod(step, len(self._cycle))
-        order = self._cycles(cycle)
-        bucket = int(order[place])
-        before = cycle * int((self._cycle == bucket).sum()) + int((order[:place] == bucket).sum())
-        first = before * self.global_batch
+        bucket = int(self._cycles(cycle)[place])
+        first = self.batches_before(step)[bucket] * self.global_batch
         samples = [self.orders[bucket][first + i] for i in range(self.global_batch)]
         ordinals = step * self.global_batch + np.arange(self.global_batch, dtype=np.int64)
         return Batch(step, bucket, np.asarray(samples, dtype=np.int64), ordinals)
+
+    def batches_before(self, step: int) -> list[int]:
+        """How many batches each bucket has given before a step."""
+        cycle, place = divmod(step, len(self._cycle))
+        begun = np.bincount(self._cycles(cycle)[:place], minlength=len(self.orders))
+        return list((cycle * np.bincount(self._cycle) + begun).tolist())
 
     def _permuted(self, cycle: int) -> np.ndarray:
         if len(self.orders) == 1:

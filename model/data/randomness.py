@@ -57,3 +57,8 @@ class Streams:
         (it promises no such thing for `Generator.permutation`).
         """
         return np.argsort(self.bits(purpose, a, b).random_raw(size), kind="stable")
+
+
+def ordinal_of(key: str) -> int:
+    """An ordinal that belongs to a clip, whatever other clips there are and in whichever order."""
+    return int.from_bytes(hashlib.sha256(key.encode()).digest()[:7], "little")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 import numpy as np
+from torch import Tensor
 
 
 @dataclass
@@ -24,3 +25,6 @@ class TrainingSample:
     ends: np.ndarray | None = None  # first and last frame beside latents, RGB uint8 (2, H, W, 3)
     replaced: tuple[str, ...] = field(default=())  # messages of the samples that could not be read
     mask: np.ndarray | None = None  # what is not learned from, bool (T, H, W); (T, h, w) beside latents
+    first_s: float = 0.0  # time of the first frame in the clip
+    crop: tuple[float, float, float, float] | None = None  # see `Frames.crop`; not known of latents
+    tensors: dict[str, Tensor] | None = None  # on the training device, in place of the arrays above (transfer.py)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -15,6 +16,17 @@ from model.data.shards import MEDIA, DataError
 from model.data.table import SampleTable
 
 _USABLE = 255  # among the numbers of reasons
+_ANY_SIZE = ((1, 1),)
+_OTHER_LATENTS = "are latents of another shape"
+MOSTLY_KEPT = 0.6
+"""A crop that keeps less of the image is worth a warning. From 4:3 to 16:9 it keeps 0.75, from a square 0.56."""
+
+
+class Cropped(NamedTuple):
+    """How many clips keep less than `MOSTLY_KEPT` of their image, and the least fraction that one keeps."""
+
+    clips: int = 0
+    least_kept: float = 1.0
 
 
 @dataclass(frozen=True)
@@ -36,6 +48,7 @@ class Selection:
 
     Attributes:
         counts: usable samples by shard and by the nearest of `sizes`, (shards, sizes).
+        excluded: samples that would suit the stage, and were taken out with `without`; ascending.
     """
 
     table: SampleTable
@@ -44,6 +57,8 @@ class Selection:
     sizes: list[tuple[int, int]]
     counts: np.ndarray
     dropped: dict[str, int]
+    cropped: Cropped = field(default_factory=Cropped)
+    excluded: np.ndarray = field(default_factory=lambda: np.zeros(0, np.int64))
 
     def __len__(self) -> int:
         return int(self.counts.sum())
@@ -69,21 +84,51 @@ class Selection:
         Raises:
             ShardError: a shard is not what was counted.
         """
-        _, classes = _classified(self.table.block_of(shards), self.wanted, self.image, self.sizes)
-        first = len(self.dropped)
-        usable = classes >= first if size is None else classes == first + size
-        starts, found, at = self.table.starts, [], 0
-        for shard in shards:
-            count = starts[shard + 1] - starts[shard]
-            found.append(starts[shard] + np.flatnonzero(usable[at : at + count]))
-            at += count
+        found = []
+        for shard, sizes in zip(shards, self._sizes_by_shard(shards), strict=True):
+            found.append(self.table.starts[shard] + np.flatnonzero(sizes >= 0 if size is None else sizes == size))
             if len(found[-1]) != self.counts[shard, slice(None) if size is None else size].sum():
                 raise self.table.changed(shard)
         return np.concatenate(found)
 
+    def size_of(self, sample: int) -> tuple[int, int]:
+        """The size (height, width) at which a usable sample is taken."""
+        row = self.table.row(sample)
+        (nearest,) = nearest_size(np.array([row["width"] or 1]), np.array([row["height"] or 1]), self.sizes)
+        return self.sizes[int(nearest)]
+
+    def without(self, samples: np.ndarray, reason: str) -> Selection:
+        """All but these samples, of which the usable ones are counted under `reason`.
+
+        Raises:
+            DataError: none is left.
+        """
+        if not len(samples):
+            return self
+        left = replace(self, counts=self.counts.copy(), excluded=np.union1d(self.excluded, samples))
+        for shard in np.unique(np.searchsorted(self.table.starts, samples, side="right") - 1).tolist():
+            (sizes,) = left._sizes_by_shard([shard])
+            left.counts[shard] = np.bincount(sizes[sizes >= 0], minlength=len(self.sizes))
+        dropped = self.dropped | {reason: len(self) - len(left)}
+        if not len(left):
+            raise _none_usable(self.table, dropped, self.wanted)
+        return replace(left, dropped=dropped)
+
+    def _sizes_by_shard(self, shards: Sequence[int]) -> Iterator[np.ndarray]:
+        """For each shard, the number of each sample's size; negative for a sample that is not usable."""
+        reasons, classes = _classified(self.table.block_of(shards), self.wanted, self.image, self.sizes)
+        at = 0
+        for shard in shards:
+            start, end = self.table.starts[shard : shard + 2]
+            sizes = classes[at : at + end - start].astype(np.int64) - len(reasons)
+            first, last = np.searchsorted(self.excluded, [start, end])
+            sizes[self.excluded[first:last] - start] = -1
+            at += end - start
+            yield sizes
+
 
 def select(
-    table: SampleTable, wanted: Wanted, *, image: bool = False, sizes: Sequence[tuple[int, int]] = ((1, 1),)
+    table: SampleTable, wanted: Wanted, *, image: bool = False, sizes: Sequence[tuple[int, int]] = _ANY_SIZE
 ) -> Selection:
     """The samples of which a stage can take its frames, by the nearest of `sizes` (height, width).
 
@@ -92,6 +137,7 @@ def select(
     """
     counts = np.zeros((len(table.urls), len(sizes)), np.int64)
     dropped: dict[str, int] = {}
+    cropped = Cropped()
     for shards, block in table.blocks(GROUPS):
         reasons, classes = _classified(block, wanted, image, list(sizes))
         width = len(reasons) + len(sizes)
@@ -101,9 +147,22 @@ def select(
         counts[shards] = found[:, len(reasons) :]
         for reason, count in zip(reasons, found.sum(axis=0).tolist(), strict=False):
             dropped[reason] = dropped.get(reason, 0) + count
+        kept = _small_crops(block, classes >= len(reasons), list(sizes))
+        cropped = Cropped(cropped.clips + len(kept), float(kept.min(initial=cropped.least_kept)))
     if not counts.any():
-        raise DataError(f"{table.urls[0]} and {len(table.urls) - 1} more shards: {_why_none(table, dropped, wanted)}")
-    return Selection(table, wanted, image, list(sizes), counts, dropped)
+        raise _none_usable(table, dropped, wanted)
+    return Selection(table, wanted, image, list(sizes), counts, dropped, cropped)
+
+
+def _small_crops(block: Block, is_usable: np.ndarray, sizes: list[tuple[int, int]]) -> np.ndarray:
+    """The fraction of the image that is kept, of each usable sample that keeps less than `MOSTLY_KEPT`."""
+    values, codes = block.groups["size"]
+    width, height = (_numbers(values, side) for side in GROUPS["size"])
+    nearest = nearest_size(np.nan_to_num(width, nan=1), np.nan_to_num(height, nan=1), sizes)
+    ratio = np.maximum(width, 1) / np.maximum(height, 1) / np.array([w / h for h, w in sizes])[nearest]
+    kept = np.minimum(ratio, 1 / ratio)
+    is_small = kept < MOSTLY_KEPT
+    return np.asarray(kept[codes[is_small[codes] & is_usable]] if is_small.any() else kept[:0])
 
 
 def _classified(
@@ -115,9 +174,15 @@ def _classified(
     for group, where, reason in _tests(block, wanted, image):
         by_value[group][where & (by_value[group] == _USABLE)] = len(reasons)
         reasons.append(reason)
+    reasons.append(_OTHER_LATENTS)
     width, height = (np.nan_to_num(_numbers(block.groups["size"].values, side), nan=1) for side in GROUPS["size"])
-    by_value["size"][:] = len(reasons) + nearest_size(width, height, sizes)
+    nearest = nearest_size(width, height, sizes)
+    by_value["size"][:] = len(reasons) + nearest
     length, size, labels = (by_value[name].take(block.groups[name].codes) for name in GROUPS)
+    is_latents = _among(block.groups["length"].values, "media", ["latents"])
+    if is_latents.any() and tuple(sizes) != _ANY_SIZE:  # they can be neither scaled nor cropped
+        is_other = (np.stack([height, width], axis=1) != np.array(sizes)[nearest]).any(axis=1)
+        size[is_latents[block.groups["length"].codes] & is_other[block.groups["size"].codes]] = len(reasons) - 1
     return reasons, np.minimum(np.minimum(length, labels), size)
 
 
@@ -133,6 +198,7 @@ def _tests(block: Block, wanted: Wanted, image: bool) -> Iterator[tuple[str, np.
         fit = frames >= wanted.frames if wanted.whole else fits(frames, rate, wanted.frames, wanted.rates_fps)
         yield "length", known & ~fit, "are too short for the frames asked"
         yield "length", latents & (frames < wanted.frames), "hold fewer precomputed frames than asked"
+        yield "length", latents & (frames > wanted.frames), "hold more precomputed frames than asked"
         if wanted.motion:
             yield "labels", ~labels["has_motion"].to_numpy(), "have no motion score"
     if wanted.camera:
@@ -159,7 +225,7 @@ def fits(frames: np.ndarray, rate: np.ndarray, wanted: int, rates_fps: tuple[flo
     return (rate / stride >= rates_fps[0] * 0.99) & (stride * (wanted - 1) <= frames - 1)
 
 
-def _why_none(table: SampleTable, dropped: dict[str, int], wanted: Wanted) -> str:
+def _none_usable(table: SampleTable, dropped: dict[str, int], wanted: Wanted) -> DataError:
     reasons = ", ".join(f"{count} {reason}" for reason, count in dropped.items() if count)
     message = f"none of {len(table)} samples can be used: {reasons}."
     if dropped.get("are too short for the frames asked"):
@@ -172,6 +238,9 @@ def _why_none(table: SampleTable, dropped: dict[str, int], wanted: Wanted) -> st
         )
     if dropped.get("have no caption"):
         message += " Text-to-video needs captions: turn captioning on in the curation job, or train image_to_video."
+        message += " `uncaptioned: train` trains without them."
+    if any(count and ("precomputed" in reason or reason == _OTHER_LATENTS) for reason, count in dropped.items()):
+        message += " Precompute latents for this stage, or name the shards of clips in its `data`."
     if dropped.get("have no motion score"):
         message += " The motion bucket comes from the score motion.coarse: turn it on in the curation job."
-    return message
+    return DataError(f"{table.urls[0]} and {len(table.urls) - 1} more shards: {message}")

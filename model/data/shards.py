@@ -18,7 +18,7 @@ import os
 import re
 import tarfile
 import zlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import lru_cache
@@ -30,6 +30,7 @@ import pyarrow.parquet as pq
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.schema import CONTENT_ID
 from curation.dataset.shard_summary import CAPTION_COLUMNS as CAPTION_COLUMNS
 from curation.dataset.shard_summary import FACTS, facts_of_export, roles
 from model.data.strict_tar import strict_tar
@@ -55,6 +56,7 @@ SCHEMA = pa.schema(
         *[(f"{m}_{f}", t) for m in ("media", "json", "txt")
           for f, t in (("offset", pa.int64()), ("size", pa.int64()), ("crc32", pa.uint32()))],
         *[field for field in FACTS if field.name not in ("key", "media", "media_size")],
+        ("video", pa.string()),  # the source video; empty if the json names none, null if it was not looked for
     ]
 )  # fmt: skip
 
@@ -152,6 +154,8 @@ def open_shard(url: str) -> Shard:
 
 def _full_index(url: str, table: pa.Table) -> tuple[int, Callable[[], pa.Table]]:
     """(size of the tar, the table) of an index written by `write_index`."""
+    if "video" not in table.column_names:
+        table = table.append_column("video", pa.nulls(len(table)))
     return int(table.schema.metadata[b"tar_size"]), lambda: table.select(SCHEMA.names).cast(SCHEMA)
 
 
@@ -175,6 +179,8 @@ def _export_index(url: str, table: pa.Table) -> tuple[int, Callable[[], pa.Table
         if "captions" in table.column_names:
             facts = facts_of_export(table)
             columns = dict(zip(facts.column_names, facts.columns, strict=True)) | members
+            if "video" in table.column_names:
+                columns["video"] = table["video"]
             return pa.table([columns.get(name, pa.nulls(len(table))) for name in SCHEMA.names], schema=SCHEMA)
         with ThreadPoolExecutor(_REQUESTS_AT_ONCE) as pool:
             apply: Any = pool.map if "://" in url else map
@@ -270,7 +276,12 @@ def _facts(text: bytes, where: str) -> dict[str, Any]:
         except (pa.ArrowException, ValueError, TypeError, OverflowError) as error:
             raise ShardError(f"{where}: {key} {facts[name]!r}: no {SCHEMA.field(name).type}") from error
     captions = roles([key for key, value in meta.items() if value])
-    return facts | ({"captions": captions} if captions else {})
+    return facts | {"video": video_in(meta)} | ({"captions": captions} if captions else {})
+
+
+def video_in(meta: Mapping[str, Any]) -> str:
+    """The source video that a sample's json names; empty if none."""
+    return str(meta.get(CONTENT_ID) or meta.get("source_id") or "")
 
 
 def _compression(url: str) -> str | None:
@@ -278,6 +289,17 @@ def _compression(url: str) -> str | None:
     with fsspec.open(url, "rb") as file:
         start = file.read(8)
     return next((name for magic, name in _COMPRESSED.items() if start.startswith(magic)), None)
+
+
+def folder_of(url: str) -> str:
+    """The folder of a shard."""
+    return url.rpartition("/")[0]
+
+
+def member_of(url: str, row: Mapping[str, Any], kind: str) -> bytes:
+    """The `media`, `json` or `txt` of the sample with this row in the index. Raises ShardError."""
+    name = f"{row['key']}.{row['media'] if kind == 'media' else kind}"
+    return read_member(url, name, row[f"{kind}_offset"], row[f"{kind}_size"], row[f"{kind}_crc32"])
 
 
 def read_member(url: str, name: str, offset: int, size: int, crc32: int | None) -> bytes:

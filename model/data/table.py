@@ -13,10 +13,11 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property, lru_cache
 from itertools import groupby
 from pathlib import Path
+from typing import Any
 
 import fsspec
 import numpy as np
@@ -26,7 +27,7 @@ import pyarrow.parquet as pq
 from curation.dataset import shard_summary
 from curation.dataset.shard_summary import BLOCK_SHARDS, FROM_SHARDS, Block, Quantiles
 from curation.dataset.storage import Storage
-from model.data.shards import DataError, ShardError, find_shards, open_shard
+from model.data.shards import DataError, ShardError, find_shards, folder_of, open_shard
 
 log = logging.getLogger("clipmill.train")
 _AT_ONCE = 8  # indexes
@@ -68,7 +69,11 @@ class SampleTable:
         Raises:
             ShardError: a shard is missing, truncated, changed or not a tar.
         """
-        urls = find_shards(patterns)
+        return cls.of(find_shards(patterns))
+
+    @classmethod
+    def of(cls, urls: Sequence[str]) -> SampleTable:
+        """The same for what `find_shards` has found."""
         folders: dict[str, dict[str, int]] = {}
         for number, url in enumerate(urls):
             folder, _, name = url.rpartition("/")
@@ -81,6 +86,25 @@ class SampleTable:
         with ThreadPoolExecutor(_AT_ONCE) as pool:
             tables = pool.map(lambda number: open_shard(urls[number]).table, others)
             return cls(urls, dict(zip(others.tolist(), tables, strict=True)), summaries)
+
+    @classmethod
+    def joined(cls, tables: Sequence[SampleTable]) -> SampleTable:
+        """The samples of these tables, one after the other."""
+        if len(tables) == 1:
+            return tables[0]
+        urls: list[str] = []
+        held, summaries = {}, []
+        for table in tables:
+            held |= {len(urls) + number: index for number, index in table._held.items()}
+            for each in table._summaries:
+                summaries.append(replace(each, numbers=np.where(each.numbers < 0, -1, each.numbers + len(urls))))
+            urls += table.urls
+        return cls(urls, held, summaries)
+
+    @property
+    def holds_indexes(self) -> bool:
+        """Whether all indexes are in memory."""
+        return not self._summaries
 
     def __len__(self) -> int:
         return int(self.starts[-1])
@@ -116,7 +140,7 @@ class SampleTable:
         """The number of the shard that has a sample."""
         return int(np.searchsorted(self.starts, sample, side="right")) - 1
 
-    def row(self, sample: int) -> dict[str, object]:
+    def row(self, sample: int) -> dict[str, Any]:
         """One sample's index row."""
         shard = self.shard_of(sample)
         return dict(self.index(shard).slice(sample - self.starts[shard], 1).to_pylist()[0])
@@ -153,6 +177,16 @@ class SampleTable:
     def block_of(self, shards: Sequence[int]) -> Block:
         """These shards summarized from their indexes."""
         return shard_summary.summarize([self.urls[n] for n in shards], [0] * len(shards), list(self.indexes(shards)))
+
+    def shards_of_latents(self) -> list[int]:
+        """The numbers of the shards that hold precomputed latents."""
+        found = set[int]()
+        for shards, block in self.blocks(["length"]):
+            values, codes = block.groups["length"]
+            is_latents = values["media"].to_numpy() == "latents"
+            if is_latents.any():
+                found.update(np.repeat(shards, block.shards["samples"].to_numpy())[is_latents[codes]].tolist())
+        return sorted(found)
 
     def motion_quantiles(self) -> Quantiles:
         """Of the samples that have a motion score."""
@@ -216,9 +250,6 @@ def write_summaries(urls: Sequence[str]) -> Iterator[tuple[str, int]]:
                 opened = list(pool.map(open_shard, shards[start : start + BLOCK_SHARDS]))
                 names = [each.url.rpartition("/")[2] for each in opened]
                 yield shard_summary.summarize(names, [each.size for each in opened], [each.table for each in opened])
-
-    def folder_of(url: str) -> str:
-        return url.rpartition("/")[0]
 
     for folder, inside in groupby(sorted(urls, key=folder_of), folder_of):
         shards, url = list(inside), f"{folder}/{shard_summary.NAME}"

@@ -97,7 +97,7 @@ def run_trial(folder: Path) -> dict[str, Any]:
         return dict(json.loads(done.read_text()))
     trial = _read(folder)
     config = _recipe(trial.train)
-    data = replace(config.data, shards=tuple(trial.shards), only=trial.only, validation=())
+    data = replace(config.data, shards=tuple(trial.shards), mix=(), only=trial.only, validation=())
     config = replace(config, output=str(folder), data=data, seed=trial.seed)
     began = time.monotonic()
     trained = run(config)
@@ -134,7 +134,9 @@ def _recipe(path: str | None) -> TrainConfig:
     config = parse_config(TINY, "--tiny") if path is None else load_config(path)
     if config.stages[-1].lora is not None:
         raise ConfigError(f"{path}: the last stage trains a LoRA; a trial samples from a whole model: end with one")
-    return replace(config, saving=replace(config.saving, keep=1, validate_every=0))
+    if any(stage.data for stage in config.stages):
+        raise ConfigError(f"{path}: a stage has `data` of its own, but a trial trains on the study's clips: remove it")
+    return replace(config, saving=replace(config.saving, keep=1, validate_every=0, held_out_every=0))
 
 
 def _held_out(trial: Trial, stage: StageConfig, size_multiple: int) -> list[TrainingSample]:
@@ -239,9 +241,9 @@ def survey(folder: Path) -> Survey:
     began = time.monotonic()
     asked = json.loads((folder / "asked.json").read_text())
     config = _recipe(asked["train"])
-    data = replace(config.data, shards=tuple(asked["shards"]), only="", validation=())
+    data = replace(config.data, shards=tuple(asked["shards"]), mix=(), only="", validation=())
     config = from_anywhere(replace(config, data=data))
-    for line in validate(config):
+    for line in validate(config, quick=True):
         log.info("%s", line)
     (folder / "train.yaml").write_text(render(config))
     table = SampleTable.open(config.data.shards)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 import torch.distributed as dist
@@ -12,7 +12,7 @@ from torch import Tensor
 from torch.distributed.checkpoint._fsspec_filesystem import FsspecReader, FsspecWriter
 
 from model.training._output import StorePath, file_sizes
-from model.training.checkpoint import MANIFEST, Checkpointer, path_of, steps_in
+from model.training.checkpoint import MANIFEST, Checkpointer, Manifest, path_of
 
 
 class StoreCheckpointer(Checkpointer):
@@ -20,15 +20,14 @@ class StoreCheckpointer(Checkpointer):
 
     folder: StorePath
 
-    def _write_files(self, step: int, state: dict[str, Tensor], settings: dict[str, Any], ema_updates: int) -> None:
-        path = path_of(self.folder, step)
+    def _write_files(self, state: dict[str, Tensor], manifest: Manifest) -> None:
+        path = path_of(self.folder, manifest.step)
         writer = FsspecWriter(str(path), sync_files=False, per_thread_copy_ahead=0)
         dcp.save(state, storage_writer=writer, process_group=self._group)
         if dist.get_rank() != 0:
             return
-        manifest = {"step": step, "settings": settings, "ema_updates": ema_updates, "files": file_sizes(path)}
-        (path / MANIFEST).write_text(json.dumps(manifest, indent=1))
-        for old in steps_in(self.folder)[: -self.keep]:
+        (path / MANIFEST).write_text(json.dumps(asdict(replace(manifest, files=file_sizes(path))), indent=1))
+        for old in self._outdated():
             (path_of(self.folder, old) / MANIFEST).unlink()
         self._remove_incomplete()
 

@@ -18,7 +18,7 @@ import threading
 from collections.abc import Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -37,7 +37,9 @@ from model.training.ema import local
 log = logging.getLogger("clipmill.train")
 MANIFEST = "manifest.json"
 RETUNED = {"learning_rate", "warmup_steps", "max_grad_norm", "weight_decay", "beta1", "beta2"}
+RETUNED |= {"schedule", "final_learning_rate"}
 """Settings that may change on the way: a rate lowered after a loss that was not finite, or for the last steps."""
+_BEFORE_THEY_WERE_SETTINGS = {"uncaptioned": "skip", "data.mix": [1.0], "schedule": "constant"}
 
 
 class CheckpointProblem(Exception):
@@ -52,6 +54,7 @@ class Manifest:
     settings: dict[str, Any]  # what must be the same to go on from it
     ema_updates: int
     files: dict[str, int]  # sizes
+    held_out: dict[str, Any] | None = None  # its `loss`, if that was measured, and the fingerprint of the `clips`
 
 
 def path_of(folder: Folder, step: int) -> Any:
@@ -93,13 +96,30 @@ def read_manifest(folder: Folder, step: int) -> Manifest:
     return manifest
 
 
+def losses_by_step(folder: Folder, clips: str | None = None) -> dict[int, float]:
+    """By step, the losses of the checkpoints that were measured on these clips; by default, on those of the newest."""
+    measured = {}
+    for step in steps_in(folder):
+        with suppress(OSError, ValueError):  # `read_manifest` reports the damage to whoever uses the checkpoint
+            if found := json.loads((path_of(folder, step) / MANIFEST).read_text()).get("held_out"):
+                measured[step] = found
+    clips = clips or (measured[max(measured)]["clips"] if measured else None)
+    return {step: found["loss"] for step, found in measured.items() if found["clips"] == clips}
+
+
+def best_step(folder: Folder) -> int | None:
+    """The checkpoint with the lowest held-out loss, if any has one."""
+    losses = losses_by_step(folder)
+    return min(losses, key=losses.__getitem__, default=None)
+
+
 def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) -> None:
     """Refuse to go on from a checkpoint of another run. Compared is what both tell: an older one tells less.
 
     Raises:
         CheckpointProblem: names what differs, beyond what may be tuned on the way (RETUNED).
     """
-    then = manifest.settings
+    then = _BEFORE_THEY_WERE_SETTINGS | manifest.settings
     now = json.loads(json.dumps(now))
     differ = [k for k in sorted(then.keys() & now.keys()) if then[k] != now[k]]
     listed = "; ".join(f"{k}: {_short(then[k])} then, {_short(now[k])} now" for k in differ)
@@ -137,7 +157,14 @@ class Checkpointer:
             if leftover.suffix == ".tmp" or not (leftover / MANIFEST).is_file():
                 shutil.rmtree(leftover, ignore_errors=True)
 
-    def save(self, step: int, state: dict[str, Tensor], settings: Mapping[str, Any], ema_updates: int) -> None:
+    def save(
+        self,
+        step: int,
+        state: dict[str, Tensor],
+        settings: Mapping[str, Any],
+        ema_updates: int,
+        held_out: dict[str, Any] | None = None,
+    ) -> None:
         """Copy the state now, write it in the background (or here). An earlier write is waited for first.
 
         Raises:
@@ -149,9 +176,8 @@ class Checkpointer:
                 return
         copied = {name: _copy(value) for name, value in state.items()}
         done: Future[None] = Future()
-        thread = threading.Thread(
-            target=self._write, args=(done, step, copied, dict(settings), ema_updates), name=f"checkpoint-{step}"
-        )
+        manifest = Manifest(step, dict(settings), ema_updates, {}, held_out)
+        thread = threading.Thread(target=self._write, args=(done, copied, manifest), name=f"checkpoint-{step}")
         self._running = (step, thread, done)
         thread.start()
         if not self.asynchronous:
@@ -190,13 +216,11 @@ class Checkpointer:
             f"Free space and run again ({shutil.disk_usage(self.folder).free / 2**30:.2f} GiB free)"
         )
 
-    def _write(
-        self, done: Future[None], step: int, state: dict[str, Tensor], settings: dict[str, Any], ema_updates: int
-    ) -> None:
+    def _write(self, done: Future[None], state: dict[str, Tensor], manifest: Manifest) -> None:
         """In the background; whatever happens, `done` says so."""
         failure: BaseException | None = None
         try:
-            self._write_files(step, state, settings, ema_updates)
+            self._write_files(state, manifest)
         except BaseException as error:  # the boundary of the thread: wait() raises it again. DCP's is no Exception
             failure = error
         try:
@@ -217,23 +241,27 @@ class Checkpointer:
     def _partial(self, step: int) -> Path:
         return path_of(self.folder, step).with_suffix(".tmp")
 
-    def _write_files(self, step: int, state: dict[str, Tensor], settings: dict[str, Any], ema_updates: int) -> None:
-        partial = self._partial(step)
+    def _outdated(self) -> list[int]:
+        """All but the newest checkpoints and the best."""
+        best = best_step(self.folder)
+        return [step for step in steps_in(self.folder)[: -self.keep] if step != best]
+
+    def _write_files(self, state: dict[str, Tensor], manifest: Manifest) -> None:
+        partial = self._partial(manifest.step)
         self._check_space(sum(local(t).numel() * t.element_size() for t in state.values()))
         # The state is on the CPU already. Copying ahead would use this new thread's current GPU: 0, on every rank.
         writer = dcp.FileSystemWriter(partial, per_thread_copy_ahead=0)
         dcp.save(state, storage_writer=writer, process_group=self._group)
         if dist.get_rank() != 0:
             return
-        files = file_sizes(partial)
-        manifest = {"step": step, "settings": settings, "ema_updates": ema_updates, "files": files}
+        manifest = replace(manifest, files=file_sizes(partial))
         with open(partial / MANIFEST, "w") as file:
-            json.dump(manifest, file, indent=1)
+            json.dump(asdict(manifest), file, indent=1)
             file.flush()
             os.fsync(file.fileno())
-        partial.rename(path_of(self.folder, step))
+        partial.rename(path_of(self.folder, manifest.step))
         _sync_folder(self.folder)
-        for old in steps_in(self.folder)[: -self.keep]:
+        for old in self._outdated():
             # Renamed first, so that a kill in the middle leaves no half of a checkpoint under its name.
             leaving = self._partial(old)
             path_of(self.folder, old).rename(leaving)

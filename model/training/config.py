@@ -6,7 +6,7 @@ A run is a chain of stages, each starting from the weights of the last. The stag
 
 from __future__ import annotations
 
-from dataclasses import field
+from dataclasses import field, replace
 from typing import Literal
 
 from pydantic import ConfigDict
@@ -25,6 +25,33 @@ class LoraConfig:
     """Rank of each adapter."""
     alpha: float = 16.0
     """The adapter's output is scaled by alpha / rank."""
+
+
+@dataclass(config=STRICT, kw_only=True, frozen=True)
+class ShardSet:
+    """Shards that are mixed with others."""
+
+    shards: tuple[str, ...]
+    """As `data.shards`."""
+    weight: float = 1.0
+    """Its part of the samples, relative to the other sets, however many clips each has."""
+    only: str = ""
+    """As `data.only`."""
+
+
+@dataclass(config=STRICT, kw_only=True, frozen=True)
+class StageDataConfig:
+    """The keys of the run's `data` that a stage replaces. `shards` or `mix` replace both of these, and `only`."""
+
+    shards: tuple[str, ...] | None = None
+    mix: tuple[ShardSet, ...] | None = None
+    only: str | None = None
+    images: tuple[str, ...] | None = None
+    validation: tuple[str, ...] | None = None
+    workers: int | None = None
+    prefetch: int | None = None
+    window_shards: int | None = None
+    bad_sample: Literal["stop", "replace"] | None = None
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
@@ -49,6 +76,10 @@ class StageConfig:
     """Of AdamW, after warm-up."""
     warmup_steps: int = 1000
     """Updates over which the learning rate grows linearly to its value. The paper does not say; Vista uses 1000."""
+    schedule: Literal["constant", "cosine", "linear"] = "constant"
+    """How the learning rate falls between the warm-up and the last step."""
+    final_learning_rate: float = 0.0
+    """What it falls to."""
     beta1: float = 0.9
     """AdamW's decay of the mean gradient. Not published."""
     beta2: float = 0.999
@@ -85,27 +116,33 @@ class StageConfig:
         default_factory=lambda: {"spatial": 0.5, "temporal": 0.25, "merged": 0.25}
     )
     """Probability of each kind of caption, among those a clip has (Appendix C: CoCa, V-BLIP, LLM)."""
+    uncaptioned: Literal["skip", "train"] = "skip"
+    """Text-to-video skips clips without a caption, or trains on them with an empty one."""
     trainable: str = ".*"
     """Regular expression of the parameters that are trained; the rest is frozen."""
     lora: LoraConfig | None = None
     """Train adapters and freeze everything else."""
     learned_c_in: Literal["scale", "function"] | None = None
     """Learn a factor on c_in instead of using the published one alone. Later stages train it on."""
+    data: StageDataConfig | None = None
+    """Keys of the run's `data` with other values for this stage."""
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
 class DataConfig:
     """Where the samples are."""
 
-    shards: tuple[str, ...]
+    shards: tuple[str, ...] = ()
     """Shards written by `clipmill export` (or any WebDataset tars): files, folders or globs, local or fsspec URLs."""
+    mix: tuple[ShardSet, ...] = ()
+    """In place of `shards`, sets that are mixed by weight: [{shards: [A], weight: 3}, {shards: [B], weight: 1}]."""
     only: str = ""
     """A file of clip ids, one a line: of `shards` only these are trained on. Empty: all."""
     images: tuple[str, ...] = ()
     """Shards of images for joint training; empty: frames of the clips serve as images."""
     validation: tuple[str, ...] = ()
-    """Shards of clips that are sampled as validation; empty: the validation split of `shards`, or without one their
-    first clips, which are trained on too."""
+    """Shards of held-out clips, for the held-out loss and validation samples; empty: the validation split of `shards`.
+    Without either, training clips are sampled."""
     workers: int = 2
     """Decoding processes per rank; 0 decodes in the training process. Does not change any result."""
     prefetch: int = 4
@@ -114,6 +151,19 @@ class DataConfig:
     """Shards whose samples are mixed with each other."""
     bad_sample: Literal["stop", "replace"] = "stop"
     """A clip that cannot be decoded stops the run, or another (the same in every run) takes its place, counted."""
+
+    @property
+    def sets(self) -> tuple[ShardSet, ...]:
+        """`mix`, or `shards` as one set."""
+        return self.mix or (ShardSet(shards=self.shards, only=self.only),)
+
+
+def data_of(data: DataConfig, stage: StageConfig) -> DataConfig:
+    """The data of a stage: its own keys over the run's."""
+    own = {key: value for key, value in vars(stage.data or StageDataConfig()).items() if value is not None}
+    if "shards" in own or "mix" in own:
+        own = {"shards": (), "mix": (), "only": ""} | own
+    return replace(data, **own)
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
@@ -162,6 +212,8 @@ class ComputeConfig:
     encode_chunk: int = 4
     """Frames the frozen autoencoder encodes (in validation also: decodes) at a time. At 576x1024 and in float32 4 take
     6 GiB, less than the step itself, and 16 take 23."""
+    frozen_precision: Literal["fp32", "bf16"] = "fp32"
+    """In which the frozen autoencoder and encoders compute. Their weights stay float32."""
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
@@ -171,7 +223,7 @@ class SavingConfig:
     every: int = 500
     """Steps between checkpoints; the last step is always saved."""
     keep: int = 3
-    """Newest checkpoints that are kept."""
+    """Newest checkpoints that are kept, beside the one with the lowest held-out loss."""
     asynchronous: bool = True
     """Write in the background during training."""
     validate_every: int = 1000
@@ -180,10 +232,19 @@ class SavingConfig:
     """Clips sampled each time, at least one per rank."""
     validation_steps: int = 25
     """Sampling steps of each."""
+    held_out_every: int | None = None
+    """Steps between held-out losses, besides the first and the last step; 0: none. Unset: as `validate_every`."""
+    held_out_clips: int = 64
+    """Held-out clips that the loss is measured on, each at four noise levels."""
     log_every: int = 10
     """Steps between lines on the console; the log file and TensorBoard get every step."""
     peak_tflops: float | None = None
     """Dense bf16 peak of one device, for MFU; unset: known for common GPUs, else MFU is left out."""
+
+    @property
+    def held_out_interval(self) -> int:
+        """`held_out_every`, or its default."""
+        return self.validate_every if self.held_out_every is None else self.held_out_every
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)

@@ -20,14 +20,14 @@ from pydantic import TypeAdapter, ValidationError
 from curation.data_files import read_yaml
 from curation.dataset.as_written import fault, fitted, shown
 from model.data.shards import CAPTION_COLUMNS
-from model.training.config import StageConfig, TrainConfig
+from model.training.config import DataConfig, StageConfig, TrainConfig, data_of
 from model.training.presets import DOCS, PRESETS, preset
 
 LEAST = {
     "data.workers": 0, "data.prefetch": 1, "data.window_shards": 1,
     "compute.micro_batch": 1, "compute.replicate": 1, "compute.threads": 0, "compute.encode_chunk": 1,
     "saving.every": 1, "saving.keep": 1, "saving.validate_every": 0, "saving.validation_clips": 1,
-    "saving.validation_steps": 1, "saving.log_every": 1,
+    "saving.validation_steps": 1, "saving.log_every": 1, "saving.held_out_every": 0, "saving.held_out_clips": 1,
 }  # fmt: skip
 """The least value of each whole number that is not a stage's."""
 
@@ -63,13 +63,31 @@ def from_anywhere(config: TrainConfig) -> TrainConfig:
     def place_if_there(choice: str) -> str:
         return os.path.abspath(choice) if os.path.exists(choice) else choice
 
-    data, model = config.data, config.model
-    lists: Any = {name: tuple(map(place, getattr(data, name))) for name in ("shards", "images", "validation")}
+    def placed(data: Any) -> Any:
+        """A `data` of the run or of a stage, or a set of a mix."""
+        given = {key: value for key, value in vars(data).items() if value}
+        paths: Any = {key: tuple(map(place, given[key])) for key in ("shards", "images", "validation") if key in given}
+        if "only" in given:
+            paths["only"] = place(given["only"])
+        if "mix" in given:
+            paths["mix"] = tuple(map(placed, given["mix"]))
+        return replace(data, **paths)
+
+    model = config.model
     choices: Any = {
         name: place_if_there(getattr(model, name)) for name in ("start", "autoencoder", "text_encoder", "image_encoder")
     }
-    output, only = place(config.output), data.only and place(data.only)
-    return replace(config, output=output, data=replace(data, only=only, **lists), model=replace(model, **choices))
+    stages = tuple(replace(stage, data=stage.data and placed(stage.data)) for stage in config.stages)
+    output, data = place(config.output), placed(config.data)
+    return replace(config, output=output, data=data, stages=stages, model=replace(model, **choices))
+
+
+def stage_called(config: TrainConfig, name: str) -> StageConfig:
+    """The stage of this name. Raises ConfigError."""
+    stages = {stage.name: stage for stage in config.stages}
+    if name not in stages:
+        raise ConfigError(f"no stage is called {name!r}; there are {', '.join(stages)}")
+    return stages[name]
 
 
 def parse_config(text: str, source: str = "configuration") -> TrainConfig:
@@ -82,6 +100,8 @@ def parse_config(text: str, source: str = "configuration") -> TrainConfig:
         raise ConfigError(f"{source}: a mapping with `output`, `data` and `stages` is needed")
     raw = fitted(raw, _json_schema())
     raw["stages"] = [_with_preset(stage, f"{source}: stages.{i}") for i, stage in enumerate(raw.get("stages", []))]
+    if raw["stages"] and all(stage.get("data") for stage in raw["stages"]):
+        raw.setdefault("data", {})
     try:
         config = TypeAdapter(TrainConfig).validate_python(raw)
     except ValidationError as error:
@@ -123,13 +143,13 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
     """
     for path, least in LEAST.items():
         section, key = path.split(".")
-        if (value := getattr(getattr(config, section), key)) < least:
+        if (value := getattr(getattr(config, section), key)) is not None and value < least:
             raise ConfigError(f"{source}: {path}: {value}; at least {least}")
     if config.saving.peak_tflops is not None and not config.saving.peak_tflops > 0:
         raise ConfigError(f"{source}: saving.peak_tflops: {config.saving.peak_tflops}; more than 0, or leave it out")
     if not config.output:
         raise ConfigError(f"{source}: output: empty; name the folder of the run")
-    paths = {f"model.{key}": value for key, value in vars(config.model).items()} | {"data.only": config.data.only}
+    paths = {f"model.{key}": value for key, value in vars(config.model).items()}
     for key, value in paths.items():
         if isinstance(value, str) and "://" in value:
             raise ConfigError(f"{source}: {key}: {value} is a URL, but this takes only a local path; download it first")
@@ -162,6 +182,11 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
             raise ConfigError(f"{at}.lora.rank: {stage.lora.rank}; at least 1")
         if stage.lora is not None and not 0 < stage.lora.alpha < math.inf:
             raise ConfigError(f"{at}.lora.alpha: {stage.lora.alpha}; a finite number above 0")
+        if not 0 <= stage.final_learning_rate <= stage.learning_rate:
+            raise ConfigError(f"{at}.final_learning_rate: {stage.final_learning_rate}; from 0 to learning_rate")
+        if stage.final_learning_rate and stage.schedule == "constant":
+            raise ConfigError(f"{at}.final_learning_rate: needs `schedule: cosine` or `linear`")
+        _check_data(data_of(config.data, stage), f"{at}.data" if stage.data else f"{source}: data")
         _check_captions(stage.caption_weights, at)
         try:
             re.compile(stage.trainable)
@@ -188,10 +213,26 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
                 f"{at}.global_batch: {stage.global_batch} is not a multiple of compute.micro_batch "
                 f"{config.compute.micro_batch}"
             )
-    if not config.data.shards:
-        raise ConfigError(f"{source}: data.shards: empty; name the shards `clipmill export` wrote")
     if config.compute.exact and config.compute.replicate > 1:
         raise ConfigError(f"{source}: compute.exact: sums over one group of ranks only; set compute.replicate to 1")
+
+
+def _check_data(data: DataConfig, at: str) -> None:
+    if data.mix and (data.shards or data.only):
+        raise ConfigError(f"{at}.mix: stands in place of `shards` and `only`; move them into one of its sets")
+    for number, each in enumerate(data.sets):
+        where = f"{at}.mix.{number}" if data.mix else at
+        if not each.shards:
+            raise ConfigError(f"{where}.shards: empty; name the shards `clipmill export` wrote")
+        if not 0 < each.weight < math.inf:
+            raise ConfigError(f"{where}.weight: {each.weight}; a finite number above 0")
+        if "://" in each.only:
+            raise ConfigError(
+                f"{where}.only: {each.only} is a URL, but this takes only a local path; download it first"
+            )
+    for key in ("workers", "prefetch", "window_shards"):
+        if getattr(data, key) < LEAST[f"data.{key}"]:
+            raise ConfigError(f"{at}.{key}: {getattr(data, key)}; at least {LEAST[f'data.{key}']}")
 
 
 def _check_numbers(stage: StageConfig, at: str) -> None:

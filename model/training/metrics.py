@@ -8,14 +8,17 @@ import math
 import resource
 import sys
 import time
+from collections.abc import Iterable, Iterator
 from datetime import timedelta
 from pathlib import Path
 from statistics import NormalDist
-from typing import Any
+from typing import Any, TypeVar
 
 import torch
 
 log = logging.getLogger("clipmill.train")
+_Item = TypeVar("_Item")
+_PROGRESS_EVERY_S = 10.0
 
 # Dense bf16 peak of one device, TFLOP/s, as the vendors state it (without sparsity).
 PEAK_TFLOPS = {
@@ -90,6 +93,8 @@ class Metrics:
         self._timed_from = self._timed_from or (step, time.monotonic())
         if step % self._every == 0 or step in (1, self._steps):
             log.info("step %d/%d  %s%s", step, self._steps, _for_people(clean), self._time_left(step))
+        if "held_out/loss" in clean:
+            log.info("step %d/%d  %s", step, self._steps, _held_out_for_people(clean))
 
     def _time_left(self, step: int) -> str:
         """From the steps after this attempt's first, which also pays for loading and compiling."""
@@ -108,6 +113,17 @@ class Metrics:
         self._file.close()
         if self._board is not None:
             self._board.close()
+
+
+def with_progress(items: Iterable[_Item], total: int, what: str) -> Iterator[_Item]:
+    """The items, with a line in the log now and then."""
+    began = said = time.monotonic()
+    for done, item in enumerate(items, start=1):
+        yield item
+        if (now := time.monotonic()) - said >= _PROGRESS_EVERY_S:
+            left = timedelta(seconds=round((now - began) / done * (total - done)))
+            log.info("%d of %d %s, about %s left", done, total, what, left)
+            said = now
 
 
 def _forget_after(path: Path, step: int) -> None:
@@ -151,3 +167,12 @@ def _for_people(values: dict[str, float]) -> str:
     if values.get("data_wait_share", 0) > 0.05:
         parts.append(f"waiting for data {values['data_wait_share']:.0%}")
     return "  ".join(parts)
+
+
+def _held_out_for_people(values: dict[str, float]) -> str:
+    parts = []
+    for group, title in (("held_out", "held-out loss"), ("held_out_ema", "of the averaged weights")):
+        bands = " ".join(f"{value:.3f}" for name, value in values.items() if name.startswith(f"{group}/sigma_"))
+        if f"{group}/loss" in values:
+            parts.append(f"{title} {values[f'{group}/loss']:.4f} (low to high sigma: {bands})")
+    return ", ".join(parts)

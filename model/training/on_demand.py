@@ -2,26 +2,32 @@
 
 from __future__ import annotations
 
+import logging
 from pathlib import Path
 
 import torch
 
 from model.tasks.video_model import VideoModel
 from model.training._output import load_result
-from model.training.checkpoint import steps_in
+from model.training.checkpoint import best_step, steps_in
 from model.training.config import TrainConfig
-from model.training.config_file import ConfigError
+from model.training.config_file import ConfigError, stage_called
 from model.training.export import MODEL, export_stage
 from model.training.launch import process_group
 from model.training.run import prepare, stage_folder
 
+log = logging.getLogger("clipmill.train")
 
-def export_checkpoint(config: TrainConfig, stage_name: str | None, step: int | None, output: Path) -> Path:
+
+def export_checkpoint(
+    config: TrainConfig, stage_name: str | None, step: int | None, output: Path, *, best: bool = False
+) -> Path:
     """Write the averaged weights of a checkpoint.
 
     Args:
         stage_name: default: the newest stage that has a checkpoint.
         step: default: its newest checkpoint.
+        best: take the checkpoint with the lowest held-out loss.
 
     Raises:
         ConfigError: no such stage or checkpoint, or the output exists.
@@ -29,17 +35,20 @@ def export_checkpoint(config: TrainConfig, stage_name: str | None, step: int | N
     """
     if output.exists():
         raise ConfigError(f"{output} exists; choose another folder")
-    names = [stage.name for stage in config.stages]
-    if stage_name is not None and stage_name not in names:
-        raise ConfigError(f"no stage is called {stage_name!r}; there are {', '.join(names)}")
-    numbers = [i for i in range(1, len(names) + 1) if steps_in(stage_folder(config, i) / "checkpoints")]
+    numbers = [i for i in range(1, len(config.stages) + 1) if steps_in(stage_folder(config, i) / "checkpoints")]
     if stage_name is not None:
-        numbers = [i for i in numbers if names[i - 1] == stage_name]
+        named = stage_called(config, stage_name)
+        numbers = [i for i in numbers if config.stages[i - 1] is named]
     if not numbers:
         raise ConfigError(f"{config.output} holds no checkpoint of {stage_name or 'any stage'} yet")
     number = numbers[-1]
     folder = stage_folder(config, number)
     known = steps_in(folder / "checkpoints")
+    if best:
+        step = best_step(folder / "checkpoints")
+        if step is None:
+            raise ConfigError(f"{folder}: no checkpoint has a held-out loss, so none is the best; leave out --best")
+        log.info("the lowest held-out loss of %s is that of step %d", folder.name, step)
     if step is not None and step not in known:
         raise ConfigError(f"{folder}: no checkpoint of step {step}; there are {', '.join(map(str, known))}")
     stage = config.stages[number - 1]

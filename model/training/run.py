@@ -5,11 +5,12 @@ from __future__ import annotations
 import fcntl
 import gc
 import logging
+import os
 import signal
 import threading
 import weakref
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from curation.dataset.lease import Held, leased
 from curation.dataset.storage import Storage
 from model.data.order import micro_batches
 from model.data.shards import DataError
+from model.data.table import SampleTable
 from model.network.activation_memory import available_memory
 from model.tasks.video_model import VideoModel
 from model.training._output import Folder, StorePath, load_result, output_folder
@@ -30,15 +32,19 @@ from model.training.config_file import ConfigError, render
 from model.training.cost import MemoryEstimate, Shape, estimate_memory
 from model.training.encode import frozen_parts
 from model.training.export import LORA, MODEL, export_stage
+from model.training.held_out import HeldOutLoss
+from model.training.latents_check import check_autoencoder
 from model.training.launch import Ranks, process_group
 from model.training.stage import StageTrainer, is_trained, run_settings
-from model.training.stage_data import StageData, data_fingerprint, motion_map, stage_data
+from model.training.stage_data import StageData, motion_map, stage_data
+from model.training.stage_shards import HELD_OUT, StageShards, held_out_shards
 from model.training.starting_point import learned_c_in, starting_point, token_width
-from model.training.validation import Validation, validation_clips
+from model.training.validation import Validation, clips_to_sample
 
 log = logging.getLogger("clipmill.train")
 _UNFINISHED = ".unfinished"
 """In a stage's folder from its first step until its result is written: a result beside it is partial or out of date."""
+NO_HELD_OUT_LOSS = "no held-out loss, as no held-out clip suits it; `clipmill decide --validation` holds out videos"
 
 
 def run(config: TrainConfig, *, cpu: bool = False) -> Folder:
@@ -58,6 +64,7 @@ def run(config: TrainConfig, *, cpu: bool = False) -> Folder:
         _stop_on_signal() as asked,
     ):
         _quiet(ranks)
+        _warn_of_torchrun()
         start: Folder | None = None
         started = False
         for number, stage in enumerate(config.stages, start=1):
@@ -94,7 +101,7 @@ def _train_stage(
         _check_later(config, number, trainer.model, ranks, free)
     if ranks.first:
         (folder / _UNFINISHED).write_text("This stage has not written its result yet.\n")
-    trainer.run(Validation(trainer) if config.saving.validate_every else None)
+    trainer.run(Validation(trainer) if config.saving.validate_every else None, _held_out_loss(trainer))
     export_stage(trainer, _result(config, number))
     if ranks.first:
         (folder / _UNFINISHED).unlink()
@@ -104,6 +111,19 @@ def _train_stage(
     if network() is not None:  # FSDP2's modules and their hooks refer to each other
         gc.collect()
     torch.cuda.empty_cache()  # does nothing without CUDA
+
+
+def _held_out_loss(trainer: StageTrainer) -> HeldOutLoss | None:
+    config, stage, data = trainer.config, trainer.stage, trainer.data
+    if not config.saving.held_out_interval:
+        return None
+    if data.held_out is None:
+        log.warning("%s: %s", stage.name, NO_HELD_OUT_LOSS)
+        return None
+    return HeldOutLoss(
+        trainer.model, stage, data.dataset, data.held_out,
+        count=config.saving.held_out_clips, compute=config.compute, ranks=trainer.ranks,
+    )  # fmt: skip
 
 
 def _memory_budget(ranks: Ranks) -> int:
@@ -127,8 +147,10 @@ def is_done(config: TrainConfig, number: int) -> bool:
     if not steps:
         return finished  # the checkpoints were deleted: the result is all there is to know
     manifest = read_manifest(folder / "checkpoints", steps[-1])
-    fingerprint = data_fingerprint(config.data, stage, manifest.settings.get("data"))
-    compare_settings(manifest, run_settings(config, stage, fingerprint), folder)
+    shards = StageShards.open(config.data, stage, held_out_shards(config))
+    compare_settings(
+        manifest, run_settings(config, stage, shards.settings_to_compare(manifest.settings, folder)), folder
+    )
     if manifest.step > stage.steps:
         raise CheckpointProblem(
             f"{folder} was trained for {manifest.step} steps, {stage.steps} are asked: choose another `output`"
@@ -165,8 +187,8 @@ def prepare(
     data = checked_data(config, stage, model)
     model.description = replace(model.description, motion=motion_map(data, model.description.motion))
     log.info("%s: %s", stage.name, data.summary)
-    if data.advice:
-        log.warning("%s: %s", stage.name, data.advice)
+    for warning in filter(None, [data.advice, *data.warnings]):
+        log.warning("%s: %s", stage.name, warning)
     if not reading:
         estimate = memory_of(config, stage, model, ranks.world)
         log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, estimate, free / 2**30, ranks.device)
@@ -213,14 +235,29 @@ def check_ranks(config: TrainConfig, stage: StageConfig, world: int) -> None:
 def checked_data(config: TrainConfig, stage: StageConfig, model: VideoModel) -> StageData:
     """A stage's data, and that of its validation. Raises ConfigError or DataError that name the stage."""
     try:
-        data = stage_data(config.data, stage, seed=config.seed, size_multiple=model.size_multiple)
-        if config.saving.validate_every:
-            validation_clips(config.data, stage, data.selection)
+        data = stage_data(
+            config.data, stage, seed=config.seed, size_multiple=model.size_multiple,
+            held_out=held_out_shards(config), keep_overlap=_began_with_overlap(config, stage),
+        )  # fmt: skip
+        others = [data.held_out, clips_to_sample(config.data, stage, data) if config.saving.validate_every else None]
+        tables = {data.table, data.pictures, *(each.table for each in others if each is not None)}
+        check_autoencoder(SampleTable.joined(sorted(tables, key=lambda table: table.urls)), model.autoencoder)
     except ValueError as error:
         raise ConfigError(f"stage {stage.name}: {error}") from error
     except DataError as error:
         raise DataError(f"stage {stage.name}: {error}") from error
     return data
+
+
+def _began_with_overlap(config: TrainConfig, stage: StageConfig) -> bool:
+    """Whether the stage has a checkpoint of a release that left out neither held-out videos nor second copies."""
+    if stage not in config.stages:
+        return False
+    folder = stage_folder(config, config.stages.index(stage) + 1) / "checkpoints"
+    for step in reversed(steps_in(folder)):
+        with suppress(CheckpointProblem):  # which is raised again if this checkpoint is needed
+            return read_manifest(folder, step).settings.get(HELD_OUT) is None
+    return False
 
 
 def check_trainable(stage: StageConfig, model: VideoModel) -> None:
@@ -322,7 +359,7 @@ def _stop_on_signal() -> Iterator[threading.Event]:
         asked.set()
         if which == signal.SIGINT:
             signal.signal(which, before[signal.SIGINT])
-            log.warning("stopping after this step, which will be saved; Ctrl-C once more stops at once, without")
+            log.warning("saving a checkpoint and stopping; Ctrl-C once more stops at once, without")
 
     before = {s: signal.signal(s, ask) for s in (signal.SIGTERM, signal.SIGUSR1, signal.SIGINT)}
     try:
@@ -330,6 +367,14 @@ def _stop_on_signal() -> Iterator[threading.Event]:
     finally:
         for which, handler in before.items():
             signal.signal(which, handler)
+
+
+def _warn_of_torchrun() -> None:
+    if "TORCHELASTIC_RUN_ID" in os.environ and "TORCH_ELASTIC_SHUTDOWN_TIMEOUT" not in os.environ:
+        log.warning(
+            "by default torchrun kills its workers 30 s after SIGTERM, which a large checkpoint exceeds; "
+            "start it with TORCH_ELASTIC_SHUTDOWN_TIMEOUT=600"
+        )
 
 
 def _quiet(ranks: Ranks) -> None:

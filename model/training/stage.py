@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import re
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -26,19 +27,30 @@ from model.tasks.video_model import VideoModel
 from model.training._output import Folder, log_folder, upload_logs
 from model.training._store_checkpoints import StoreCheckpointer
 from model.training.adamw import ExactAdamW, ShardedAdamW
-from model.training.checkpoint import Checkpointer, CheckpointProblem, compare_settings, read_manifest, steps_in
-from model.training.config import StageConfig, TrainConfig
+from model.training.checkpoint import (
+    Checkpointer,
+    CheckpointProblem,
+    compare_settings,
+    losses_by_step,
+    read_manifest,
+    steps_in,
+)
+from model.training.config import StageConfig, TrainConfig, data_of
 from model.training.config_file import from_anywhere
 from model.training.cost import shape_of, step_flops
 from model.training.ema import Ema
 from model.training.encode import Encoder
 from model.training.gradients import Gradients
+from model.training.held_out import HeldOutLoss
 from model.training.launch import Ranks
 from model.training.metrics import Metrics, SigmaBuckets, peak_memory, peak_tflops
 from model.training.parallelize import device_mesh, parallelize
 from model.training.stage_data import StageData
 
 log = logging.getLogger("clipmill.train")
+FINISH_WITHIN_S = 5.0
+"""Asked to stop, a step that needs longer than this is dropped, and taken again on resuming: `torchrun` and Slurm kill
+after 30 s by default, and the checkpoint needs most of that."""
 
 
 class NonFiniteLoss(Exception):
@@ -47,6 +59,10 @@ class NonFiniteLoss(Exception):
 
 class Interrupted(Exception):
     """The run was asked to stop and has saved."""
+
+
+class _StepDropped(Exception):
+    """Raised on all ranks together, between two micro-batches; the weights are those of the step before."""
 
 
 @dataclass
@@ -114,17 +130,22 @@ class StageTrainer:
         self.ema = Ema(self.trained, stage.ema_decay) if stage.ema_decay else None
         self.denoiser = model.denoiser
         self.loss = DiffusionLoss()
-        self.encoder = Encoder(model, stage, data.streams, ranks.device, chunk=compute.encode_chunk)
+        self.encoder = Encoder(
+            model, stage, data.streams, ranks.device, chunk=compute.encode_chunk, precision=compute.frozen_precision
+        )
         checkpointer = Checkpointer if isinstance(folder, Path) else StoreCheckpointer
         self.checkpoints = checkpointer(
             folder / "checkpoints", keep=config.saving.keep, asynchronous=config.saving.asynchronous, reading=reading
         )
         self.peak = peak_tflops(ranks.device, config.saving.peak_tflops)
         self.step = 0
+        self._measured: dict[str, Any] | None = None  # the held-out loss of this step, for its checkpoint
 
     # ---- the loop ------------------------------------------------------------------------------------------------
 
-    def run(self, validate: Callable[[int], dict[str, float]] | None = None) -> None:
+    def run(
+        self, validate: Callable[[int], dict[str, float]] | None = None, held_out: HeldOutLoss | None = None
+    ) -> None:
         """Train from the newest checkpoint, or the beginning, to the last step.
 
         Raises:
@@ -132,10 +153,12 @@ class StageTrainer:
             Interrupted: after saving.
             CheckpointProblem: the last checkpoint could not be written.
         """
-        stage, saving = self.stage, self.config.saving
+        stage, saving, data = self.stage, self.config.saving, data_of(self.config.data, self.stage)
         self.resume()
+        lowest = self._lowest_loss(held_out)
         metrics, logs = None, ExitStack()
         if self.ranks.first:
+            self.data.shards.note_clips(self.folder)
             local = logs.enter_context(log_folder(self.folder, "metrics.jsonl"))
             metrics = Metrics(local, every=saving.log_every, first=self.step, steps=stage.steps)
             logs.callback(metrics.close)
@@ -143,42 +166,83 @@ class StageTrainer:
         loader = load_batches(
             self.data.dataset, first_step=self.step, last_step=stage.steps,
             micro_batch=self.config.compute.micro_batch, rank=self.ranks.rank, world=self.ranks.world,
-            workers=self.config.data.workers, prefetch=self.config.data.prefetch,
+            workers=data.workers, prefetch=data.prefetch, preparation=self.encoder,
         )  # fmt: skip
+
+        def save(*, must_succeed: bool) -> None:
+            if metrics is not None:
+                metrics._flush()
+                upload_logs(local, self.folder)  # before the checkpoint: a resumed log has no gap
+            if must_succeed:
+                self._save_last()
+            else:
+                self._save()
+
         try:
-            while self.step < stage.steps:
-                started = time.perf_counter()
-                result, norm = self.update(loader)
-                seconds = time.perf_counter() - started
-                values = {"loss": float(result.losses.mean()), "grad_norm": norm, "learning_rate": self.learning_rate()}
-                buckets.add(result.sigmas.tolist(), result.losses.tolist())
-                self.step += 1
-                if self.step % saving.log_every == 0:
-                    values |= buckets.means()
-                rate = stage.global_batch / seconds
-                values |= {"samples_per_s": rate, "data_wait_share": result.waited_s / seconds}
-                if result.replaced:
-                    values["replaced_samples"] = result.replaced
-                if self.peak:
-                    values["mfu"] = result.flops / seconds / (self.peak * 1e12)
-                values["memory_gib"] = peak_memory(self.ranks.device) / 2**30
-                if validate is not None and saving.validate_every and self.step % saving.validate_every == 0:
+            stop = False
+            while self.step < stage.steps and not stop:
+                try:
+                    values, stop = self._step(loader, buckets)
+                except _StepDropped:
+                    stop = True
+                    break
+                is_best = False
+                if held_out and (self.step in (1, stage.steps) or self.step % saving.held_out_interval == 0):
+                    values |= self._held_out_values(held_out)
+                    loss = values.get("held_out_ema/loss", values["held_out/loss"])  # of the weights that are exported
+                    self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
+                    is_best, lowest = loss < lowest, min(lowest, loss)
+                if validate and saving.validate_every and self.step % saving.validate_every == 0 and not stop:
                     values |= validate(self.step)
                 if metrics is not None:
                     metrics.step(self.step, values)
-                    if result.stop or self.step == stage.steps or self.step % saving.every == 0:
-                        metrics._flush()
-                        upload_logs(local, self.folder)  # before the checkpoint: a resumed log has no gap
-                if result.stop or self.step == stage.steps:
-                    self._save_last()
-                    if result.stop:
-                        raise Interrupted(f"stopped at step {self.step} of {stage.name}, saved; run again to resume")
-                elif self.step % saving.every == 0:
-                    self._save()
+                if (is_best or self.step % saving.every == 0) and self.step < stage.steps and not stop:
+                    save(must_succeed=False)
+            if self.step:
+                save(must_succeed=True)
+            for line in self.data.usage_lines(self.step):
+                log.info("%s: %s", stage.name, line)
+            if stop:
+                raise Interrupted(f"stopped at step {self.step} of {stage.name}, saved; run again to resume")
         finally:
             loader.close()
             self.checkpoints.settle()
             logs.close()
+
+    def _step(self, loader: Any, buckets: SigmaBuckets) -> tuple[dict[str, float], bool]:
+        """Take a step. Returns its metrics, and whether the run was asked to stop."""
+        started = time.perf_counter()
+        result, norm = self.update(loader)
+        seconds = time.perf_counter() - started
+        values = {"loss": float(result.losses.mean()), "grad_norm": norm, "learning_rate": self.learning_rate()}
+        buckets.add(result.sigmas.tolist(), result.losses.tolist())
+        self.step, self._measured = self.step + 1, None
+        if self.step % self.config.saving.log_every == 0:
+            values |= buckets.means()
+            for number, usage in enumerate(self.data.usage(self.step), start=1):
+                values |= {f"data/set_{number}_fraction": usage.fraction, f"data/set_{number}_epochs": usage.epochs}
+        values |= {"samples_per_s": self.stage.global_batch / seconds, "data_wait_share": result.waited_s / seconds}
+        if result.replaced:
+            values["replaced_samples"] = result.replaced
+        if self.peak:
+            values["mfu"] = result.flops / seconds / (self.peak * 1e12)
+        values["memory_gib"] = peak_memory(self.ranks.device) / 2**30
+        return values, result.stop
+
+    def _held_out_values(self, held_out: HeldOutLoss) -> dict[str, float]:
+        groups = {"held_out": held_out().by_name(self.stage)}
+        if self.ema is not None:
+            with self.ema.swapped_in():
+                groups["held_out_ema"] = held_out().by_name(self.stage)
+        return {f"{group}/{name}": value for group, values in groups.items() for name, value in values.items()}
+
+    def _lowest_loss(self, held_out: HeldOutLoss | None) -> float:
+        """Among the checkpoints. One rank looks, as in `resume`."""
+        if held_out is None:
+            return math.inf
+        losses = [losses_by_step(self.checkpoints.folder, held_out.fingerprint) if self.ranks.first else {}]
+        dist.broadcast_object_list(losses, src=0, group=self.ranks.control)
+        return min(losses[0].values(), default=math.inf)
 
     def update(self, loader: Any) -> tuple[StepResult, float]:
         """One update of the weights from one global batch."""
@@ -186,8 +250,11 @@ class StageTrainer:
         self.gradients.begin_step()
         micro_steps = stage.global_batch // (self.config.compute.micro_batch * self.ranks.world)
         losses, sigmas, samples, waited, flops = [], [], [], 0.0, 0.0
-        for _ in range(micro_steps):
+        began = time.perf_counter()
+        for done in range(micro_steps):
             asked = time.perf_counter()
+            if done:
+                self._drop_if_asked(left_s=(asked - began) / done * (micro_steps - done))
             loaded: list[TrainingSample] = next(loader)
             waited += time.perf_counter() - asked
             batch = self.encoder(loaded)
@@ -200,7 +267,7 @@ class StageTrainer:
             self.gradients.end_micro_step()
             losses.append(each.detach())
             sigmas.append(batch.sigma)
-            samples += loaded
+            samples += [replace(sample, tensors=None) for sample in loaded]
             if self.peak:  # counting takes seconds at the first step, and is for nothing else
                 shape = shape_of(batch.x0, batch.conditioning.context)
                 flops += step_flops(self.model.unet.config, shape, self.trained_share)
@@ -219,9 +286,21 @@ class StageTrainer:
 
     def learning_rate(self) -> float:
         """Of the update that follows `self.step` others."""
-        return self.stage.learning_rate * min(1.0, (self.step + 1) / max(1, self.stage.warmup_steps))
+        stage = self.stage
+        if stage.schedule == "constant" or self.step < stage.warmup_steps:
+            return stage.learning_rate * min(1.0, (self.step + 1) / max(1, stage.warmup_steps))
+        done = (self.step - stage.warmup_steps) / max(1, stage.steps - stage.warmup_steps)
+        left = (1 + math.cos(math.pi * done)) / 2 if stage.schedule == "cosine" else 1 - done
+        return stage.final_learning_rate + (stage.learning_rate - stage.final_learning_rate) * left
 
     # ---- what ranks tell each other ------------------------------------------------------------------------------
+
+    def _drop_if_asked(self, left_s: float) -> None:
+        """Raises _StepDropped if any rank was asked to stop, and expects the step to take too long for that."""
+        drop = torch.tensor([self._stop_asked() and left_s > FINISH_WITHIN_S], dtype=torch.int32)
+        dist.all_reduce(drop, op=dist.ReduceOp.MAX, group=self.ranks.control)
+        if drop.item():
+            raise _StepDropped
 
     def _gather(
         self, losses: Tensor, sigmas: Tensor, samples: list[TrainingSample], waited: float, flops: float
@@ -273,8 +352,7 @@ class StageTrainer:
 
     def settings(self) -> dict[str, Any]:
         """What must be the same to go on from a checkpoint."""
-        known = run_settings(self.config, self.stage, self.data.fingerprint)
-        return known | {"network": asdict(self.model.unet.config)}
+        return run_settings(self.config, self.stage, self.data.settings) | {"network": asdict(self.model.unet.config)}
 
     def state(self, names: set[str] | None = None) -> dict[str, Tensor]:
         """Every tensor that training changes: weights, AdamW's moments, averages.
@@ -313,8 +391,10 @@ class StageTrainer:
             return
         step = steps[-1] if step is None else step
         manifest = read_manifest(self.checkpoints.folder, step)
-        fingerprint = self.data.fingerprint_like(manifest.settings.get("data"))
-        compare_settings(manifest, self.settings() | {"data": fingerprint}, self.checkpoints.folder)
+        known = run_settings(
+            self.config, self.stage, self.data.shards.settings_to_compare(manifest.settings, self.folder)
+        )
+        compare_settings(manifest, known | {"network": asdict(self.model.unet.config)}, self.checkpoints.folder)
         state = self.state(self.checkpoints.names(step))
         with torch.no_grad():
             self.checkpoints.load(step, {name: value.detach() for name, value in state.items()})
@@ -330,7 +410,7 @@ class StageTrainer:
         except CheckpointProblem as error:
             log.error("%s; training continues until the next checkpoint", error)
         try:
-            self.checkpoints.save(self.step, self.state(), self.settings(), self.ema.updates if self.ema else 0)
+            self._write_checkpoint()
         except CheckpointProblem as error:
             log.error("%s; training continues until the next checkpoint", error)
 
@@ -340,8 +420,12 @@ class StageTrainer:
             self.checkpoints.wait()
         except CheckpointProblem as error:
             log.error("%s; trying once more", error)
-        self.checkpoints.save(self.step, self.state(), self.settings(), self.ema.updates if self.ema else 0)
+        self._write_checkpoint()
         self.checkpoints.wait()
+
+    def _write_checkpoint(self) -> None:
+        updates = self.ema.updates if self.ema else 0
+        self.checkpoints.save(self.step, self.state(), self.settings(), updates, self._measured)
 
 
 def is_trained(stage: StageConfig, name: str) -> bool:
@@ -350,9 +434,13 @@ def is_trained(stage: StageConfig, name: str) -> bool:
     return re.fullmatch(stage.trainable, name) is not None and not (stage.frames == 1 and is_temporal(name))
 
 
-def run_settings(config: TrainConfig, stage: StageConfig, fingerprint: str) -> dict[str, Any]:
-    """What a stage must keep to be gone on with: all but its name and length, the data, their order and the model."""
-    kept = {key: value for key, value in asdict(stage).items() if key not in ("name", "steps")}
+def run_settings(config: TrainConfig, stage: StageConfig, fingerprint: str | dict[str, Any]) -> dict[str, Any]:
+    """What a stage must keep to be gone on with: all but its name and length, the data, their order and the model.
+
+    Args:
+        fingerprint: of its shards, or all their settings.
+    """
+    kept = {key: value for key, value in asdict(stage).items() if key not in ("name", "steps", "data")}
     model = {f"model.{key}": value for key, value in asdict(from_anywhere(config).model).items()}
-    order = {"seed": config.seed, "data": fingerprint, "data.window_shards": config.data.window_shards}
-    return kept | model | order
+    order = {"seed": config.seed, "data.window_shards": data_of(config.data, stage).window_shards}
+    return kept | model | order | ({"data": fingerprint} if isinstance(fingerprint, str) else fingerprint)

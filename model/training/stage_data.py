@@ -2,21 +2,56 @@
 
 from __future__ import annotations
 
-import logging
+import itertools
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
+from typing import Any, NamedTuple
+
+import numpy as np
 
 from model.conditioning.motion import DEFAULT, MotionBuckets
+from model.data._splits import held_out_folders
 from model.data.buckets import Bucket, sizes
 from model.data.captions import advice
 from model.data.dataset import ClipDataset, Source
-from model.data.order import BatchPlan, EpochOrder
+from model.data.order import BatchPlan, EpochOrder, MixedOrder
+from model.data.overlap import second_copies
 from model.data.randomness import Streams
 from model.data.selection import Selection, Wanted, select
+from model.data.shards import DataError, find_shards
 from model.data.table import SampleTable
-from model.training.config import DataConfig, StageConfig
+from model.training.config import DataConfig, StageConfig, data_of
+from model.training.stage_shards import HELD_OUT, OpenSet, StageShards
 
-log = logging.getLogger("clipmill.train")
+_MIX_CYCLE = 100  # steps in which every shape gets its turns, so that the weights of a mix are met to a percent
+
+
+class Usage(NamedTuple):
+    """What a set has given: its fraction of all samples, and how often each of its clips."""
+
+    name: str
+    fraction: float
+    epochs: float
+
+
+class _Chosen(NamedTuple):
+    """The usable samples of a set. `first`: the number of its first sample among those of all sets."""
+
+    source: OpenSet
+    selection: Selection
+    first: int
+
+
+class _Shape(NamedTuple):
+    """The samples of one bucket: from which sets they come, and the weight of each."""
+
+    source: Source
+    size: int
+    parts: list[_Chosen]
+    weights: list[float]
 
 
 @dataclass
@@ -24,52 +59,89 @@ class StageData:
     """What a stage reads."""
 
     dataset: ClipDataset
-    table: SampleTable
+    table: SampleTable  # of all sets
     streams: Streams
-    selection: Selection  # of `table`
+    selection: Selection  # of the first set
     pictures: SampleTable  # where the single images of joint training come from; may be `table`
     fingerprint: str
     summary: str
-    advice: str = ""  # about captions that it leaves out
+    advice: str  # about captions that it leaves out
+    shards: StageShards
+    selections: list[Selection]  # of each set
+    shapes: list[_Shape]
+    warnings: list[str]
+    held_out: Selection | None  # the held-out clips that suit the stage
+    keeps_overlap: bool
 
     def fingerprint_like(self, stored: str | None) -> str:
         """The fingerprint to compare a stored one with, see `SampleTable.fingerprint`."""
-        return self.fingerprint if stored == self.fingerprint else _fingerprint(self.table, self.pictures, stored)
+        return self.fingerprint if stored == self.fingerprint else self.shards.fingerprint(stored)
+
+    @cached_property
+    def settings(self) -> dict[str, Any]:
+        """What a checkpoint records of the data."""
+        return self.shards.settings() | ({HELD_OUT: None} if self.keeps_overlap else {})
+
+    def usage(self, steps: int) -> list[Usage]:
+        """What each set has given after so many steps."""
+        plan, taken, clips = self.dataset.plan, Counter[int](), dict[int, int]()
+        for shape, order, batches in zip(self.shapes, plan.orders, plan.batches_before(steps), strict=True):
+            samples = batches * plan.global_batch
+            counts = order.taken(samples) if isinstance(order, MixedOrder) else [samples]
+            for part, count in zip(shape.parts, counts, strict=True):
+                taken[id(part.source)] += count
+                clips.setdefault(id(part.source), len(part.selection))
+        total = max(1, steps * plan.global_batch)
+        sets = (each for each in (*self.shards.sets, self.shards.images) if each is not None)
+        return [Usage(each.name, taken[id(each)] / total, taken[id(each)] / clips[id(each)]) for each in sets]
+
+    def usage_lines(self, steps: int) -> list[str]:
+        """The same in words."""
+        return [f"{name}: {part:.1%} of the samples, {epochs:.1f} epochs" for name, part, epochs in self.usage(steps)]
 
 
-def stage_data(data: DataConfig, stage: StageConfig, *, seed: int, size_multiple: int) -> StageData:
+def stage_data(
+    data: DataConfig,
+    stage: StageConfig,
+    *,
+    seed: int,
+    size_multiple: int,
+    held_out: Sequence[str] = (),
+    keep_overlap: bool = False,
+) -> StageData:
     """Open the shards and lay out the stage's batches.
 
     Args:
+        data: the run's.
         size_multiple: height and width in pixels must be multiples of this.
+        held_out: the shards whose videos are not trained on.
+        keep_overlap: train on these videos and on second copies of clips all the same, as earlier releases did.
 
     Raises:
         DataError: a shard cannot be used, or no sample suits the stage.
         ValueError: an impossible size.
     """
-    streams = Streams(seed, stage.name)
-    table, pictures = _tables(data, stage)
+    data, streams = data_of(data, stage), Streams(seed, stage.name)
+    shards = StageShards.open(data, stage, held_out)
     choices = sizes(stage.height, stage.width, size_multiple, by_aspect=stage.aspect_buckets)
     wanted = wanted_of(stage)
-    selection = select(table, wanted, sizes=choices)
-    groups = _buckets(selection, stage.frames)
-    weights = [float(each.counts[:, size].sum()) for each, size, _ in groups]
-    summary = str(selection)
+    choose = partial(_chosen, wanted=wanted, choices=choices, keep_overlap=keep_overlap)
+    clips = choose(shards.sets)
+    shapes = _shapes(clips, shards.table, stage.frames)
+    weights = [sum(shape.weights) for shape in shapes]
+    summary = _summary(clips)
+    pictures = shards.images.table if shards.images else shards.table
     if stage.frames > 1 and stage.image_share:
-        images = select(pictures, wanted, image=True, sizes=choices)
-        extra = _buckets(images, 1)
+        images = choose([shards.images] if shards.images else shards.sets, image=True)
+        extra = _shapes(images, pictures, 1)
         share = stage.image_share / (1 - stage.image_share) * sum(weights)
-        weights += [share * int(images.counts[:, size].sum()) / len(images) for _, size, _ in extra]
-        groups += extra
-        summary += f" and {images} as images"
-    window = data.window_shards
-    orders = [
-        EpochOrder(each.counts[:, size], partial(each.members, size=size), streams, window_shards=window, stream=i)
-        for i, (each, size, _) in enumerate(groups)
-    ]
+        weights += [share * sum(shape.weights) / sum(len(each.selection) for each in images) for shape in extra]
+        shapes += extra
+        summary += f" and {_summary(images)} as images"
+    orders = _orders(shapes, streams, data.window_shards)
     dataset = ClipDataset(
-        [Source(bucket, each.table) for each, _, bucket in groups],
-        BatchPlan(orders, stage.global_batch, streams, weights),
+        [shape.source for shape in shapes],
+        BatchPlan(orders, stage.global_batch, streams, weights, shortest_cycle=_MIX_CYCLE if len(clips) > 1 else 1),
         streams,
         rates_fps=stage.fps,
         random_crop=stage.crop == "random",
@@ -77,20 +149,115 @@ def stage_data(data: DataConfig, stage: StageConfig, *, seed: int, size_multiple
         replace_bad=data.bad_sample == "replace",
         whole_clips=wanted.whole,
     )
-    if len(groups) > 1:
-        shapes = (f"{source.bucket} ({len(order)})" for source, order in zip(dataset.sources, orders, strict=True))
-        summary += " in shapes " + ", ".join(shapes)
-    told = advice(table, stage.caption_weights) if wanted.caption else ""
-    return StageData(dataset, table, streams, selection, pictures, _fingerprint(table, pictures), summary, told)
+    if len(shapes) > 1:
+        sized = (f"{shape.source.bucket} ({len(order)})" for shape, order in zip(shapes, orders, strict=True))
+        summary += " in shapes " + ", ".join(sized)
+    warnings = _crop_warning(clips, stage)
+    if keep_overlap and _summary(_chosen(shards.sets, wanted, choices)) != _summary(clips):
+        warnings.append(
+            "its checkpoint is of a release that trained on held-out videos and on second copies of clips, so it goes "
+            "on doing that, and its held-out loss may be too low. A new `output` leaves them out"
+        )
+    return StageData(
+        dataset=dataset,
+        table=shards.table,
+        streams=streams,
+        selection=clips[0].selection,
+        pictures=pictures,
+        fingerprint=shards.fingerprint(),
+        summary=summary,
+        advice=advice(shards.table, stage.caption_weights) if stage.task == "text_to_video" else "",
+        shards=shards,
+        selections=[each.selection for each in clips],
+        shapes=shapes,
+        warnings=warnings,
+        held_out=_held_out_clips(data, wanted, choices, held_out),
+        keeps_overlap=keep_overlap,
+    )
 
 
-def _buckets(selection: Selection, frames: int) -> list[tuple[Selection, int, Bucket]]:
-    """The buckets that have samples, each with the number of its size."""
-    return [
-        (selection, size, Bucket(frames, height, width, image=frames == 1))
-        for size, (height, width) in enumerate(selection.sizes)
-        if selection.counts[:, size].any()
-    ]
+def _chosen(
+    sets: list[OpenSet],
+    wanted: Wanted,
+    choices: list[tuple[int, int]],
+    *,
+    image: bool = False,
+    keep_overlap: bool = False,
+) -> list[_Chosen]:
+    selections = [select(each.table, wanted, image=image, sizes=choices) for each in sets]
+    if not keep_overlap:
+        pairs = zip(selections, sets, strict=True)
+        selections = [selection.without(each.held_out, "are of held-out videos") for selection, each in pairs]
+        copies = zip(selections, second_copies(selections), strict=True)
+        selections = [selection.without(second, "are also in another set or folder") for selection, second in copies]
+    firsts = itertools.accumulate((len(each.table) for each in sets), initial=0)
+    return list(map(_Chosen, sets, selections, firsts))
+
+
+def _summary(chosen: list[_Chosen]) -> str:
+    return " + ".join(str(each.selection) for each in chosen)
+
+
+def _shapes(chosen: list[_Chosen], table: SampleTable, frames: int) -> list[_Shape]:
+    """The buckets that have samples. The weights of all add up to the number of samples."""
+    samples = sum(len(each.selection) for each in chosen)
+    total_weight = sum(each.source.weight for each in chosen)
+    shapes = []
+    for size, (height, width) in enumerate(chosen[0].selection.sizes):
+        parts = [each for each in chosen if each.selection.counts[:, size].any()]
+        per_sample = [each.source.weight / total_weight * (samples / len(each.selection)) for each in parts]
+        counts = [int(each.selection.counts[:, size].sum()) for each in parts]
+        if parts:
+            source = Source(Bucket(frames, height, width, image=frames == 1), table)
+            shapes.append(_Shape(source, size, parts, np.multiply(per_sample, counts).tolist()))
+    return shapes
+
+
+def _orders(shapes: list[_Shape], streams: Streams, window_shards: int) -> list[EpochOrder | MixedOrder]:
+    orders: list[EpochOrder | MixedOrder] = []
+    stream = itertools.count()
+    for shape in shapes:
+        of_sets = [
+            EpochOrder(
+                part.selection.counts[:, shape.size],
+                partial(_members, part, shape.size),
+                streams,
+                window_shards=window_shards,
+                stream=next(stream),
+            )
+            for part in shape.parts
+        ]
+        orders.append(of_sets[0] if len(of_sets) == 1 else MixedOrder(of_sets, shape.weights))
+    return orders
+
+
+def _members(part: _Chosen, size: int, shards: Sequence[int]) -> np.ndarray:
+    return part.first + part.selection.members(shards, size)
+
+
+def _crop_warning(chosen: list[_Chosen], stage: StageConfig) -> list[str]:
+    count = sum(each.selection.cropped.clips for each in chosen)
+    if not count:
+        return []
+    least = min(each.selection.cropped.least_kept for each in chosen)
+    way_out = "" if stage.aspect_buckets else "; `aspect_buckets: true` gives them shapes of their own"
+    return [f"{count} clips have another aspect ratio, and are cropped to as little as {least:.0%}{way_out}"]
+
+
+def _held_out_clips(
+    data: DataConfig, wanted: Wanted, choices: list[tuple[int, int]], held_out: Sequence[str]
+) -> Selection | None:
+    """The stage's `validation`; else the splits of its exports; else whatever else the run holds out."""
+    if not held_out:
+        return None
+    own = data.validation or held_out_folders(pattern for each in data.sets for pattern in each.shards)
+    for urls in (set(find_shards(own)).intersection(held_out), () if data.validation else held_out):
+        if urls:
+            table = SampleTable.of(sorted(urls))
+            with suppress(DataError):  # a small split may have no clip for a stage that wants one camera motion
+                found = select(table, wanted, sizes=choices)
+                return found.without(second_copies([found])[0], "are also in another folder")
+    return None
 
 
 def wanted_of(stage: StageConfig) -> Wanted:
@@ -100,7 +267,7 @@ def wanted_of(stage: StageConfig) -> Wanted:
         frames=stage.frames,
         rates_fps=stage.fps,
         camera=stage.camera,
-        caption=stage.task == "text_to_video",
+        caption=stage.task == "text_to_video" and stage.uncaptioned == "skip",
         motion=not orbit,
         elevation=orbit,
         whole=orbit,
@@ -120,18 +287,4 @@ def motion_map(data: StageData, known: MotionBuckets | None) -> MotionBuckets:
 
 def data_fingerprint(data: DataConfig, stage: StageConfig, like: str | None = None) -> str:
     """The same as `StageData.fingerprint_like`. Raises DataError."""
-    return _fingerprint(*_tables(data, stage), like)
-
-
-def _tables(data: DataConfig, stage: StageConfig) -> tuple[SampleTable, SampleTable]:
-    """The clips, and where the single images of joint training come from (the same, if from nowhere else)."""
-    table = SampleTable.open(data.shards)
-    if data.only:
-        table = table.only(data.only)
-    apart = stage.frames > 1 and stage.image_share and data.images
-    return table, SampleTable.open(data.images) if apart else table
-
-
-def _fingerprint(table: SampleTable, pictures: SampleTable, like: str | None = None) -> str:
-    stored = (like or "").partition(" and ")
-    return table.fingerprint(stored[0]) + ("" if pictures is table else f" and {pictures.fingerprint(stored[2])}")
+    return StageShards.open(data, stage).fingerprint(like)

@@ -7,17 +7,24 @@ from dataclasses import replace
 
 import torch
 
+from model.data.shards import DataError
 from model.network._device import default_device
 from model.network.activation_memory import available_memory
 from model.tasks.video_model import VideoModel
 from model.training.config import TrainConfig
 from model.training.config_file import ConfigError
-from model.training.run import check_ranks, check_trainable, checked_data, memory_of, too_large
+from model.training.run import NO_HELD_OUT_LOSS, check_ranks, check_trainable, checked_data, memory_of, too_large
+from model.training.sample_check import SampleCheck
 from model.training.starting_point import starting_point
 
 
-def validate(config: TrainConfig, *, ranks: int = 1, memory_gib: float | None = None) -> Iterator[str]:
-    """One line per stage that is in order; a second one where it leaves captions out.
+def validate(
+    config: TrainConfig, *, ranks: int = 1, memory_gib: float | None = None, quick: bool = False
+) -> Iterator[str]:
+    """One line per stage that is in order, and one for each thing to know about its data.
+
+    Args:
+        quick: read only the indexes. A damaged clip may then stop the run.
 
     Raises:
         ConfigError, DataError: the first thing that is not.
@@ -27,6 +34,7 @@ def validate(config: TrainConfig, *, ranks: int = 1, memory_gib: float | None = 
     here = ranks if device.type == "cpu" else 1
     free = available_memory(device, here) if memory_gib is None else int(memory_gib * 2**30)
     previous: VideoModel | None = None
+    sample_check = SampleCheck(config, ranks)
     for stage in config.stages:
         check_ranks(config, stage, ranks)
         try:
@@ -38,13 +46,23 @@ def validate(config: TrainConfig, *, ranks: int = 1, memory_gib: float | None = 
         estimate = memory_of(config, stage, model, ranks)
         if estimate.total > free:
             raise ConfigError(too_large(stage, estimate, free, config))
+        try:
+            replaced = 0 if quick else sample_check(stage, data)
+        except DataError as error:
+            raise DataError(f"stage {stage.name}: {error}") from error
         epochs = stage.steps * stage.global_batch / max(1, sum(len(o) for o in data.dataset.plan.orders))
         parameters = sum(p.numel() for p in model.unet.parameters())
         yield (
             f"{stage.name}: {data.summary}; {stage.steps} steps of {stage.global_batch} are {epochs:.1f} epochs; "
             f"{parameters / 1e6:,.1f} M parameters; about {estimate} per rank of {free / 2**30:.1f} GiB"
         )
-        if data.advice:
-            yield f"{stage.name}: {data.advice}"
+        notes = [data.advice, *data.warnings]
+        if len(data.selections) > 1:
+            notes += data.usage_lines(stage.steps)
+        if replaced:
+            notes.append(f"{replaced} samples cannot be read, and will be replaced")
+        if config.saving.held_out_interval:
+            notes.append(f"held out: {data.held_out}" if data.held_out else NO_HELD_OUT_LOSS)
+        yield from (f"{stage.name}: {note}" for note in notes if note)
         if stage.lora is None:
             previous = replace(model)

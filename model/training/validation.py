@@ -12,6 +12,7 @@ import logging
 import math
 from collections.abc import Iterator
 from contextlib import nullcontext, suppress
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -20,7 +21,6 @@ import torch.distributed as dist
 from torch import Tensor
 
 from model.data._splits import held_out_folders
-from model.data.buckets import nearest_size
 from model.data.dataset import ClipDataset, Source
 from model.data.sample import TrainingSample
 from model.data.selection import Selection, select
@@ -33,10 +33,12 @@ from model.tasks.sampling import SamplingError, SamplingOptions
 from model.tasks.text_to_video import TextToVideo
 from model.tasks.video_model import VideoModel
 from model.training._output import log_folder
-from model.training.config import DataConfig, StageConfig
+from model.training.config import DataConfig, StageConfig, data_of
+from model.training.encode import signed
+from model.training.held_out import source_of
 from model.training.parallelize import forget_gathered
 from model.training.stage import StageTrainer
-from model.training.stage_data import wanted_of
+from model.training.stage_data import StageData, wanted_of
 from model.video_io import write_video
 
 log = logging.getLogger("clipmill.train")
@@ -49,11 +51,33 @@ def validation_clips(data: DataConfig, stage: StageConfig, trained: Selection) -
     Raises:
         DataError: a shard cannot be used, or no clip suits the stage.
     """
-    if not data.validation and (held_out := held_out_folders(data.shards)):
+    data = data_of(data, stage)
+    choose = partial(select, wanted=wanted_of(stage), sizes=trained.sizes)
+    if data.validation:
+        return choose(SampleTable.open(data.validation))
+    if held_out := held_out_folders(pattern for each in data.sets for pattern in each.shards):
         table = SampleTable.open(held_out)
         with suppress(DataError):  # a small split may have no clip for a stage that wants one camera motion
-            return select(table, wanted_of(stage))
-    return select(SampleTable.open(data.validation), wanted_of(stage)) if data.validation else trained
+            return choose(table)
+    return trained
+
+
+def clips_to_sample(data: DataConfig, stage: StageConfig, of_stage: StageData) -> Selection:
+    """Those of the held-out loss, else `validation_clips`."""
+    return of_stage.held_out or validation_clips(data, stage, of_stage.selection)
+
+
+def read_to_sample(reader: ClipDataset, clips: Selection, count: int, rank: int, world: int) -> list[TrainingSample]:
+    """A rank's part of `count` clips; at least one. Raises DataError."""
+
+    def from_(place: int) -> Iterator[tuple[Source, int]]:
+        for at in itertools.count(place):
+            sample = clips[at % len(clips)]
+            yield source_of(clips, sample), sample
+
+    each = max(1, math.ceil(count / world))
+    # Ordinals of training samples are far below 2**62.
+    return [reader.read_first(from_(place), 2**62 + place) for place in range(rank * each, (rank + 1) * each)]
 
 
 class Validation:
@@ -61,28 +85,14 @@ class Validation:
 
     def __init__(self, trainer: StageTrainer) -> None:
         self.trainer = trainer
-        saving = trainer.config.saving
-        chosen = validation_clips(trainer.config.data, trainer.stage, trainer.data.selection)
-        ranks = trainer.ranks
-        if chosen is trainer.data.selection and ranks.rank == 0:
+        data, ranks = trainer.data, trainer.ranks
+        chosen = clips_to_sample(trainer.config.data, trainer.stage, data)
+        if chosen is data.selection and ranks.rank == 0:
             log.warning(
                 "validating on training clips: no held-out clip suits this stage (see the rule validation_split)"
             )
-        each = max(1, math.ceil(saving.validation_clips / ranks.world))
-        reader: ClipDataset = trainer.data.dataset
-        buckets = [source.bucket for source in reader.sources if source.bucket.frames == trainer.stage.frames]
-        sizes = [(bucket.height, bucket.width) for bucket in buckets]
-
-        def from_(place: int) -> Iterator[tuple[Source, int]]:
-            for at in itertools.count(place):
-                sample = chosen[at % len(chosen)]
-                row = chosen.table.row(sample)
-                (nearest,) = nearest_size(np.array([row["width"] or 1]), np.array([row["height"] or 1]), sizes)
-                yield Source(buckets[nearest], chosen.table), sample
-
-        # Ordinals of training samples are far below 2**62.
-        places = range(ranks.rank * each, (ranks.rank + 1) * each)
-        self.samples = [reader.read_first(from_(place), 2**62 + place) for place in places]
+        count = trainer.config.saving.validation_clips
+        self.samples = read_to_sample(data.dataset, chosen, count, ranks.rank, ranks.world)
         for message in (said for sample in self.samples for said in sample.replaced):
             log.warning("replaced: %s", message)
 
@@ -128,9 +138,7 @@ class Validation:
         return sample_like(model, self.trainer.stage, sample, options)
 
     def _truth(self, sample: TrainingSample) -> Tensor | None:
-        if sample.frames is None:
-            return None
-        return torch.from_numpy(sample.frames).permute(0, 3, 1, 2).float() / 127.5 - 1
+        return None if sample.frames is None else signed(torch.from_numpy(sample.frames))
 
 
 def sample_like(model: VideoModel, stage: StageConfig, sample: TrainingSample, options: SamplingOptions) -> Tensor:
@@ -156,7 +164,7 @@ def _ends(sample: TrainingSample) -> tuple[Tensor, Tensor]:
     else:
         assert sample.ends is not None
         pair = sample.ends
-    both = torch.from_numpy(pair).permute(0, 3, 1, 2).float() / 127.5 - 1
+    both = signed(torch.from_numpy(pair))
     return both[:1], both[1:]
 
 

@@ -42,6 +42,7 @@ def remove_command(dataset: str, sources: tuple[str, ...], yes: bool, dry_run: b
             click.echo("warning: run this again when the datasets that were not found are back", err=True)
         if done.exports:
             click.echo("warning: check the exported folders above: export to them again, or delete them", err=True)
+            click.echo("  latents are updated by repeating `clipmill train precompute`", err=True)
 
 
 @click.command("prune")

@@ -30,6 +30,7 @@ from curation.weights.unfilled import Unfilled
 from model.conditioning.image import TransformersImageEncoder
 from model.conditioning.latents import KLAutoencoder
 from model.data.randomness import Streams
+from model.data.sample import TrainingSample
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import ImageToVideo, VideoModel
 from model.tasks.description import published_image_to_video
@@ -124,7 +125,7 @@ def lora() -> Iterator[tuple[str, float]]:
     yield "estimate of `train validate`", memory_of(config, stage, model, 1).total / 2**30
     data = SimpleNamespace(streams=Streams(0, stage.name))
     frames = np.zeros((FRAMES, HEIGHT, WIDTH, 3), np.uint8)
-    clip = SimpleNamespace(ordinal=0, frames=frames, mean=None, ends=None, fps=7.0, motion=0.5)
+    clip = TrainingSample(0, "clip", "shard", 7.0, 0.5, "", 0.0, frames)
     with tempfile.TemporaryDirectory() as folder, process_group(threads=1, cpu=True) as ranks:
         with (
             mock.patch("model.training.parallelize._suit_cpus"),

@@ -297,6 +297,24 @@ def test_each_task_of_the_slurm_array_curates_its_partition(tmp_path: Path) -> N
     assert "sbatch --array" in outside.stderr
 
 
+@pytest.mark.parametrize(("signal", "is_requeued"), [("", True), ("kill -TERM $SCRIPT; sleep 0.2", False)])
+def test_the_slurm_training_job_outlasts_its_tasks_and_is_requeued_at_its_limit(
+    tmp_path: Path, signal: str, is_requeued: bool
+) -> None:
+    programs = {
+        "srun": 'SCRIPT=$PPID SLURM_PROCID=9 SLURM_LOCALID=1 exec "$@"',
+        "scontrol": 'if [ "$1" = show ]; then printf "a\\nb\\n"; else echo "$@"; fi',
+        "clipmill": f'{signal}\necho "$@" $RANK $WORLD_SIZE $LOCAL_RANK $MASTER_ADDR saved; exit 143',
+    }
+    for name, text in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    job = {"PATH": f"{tmp_path}:/usr/bin:/bin", "SLURM_JOB_ID": "7", "SLURM_JOB_NODELIST": "a,b", "SLURM_NTASKS": "16"}
+    done = subprocess.run([DEPLOY / "slurm-train.sh", "my run.yaml"], env=job, capture_output=True, text=True)
+    assert done.stdout.splitlines() == ["train my run.yaml 9 16 1 a saved", *["requeue 7"] * is_requeued]
+    assert done.returncode == 143
+
+
 def test_prometheus_accepts_its_configuration() -> None:
     if (promtool := shutil.which("promtool")) is None:
         pytest.fail("no promtool: apt-get install prometheus (deploy/system-packages.sh does it)")

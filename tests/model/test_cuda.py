@@ -20,6 +20,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from curation import gpu as _gpu
 from model.commands.trial import run_command
 from model.data.randomness import Streams
+from model.data.sample import TrainingSample
 from model.diffusion.loss import DiffusionLoss
 from model.network import attention
 from model.network._device import default_device
@@ -59,17 +60,7 @@ def test_sampling_and_the_loss_mix_no_devices(task, offload):
     model = tiny_random_model(task, frames=3, autoencoder="kl" if task == "image_to_video" else "haar")
     model.offloaded = offload
     frames = np.zeros((3, 32, 48, 3), np.uint8)
-    clip = SimpleNamespace(
-        ordinal=0,
-        frames=frames,
-        mean=None,
-        ends=None,
-        fps=7.0,
-        motion=0.5,
-        caption="a dog",
-        elevation_deg=10.0,
-        mask=None,
-    )
+    clip = TrainingSample(0, "key", "shard", 7.0, 0.5, "a dog", 10.0, frames)
     with on_fake_gpu(model), torch.no_grad():
         model.unet.prepare_for_sampling()
         seen = []

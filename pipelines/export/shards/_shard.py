@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.video_identity import video_id
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.media import BLOCK, why
 from pipelines.export.shards._media import fetch
@@ -43,6 +44,7 @@ INDEX: pa.Schema = pa.schema(
         ],
         *[pa.field(key, kind, metadata={"doc": "as in the .json member"}) for key, kind in _SELECTED_BY.items()],
         pa.field("captions", pa.list_(pa.string()), metadata={"doc": "its caption_* keys that hold text"}),
+        pa.field("video", pa.string(), metadata={"doc": "its source_content_id, or else source_id"}),
     ],
     metadata={"clipmill_schema": str(schema.VERSION)},
 )
@@ -175,7 +177,7 @@ def _selected_by(meta: bytes) -> dict[str, Any]:
     if not isinstance(values.get("elevation_deg"), int | float):  # a user's column, which can hold anything
         values["elevation_deg"] = None
     captions = [key for key, text in values.items() if key.startswith("caption_") and text and isinstance(text, str)]
-    return {key: values.get(key) for key in _SELECTED_BY} | {"captions": captions}
+    return {key: values.get(key) for key in _SELECTED_BY} | {"captions": captions, "video": video_id(values)}
 
 
 class _Counting:

@@ -10,22 +10,29 @@ from typing import Any
 
 import numpy as np
 import pytest
+import torch
 from click.testing import CliRunner
 
 from model.commands.train import train as command
+from model.data.latents import autoencoder_hash, pack_latents, posterior
 from model.data.shards import DataError
 from model.data.table import SampleTable
+from model.tasks.random_model import _kl_autoencoder
 from model.training import precompute as precompute_module
 from model.training.config_file import ConfigError, render
+from model.training.encode import signed
+from model.training.latents_check import AUTOENCODER, check_autoencoder
 from model.training.precompute import precompute
 from model.training.run import run
+from pipelines.catalog.dataset import Dataset
+from pipelines.export.trainers.locations import holding
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
 
 
 def test_precomputed_latents_train_like_clips(tmp_path: Path, shards: Path) -> None:
     config = small_run(
-        tmp_path / "run", shards, f"preset: image-to-video-320, crop: center, fps: [12, 12], frames: 12, {FEW}"
+        tmp_path / "run", shards, f"preset: image-to-video-320, crop: center, fps: [12, 12], frames: 14, {FEW}"
     )
     path = tmp_path / "run.yaml"
     path.write_text(render(config))
@@ -43,9 +50,9 @@ def test_precomputed_latents_train_like_clips(tmp_path: Path, shards: Path) -> N
         [json.loads(line)["loss"] for line in next(folder.rglob("metrics.jsonl")).read_text().splitlines()]
         for folder in (tmp_path / "run", tmp_path / "b")
     ]
-    # The same clips, crops and noise: what differs is the rounding of the latents to bfloat16, and the first frame.
-    assert np.allclose(losses[0], losses[1], rtol=0.02)
-    short = replace(latents, output=str(tmp_path / "c"), stages=(replace(config.stages[0], frames=13),))
+    # The same clips, crops and noise: what differs is the rounding of the latents to bfloat16.
+    assert np.allclose(losses[0], losses[1], rtol=0.005)
+    short = replace(latents, output=str(tmp_path / "c"), stages=(replace(config.stages[0], frames=15),))
     with pytest.raises(DataError, match="fewer precomputed frames"):
         run(short)
 
@@ -126,3 +133,47 @@ def test_a_shard_of_latents_never_stands_there_without_its_index(
             small_run(tmp_path / "run", shards, f"preset: image-to-video-320, {FEW}"), None, str(tmp_path / "latents")
         )
     assert [path.name for path in (tmp_path / "latents").iterdir()] == ["latents.json"]
+
+
+def _members(folder: Path) -> dict[str, bytes]:
+    found = {}
+    for path in folder.rglob("*.tar"):
+        with tarfile.open(path) as tar:
+            found |= {f"{path.parent.name == 'validation'} {each.name}": tar.extractfile(each).read() for each in tar}
+    return found
+
+
+def test_repeating_precompute_encodes_only_what_changed_and_ends_as_a_new_folder_would(tmp_path: Path) -> None:
+    export, latents = tmp_path / "dataset/shards/default", tmp_path / "latents"
+    for folder in (export / "train", export / "validation", tmp_path / "dataset/decisions"):
+        folder.mkdir(parents=True)
+    gone, moved, captioned, cropped, held_out = (clip(number, size=(32, 48)) for number in range(5))
+    write_shard(export / "train/0.tar", [gone])
+    write_shard(export / "train/1.tar", [moved, captioned, cropped])
+    write_shard(export / "validation/0.tar", [held_out])
+    config = small_run(tmp_path / "run", export, "preset: image-to-video-320")
+    assert precompute(config, None, str(latents)).startswith("5 clips encoded")
+    assert holding(Dataset(tmp_path / "dataset"), {"clip0000", "clip0004"}) == {str(latents): 2}
+    write_shard(export / "train/0.tar", [moved])
+    write_shard(export / "train/1.tar", [(*captioned[:3], "corrected"), clip(3, size=(32, 40))])
+    said = precompute(config, None, str(latents))
+    assert said.startswith("1 clips encoded")
+    assert "3 were there already (1 with another caption or json), 1 deleted" in said
+    assert holding(Dataset(tmp_path / "dataset"), {"clip0000"}) == {}
+    precompute(config, None, str(tmp_path / "new"))
+    assert _members(latents) == _members(tmp_path / "new")
+    assert _members(latents)["False clip0002.txt"] == b"corrected"
+    with pytest.raises(ConfigError, match=r"holds shards, but no latents\.json"):
+        precompute(config, None, str(export / "train"))
+
+
+@pytest.mark.parametrize("has_hash", [True, False], ids=["with a hash", "of an earlier release"])
+def test_latents_of_an_autoencoder_of_the_same_kind_and_shape_are_refused(tmp_path: Path, has_hash: bool) -> None:
+    ours, other = _kl_autoencoder(), _kl_autoencoder()
+    ends = torch.randint(255, (2, 16, 16, 3), dtype=torch.uint8)
+    latents = pack_latents(*posterior(ours, signed(ends)), ends, 7.0)
+    meta = {"frames": 2, "width": 16, "height": 16} | ({AUTOENCODER: autoencoder_hash(ours)} if has_hash else {})
+    table = SampleTable.open([str(write_shard(tmp_path / "0.tar", [("a", latents, meta, "")], "latents"))])
+    check_autoencoder(table, ours)
+    with pytest.raises(DataError, match="latents of another autoencoder"):
+        check_autoencoder(table, other)

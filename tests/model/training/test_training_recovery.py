@@ -121,8 +121,7 @@ def test_the_same_samples_in_other_shards_are_another_order(output: Path, shards
     with pytest.raises(CheckpointProblem, match=r'data: "4 samples in 1 shards, .*then, "4 samples in 2 shards, .*now'):
         run(_config(output, packed, steps=3))
     precompute(_config(output, shards), None, str(tmp_path / "latents"))
-    with pytest.raises(ConfigError, match=r"latents of other settings \(data 4 samples in 1 shards"):
-        precompute(_config(output, packed), None, str(tmp_path / "latents"))
+    assert precompute(_config(output, packed), None, str(tmp_path / "latents")).startswith("0 clips encoded")
 
 
 def test_ctrl_c_saves_the_step_that_was_reached(output: Path, shards: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -161,7 +160,7 @@ def test_a_full_disk_while_the_result_is_written_leaves_the_checkpoints(output: 
     with _full_disk(), pytest.raises(CheckpointProblem, match=r"result of a could not be written to .*model.*free"):
         run(config)
     left = [p.name for p in sorted((output / "01-a").iterdir())]
-    assert left == [".unfinished", "checkpoints", "metrics.jsonl", "tensorboard"]
+    assert left == [".unfinished", "checkpoints", "clips.txt", "metrics.jsonl", "tensorboard"]
     assert run(config).is_dir()
 
 

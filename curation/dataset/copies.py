@@ -1,0 +1,34 @@
+"""Folders outside a dataset that hold copies of its clips, so that `clipmill remove` can name them.
+
+Each folder is one small file in `exports/.locations/`: commands that run at once never write the same one.
+"""
+
+import hashlib
+import logging
+from pathlib import Path
+
+import pyarrow.parquet as pq
+
+from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.storage import Storage
+
+LOCATIONS = "exports/.locations"
+LATENTS_NOTE = "latents.json"
+"""The file by which a folder of precomputed latents is known."""
+log = logging.getLogger("clipmill.export")
+
+
+def note_copy(dataset: Storage, folder: Path | str) -> None:
+    """Note a folder in the dataset. One that is read-only can be copied from all the same."""
+    uri = Storage(folder).uri.encode(errors="surrogateescape")
+    try:
+        dataset.write(f"{LOCATIONS}/{hashlib.sha256(uri).hexdigest()[:16]}", uri)
+    except OSError as error:
+        log.warning("%s cannot be written to (%s), so clipmill remove will not know of %s", dataset.uri, error, folder)
+
+
+def clips_in_latents(folder: Storage) -> set[str]:
+    """The clip ids in a folder of latents, from the index of each shard."""
+    indexes = (path for path in folder.fs.find(folder.path()) if path.endswith(".samples.parquet"))
+    tables = (pq.ParquetFile(arrow_file(folder.fs.cat_file(path))).read(["key"]) for path in indexes)
+    return {key for table in tables for key in table["key"].to_pylist()}

@@ -1,0 +1,39 @@
+#!/bin/sh
+# A training run on Slurm, one task for each GPU, that survives pre-emption and its time limit.
+#
+#   sbatch --nodes=4 deploy/slurm-train.sh run.yaml
+#
+# Slurm sends the tasks SIGUSR1 ten minutes before the limit, and SIGTERM on pre-emption. They save a checkpoint and exit
+# with 143, and the job is queued again. Pre-emption leaves them the partition's GraceTime: it must cover one checkpoint.
+# There is no torchrun, which would kill them sooner. `clipmill` must be on the PATH, and `output` shared by all nodes.
+#SBATCH --job-name=clipmill-train
+#SBATCH --ntasks-per-node=8
+#SBATCH --gpus-per-node=8
+#SBATCH --cpus-per-task=8
+#SBATCH --time=24:00:00
+#SBATCH --signal=USR1@600
+#SBATCH --requeue
+#SBATCH --open-mode=append
+#SBATCH --output=clipmill-train-%j.log
+set -eu
+
+if [ $# -ne 1 ] || [ -z "${SLURM_JOB_ID:-}" ]; then
+    echo "usage: sbatch --nodes=N slurm-train.sh RUN.yaml" >&2
+    exit 2
+fi
+
+MASTER_ADDR=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)
+export MASTER_ADDR MASTER_PORT=$((20000 + SLURM_JOB_ID % 10000))
+
+# If this shell ended at SIGTERM, Slurm would take the job for finished, and kill the tasks while they save.
+terminated=""
+trap 'terminated=yes' TERM
+status=0
+srun sh -c 'RANK=$SLURM_PROCID WORLD_SIZE=$SLURM_NTASKS LOCAL_RANK=$SLURM_LOCALID \
+    LOCAL_WORLD_SIZE=${SLURM_NTASKS_PER_NODE:-1} exec clipmill train "$0"' "$1" || status=$?
+
+# After SIGTERM, Slurm itself requeues a pre-empted job, and a cancelled one must stay cancelled.
+if [ "$status" -eq 143 ] && [ -z "$terminated" ]; then
+    scontrol requeue "$SLURM_JOB_ID"
+fi
+exit "$status"

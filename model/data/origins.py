@@ -1,0 +1,48 @@
+"""The datasets that shards were exported from, and the clips that `clipmill remove` has taken out of them."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any
+
+from curation.dataset.copies import LATENTS_NOTE
+from curation.dataset.storage import Storage
+from model.data.shards import DataError, folder_of
+
+_EXPORT = re.compile(r"(.+)/shards/[^/]+(/train|/validation)?")
+
+
+def latents_note(folder: str) -> dict[str, Any]:
+    """What `precompute` noted in a folder of latents; empty for any other folder. Raises DataError."""
+    storage = Storage(folder)
+    try:
+        return dict(json.loads(storage.read(LATENTS_NOTE)))
+    except FileNotFoundError:
+        return {}
+    except (ValueError, TypeError) as error:
+        raise DataError(f"{storage.url(LATENTS_NOTE)} is damaged ({error}); delete it and precompute again") from error
+
+
+def datasets_of(urls: Iterable[str]) -> list[str]:
+    """The datasets that hold these shards, or the shards that these latents were made from."""
+    found = set[str]()
+    for folder in set(map(folder_of, urls)):
+        export = _EXPORT.fullmatch(folder)
+        if export and Storage(export[1]).exists("decisions"):
+            found.add(export[1])
+        else:
+            found.update(latents_note(folder).get("datasets", ()))
+    return sorted(found)
+
+
+def removed_clips(urls: Iterable[str]) -> set[str]:
+    """The clip ids of the videos that were removed from the datasets of these shards."""
+    found = set[str]()
+    for dataset in datasets_of(urls):
+        with suppress(FileNotFoundError, ValueError):  # a damaged list explains no loss, which is then refused
+            for line in filter(bytes.strip, Storage(dataset).read("removed.jsonl").splitlines()):
+                found.update(json.loads(line).get("clip_ids", ()))
+    return found

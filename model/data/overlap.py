@@ -1,0 +1,107 @@
+"""Samples that must not be trained on: those of held-out videos, and second copies of a clip.
+
+Both need the index of every shard, so neither is looked for in a single export, which has neither.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+import pyarrow as pa
+
+from model.data.selection import Selection
+from model.data.shards import folder_of, member_of, video_in
+from model.data.table import SampleTable
+
+_HASHED_WORDS = 8  # of 8 bytes; longer keys that begin alike are only compared in full more often
+_MULTIPLIERS = np.random.Philox(0).random_raw(_HASHED_WORDS) | np.uint64(1)
+
+
+class _Copy(NamedTuple):
+    """A sample whose key is there more than once. The least of a clip's copies is the one that stays."""
+
+    set_size: int
+    set_number: int
+    is_encoded_later: bool
+    sample: int
+    folder: str
+
+
+def videos_of(url: str, index: pa.Table) -> list[str]:
+    """The source video of each row of a shard's index. A sample that names none is a video of its own."""
+    videos: list[str] = index["video"].to_pylist()
+    if all(videos):
+        return videos
+    for place, row in enumerate(index.to_pylist()):
+        if row["video"] is None and row["json_offset"] is not None:  # earlier releases did not index it
+            videos[place] = video_in(json.loads(member_of(url, row, "json")))
+        videos[place] = videos[place] or f"{row['key']}/{row['media_size']}/{row['media_crc32']}"
+    return videos
+
+
+def video_of(table: SampleTable, sample: int) -> str:
+    """The source video of one sample."""
+    shard = table.shard_of(sample)
+    return videos_of(table.urls[shard], table.index(shard).slice(sample - table.starts[shard], 1))[0]
+
+
+def of_held_out_videos(table: SampleTable, held_out: Sequence[str]) -> np.ndarray:
+    """The samples of a table whose video has a clip in the shards `held_out`, ascending."""
+    splits = {folder_of(url) for url in held_out}
+    shards = [number for number, url in enumerate(table.urls) if splits - {_own_split(url)}]
+    found = [np.zeros(0, np.int64)]
+    if shards:
+        other = SampleTable.of(held_out)
+        indexes = zip(other.urls, other.indexes(range(len(other.urls))), strict=True)
+        videos = {video for url, index in indexes for video in videos_of(url, index)}
+        for shard, index in zip(shards, table.indexes(shards), strict=True):
+            is_held_out = [video in videos for video in videos_of(table.urls[shard], index)]
+            found.append(table.starts[shard] + np.flatnonzero(is_held_out))
+    return np.concatenate(found)
+
+
+def _own_split(url: str) -> str:
+    return f"{folder_of(url).removesuffix('/train')}/validation"
+
+
+def second_copies(sets: Sequence[Selection]) -> list[np.ndarray]:
+    """For each set, its samples whose clip is also in another set or folder.
+
+    A clip stays in the smallest set that has it, so that a set of the best clips can be mixed into all. Within a set,
+    its latents are preferred.
+    """
+    copies: dict[tuple[str, str], list[_Copy]] = defaultdict(list)
+    if len(sets) > 1 or len(set(map(folder_of, sets[0].table.urls))) > 1:
+        for number, sample in _with_repeated_keys(sets):
+            table = sets[number].table
+            row, url = table.row(sample), table.urls[table.shard_of(sample)]
+            copy = _Copy(len(sets[number]), number, row["media"] != "latents", sample, folder_of(url))
+            copies[video_of(table, sample), str(row["key"])].append(copy)
+    found: list[list[int]] = [[] for _ in sets]
+    for first, *others in map(sorted, copies.values()):
+        for other in others:
+            if (other.set_number, other.folder) != (first.set_number, first.folder):
+                found[other.set_number].append(other.sample)
+    return [np.array(sorted(samples), np.int64) for samples in found]
+
+
+def _with_repeated_keys(sets: Sequence[Selection]) -> Iterator[tuple[int, int]]:
+    """The number of the set and of the sample. Only a hash of each key is held."""
+    samples = [each.samples for each in sets]
+    hashes = [_key_hashes(each.table)[usable] for each, usable in zip(sets, samples, strict=True)]
+    values, counts = np.unique(np.concatenate(hashes), return_counts=True)
+    for number, (usable, own) in enumerate(zip(samples, hashes, strict=True)):
+        for sample in usable[np.isin(own, values[counts > 1])].tolist():
+            yield number, sample
+
+
+def _key_hashes(table: SampleTable) -> np.ndarray:
+    found = []
+    for index in table.indexes(range(len(table.urls))):
+        keys = np.array(index["key"].cast(pa.binary()).to_pylist(), f"S{8 * _HASHED_WORDS}")
+        found.append(keys.view("<u8").reshape(-1, _HASHED_WORDS) @ _MULTIPLIERS)
+    return np.concatenate(found)

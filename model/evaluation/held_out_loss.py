@@ -1,0 +1,86 @@
+"""The held-out loss of finished models, to compare runs: `model.training.held_out` with an interval over videos."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+
+from model.data._splits import held_out_folders
+from model.data.latents import autoencoder_hash
+from model.data.overlap import video_of
+from model.evaluation.errors import EvaluationError
+from model.tasks.video_model import VideoModel
+from model.training.config import ComputeConfig, DataConfig, StageConfig
+from model.training.held_out import HeldOutLoss
+from model.training.latents_check import check_autoencoder
+from model.training.launch import process_group
+from model.training.stage_data import stage_data
+
+_RESAMPLES = 2000
+
+
+def held_out_losses(
+    models: Sequence[str], shards: Sequence[str], *, clips: int, settings: Mapping[str, Any]
+) -> dict[str, Any]:
+    """The loss of each model on the same clips and noise, and its difference from the first model's.
+
+    Args:
+        shards: an export with a split stands for its held-out clips.
+        settings: keys of a stage. Task, frames and size are otherwise those of the first model.
+
+    Raises:
+        EvaluationError: the losses of the models cannot be compared, or a size does not suit them.
+        DataError, ModelDirectoryError
+    """
+    data = DataConfig(shards=tuple(url for each in shards for url in held_out_folders([each]) or [each]))
+    results: list[dict[str, Any]] = []
+    with process_group(threads=0) as ranks:
+        for path in models:
+            model = VideoModel.load(path, device=ranks.device)
+            about, kind = model.description, (model.description.task, autoencoder_hash(model.autoencoder))
+            if not results:
+                first_kind = kind
+                stage = StageConfig(name="held out", task=about.task, frames=about.frames, uncaptioned="train")
+                stage = replace(stage, **{"height": about.height, "width": about.width, **settings})
+            if kind != first_kind:
+                raise EvaluationError(
+                    f"{path} is {' on '.join(kind)}, but {models[0]} is {' on '.join(first_kind)}: losses of "
+                    "different tasks or autoencoders cannot be compared"
+                )
+            try:
+                found = stage_data(data, stage, seed=0, size_multiple=model.size_multiple)
+            except ValueError as error:
+                raise EvaluationError(f"{path}: {error}") from error
+            check_autoencoder(found.table, model.autoencoder)
+            held_out = HeldOutLoss(
+                model, stage, found.dataset, found.selection, count=clips, compute=ComputeConfig(), ranks=ranks
+            )
+            losses = held_out()
+            videos = [video_of(found.table, number) for number in held_out.numbers]
+            keys = [found.table.row(number)["key"] for number in held_out.numbers]
+            of_clips = losses.values.mean(axis=1)
+            bands = losses.by_name(stage)
+            result = {"model": path, "loss": bands.pop("loss"), "interval": interval(of_clips, videos), "bands": bands}
+            if results:
+                differences = of_clips - np.array(results[0]["clips"])
+                result |= {
+                    "difference": float(differences.mean()),
+                    "difference_interval": interval(differences, videos),
+                }
+            results.append(result | {"clips": of_clips.tolist()})
+            del model, held_out  # before the next one is loaded
+    shape = {key: getattr(stage, key) for key in ("task", "frames", "height", "width", "p_mean", "p_std")}
+    return shape | {"usable": found.summary, "keys": keys, "videos": len(set(videos)), "models": results}
+
+
+def interval(values: np.ndarray, videos: Sequence[str]) -> list[float] | None:
+    """The 95 % interval of the mean over clips, by resampling whole videos; None for a single video."""
+    _, video_of_clip = np.unique(videos, return_inverse=True)
+    sums, counts = np.bincount(video_of_clip, values), np.bincount(video_of_clip)
+    if len(counts) < 2:
+        return None
+    drawn = np.random.default_rng(0).integers(len(counts), size=(_RESAMPLES, len(counts)))
+    return list(np.quantile(sums[drawn].sum(axis=1) / counts[drawn].sum(axis=1), [0.025, 0.975]).tolist())

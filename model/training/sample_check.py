@@ -1,0 +1,82 @@
+"""Read everything that a stage would read, so that no clip stops it later."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from curation.machine import cpu_count
+from model.data.dataset import MAX_REPLACEMENTS, ClipDataset, Source
+from model.data.decode import CannotRead, check_clip
+from model.data.shards import MEDIA, DataError, SampleError, member_of
+from model.training.config import StageConfig, TrainConfig, data_of
+from model.training.held_out import read_held_out, spread_over
+from model.training.metrics import with_progress
+from model.training.stage_data import StageData
+from model.training.validation import clips_to_sample, read_to_sample
+
+_AT_ONCE = 256  # samples that wait for a thread
+_NAMED = 3  # bad samples in a message
+
+
+class SampleCheck:
+    """Checks the stages of one run. A clip that several of them use is decoded whole only once."""
+
+    def __init__(self, config: TrainConfig, ranks: int) -> None:
+        self._config, self._ranks = config, ranks
+        self._sound = set[tuple[str, int]]()
+
+    def __call__(self, stage: StageConfig, data: StageData) -> int:
+        """Returns the number of samples that will be replaced.
+
+        Raises:
+            DataError: the stage would stop at a shard or a sample.
+        """
+        dataset, saving = data.dataset, self._config.saving
+        total = sum(map(len, dataset.plan.orders))
+        found = with_progress(self._read_all(dataset), total, f"clips of {stage.name} (--quick reads none)")
+        bad = {where: message for where, message in found if message}
+        named = "; ".join(itertools.islice(dict.fromkeys(bad.values()), _NAMED))
+        if bad and data_of(self._config.data, stage).bad_sample == "stop":
+            raise DataError(
+                f"{len(bad)} samples cannot be read: {named}. `data.bad_sample: replace` trains without them"
+            )
+        for step, place in itertools.product(range(stage.steps if bad else 0), range(stage.global_batch)):
+            tried = itertools.islice(dataset.candidates(step, place), 1 + MAX_REPLACEMENTS)
+            if all((id(source), number) in bad for source, number in tried):
+                raise DataError(f"{len(bad)} of {total} samples cannot be read, too many to replace: {named}")
+        if saving.validate_every:
+            clips = clips_to_sample(self._config.data, stage, data)
+            for rank in range(self._ranks):
+                read_to_sample(dataset, clips, saving.validation_clips, rank, self._ranks)
+        if data.held_out and saving.held_out_interval:
+            numbers = spread_over(data.held_out, saving.held_out_clips)
+            if not sum(1 for _ in read_held_out(dataset, data.held_out, numbers)):
+                raise DataError(f"{data.held_out.table.urls[0]}: none of the held-out clips can be decoded")
+        return len(bad)
+
+    def _read_all(self, dataset: ClipDataset) -> Iterator[tuple[tuple[int, int], str]]:
+        """Every sample, as its source's id and its number, with what is wrong with it or an empty text."""
+        with ThreadPoolExecutor(cpu_count()) as pool:
+            for source, order in zip(dataset.sources, dataset.plan.orders, strict=True):
+                samples = order.samples
+                for start in range(0, len(samples), _AT_ONCE):
+                    numbers = samples[start : start + _AT_ONCE].tolist()
+                    faults = pool.map(self._fault, itertools.repeat(dataset), itertools.repeat(source), numbers)
+                    yield from zip(((id(source), number) for number in numbers), faults, strict=True)
+
+    def _fault(self, dataset: ClipDataset, source: Source, number: int) -> str:
+        row, url = source.table.row(number), source.table.urls[source.table.shard_of(number)]
+        try:
+            dataset.read(source, number, number)
+            if row["txt_offset"] is not None:
+                member_of(url, row, "txt")
+            if MEDIA[row["media"]] == "video" and (url, row["media_offset"]) not in self._sound:
+                check_clip(member_of(url, row, "media"))
+                self._sound.add((url, row["media_offset"]))
+        except SampleError as error:
+            return str(error)
+        except CannotRead as error:
+            return f"sample {row['key']} of {url}: {error}"
+        return ""
