@@ -57,7 +57,7 @@ def with_torchcodec(video: bytes, wanted: list[int], height: int, width: int) ->
 
 def peers() -> Iterator[tuple[str, Callable[..., np.ndarray]]]:
     for name, read in (("decord", with_decord), ("torchcodec", with_torchcodec)):
-        with suppress(ImportError):
+        with suppress(ImportError, OSError):  # the second: installed, but built for another torch
             yield f"webdataset with {name} {import_module(name).__version__}", read
 
 
