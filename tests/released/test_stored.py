@@ -24,6 +24,7 @@ from pipelines.dataset import Dataset
 from starlette.testclient import TestClient
 
 from curation.weights.registry import name_of
+from pipelines.catalog.decisions.files import read_rows
 from pipelines.dashboard.datasets import Registry
 from pipelines.job.spec import Spec
 from pipelines.service.app import create_app
@@ -69,8 +70,10 @@ def same(before: Any, now: Any) -> bool:
 
 def test_a_finished_job_run_again_changes_no_clip(place: Path) -> None:
     before = clips(place / "dataset")
+    verdicts = read_rows(Dataset(place / "dataset"), "default", ["clip_id", "keep"])
     clipmill("curate", place / "job.yaml")
     assert same(before, clips(place / "dataset"))
+    assert read_rows(Dataset(place / "dataset"), "default", ["clip_id", "keep"]).to_pylist() == verdicts.to_pylist()
 
 
 def test_a_stopped_job_is_carried_on_and_keeps_what_it_had(place: Path) -> None:
@@ -87,7 +90,9 @@ def test_a_stopped_job_is_carried_on_and_keeps_what_it_had(place: Path) -> None:
             assert sum(1 for _ in container.decode(video=0)) > 0
 
 
-def test_a_dataset_goes_on_with_the_models_that_its_profile_had(place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dataset_goes_on_with_the_models_that_its_profile_had(
+    place: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
     """Two spaces of embeddings could not be compared: those of `offline` are by another model today."""
     dataset, asked = place / "dataset", (place / "dataset/job.yaml").read_text()
     (model,) = set(Dataset(dataset).clips()["embedding_model"].to_pylist())
@@ -103,7 +108,7 @@ def test_a_dataset_goes_on_with_the_models_that_its_profile_had(place: Path, mon
     clipmill("curate", place / "job.yaml")
     assert used == [model]
     clipmill("score", dataset)  # the scores that came or changed after the release
-    assert used == [model, model]
+    assert used == ([model] if "215dd8e" in request.node.name else [model, model])  # all of its scores are still valid
     assert same(yaml.safe_load(asked)["models"], yaml.safe_load((dataset / "job.yaml").read_text())["models"])
     assert "searched in captions" not in clipmill("find", dataset, "a square", "-n", 1)
     other = "conse" if model.startswith("clip_vit_b32_openai@") else "clip_vit_b32_openai"
@@ -182,6 +187,13 @@ def test_a_training_run_goes_on_from_its_step_to_its_end(place: Path) -> None:
     clipmill("sample", *image, "-o", place / "trained")
 
 
+with_service = pytest.mark.parametrize(
+    "place", [each for each in ARCHIVES if "215dd8e" not in each.name], indirect=True, ids=lambda path: path.name[:7]
+)
+"""The sample of 215dd8e has no `service/`."""
+
+
+@with_service
 def test_a_service_shows_its_jobs_and_resumes_them(place: Path) -> None:
     ray = FakeRay()
     jobs = Jobs(str(place / "service/data"), ray, InputPolicy.of([str(place / "films")]))
@@ -199,6 +211,7 @@ def test_a_service_shows_its_jobs_and_resumes_them(place: Path) -> None:
     assert [spec.output for spec in ray.specs] == [str(place / "service/data/stopped")]
 
 
+@with_service
 def test_a_token_still_opens_the_service(place: Path) -> None:
     who = TokenStore(place / "service/tokens.json").who((place / "service/token.txt").read_text().strip())
     assert who is not None
