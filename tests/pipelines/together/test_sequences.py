@@ -32,6 +32,7 @@ from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import files_with, killed
 from tests.pipelines.many_files import table_sizes
+from tests.pipelines.together.found_overlays import expected_repair, repaired, store_overlays
 from tests.pipelines.together.numbered_videos import CROPS, FPS, in_folder, in_shards, write_video
 from tests.pipelines.together.oracle import Frames, Oracle
 
@@ -94,10 +95,15 @@ class Sequences(RuleBasedStateMachine):
         self.undos = {name: [] for name in self.oracles}
         self.pruned, self.lowered, self.scored = set(), set(), set()
         self.ids, self.sides, self.opened = {}, {}, {}
-        self.is_behind = self.is_copied = False
+        self.with_overlays = {name: set() for name in self.oracles}  # stored clips
+        self.is_copied = self.has_moved = False
 
     def path(self, name):
         return self.root / self.folders[name]
+
+    def usable(self):
+        """After a move, the merged dataset and its parts may not find each other until the next merge."""
+        return ["p", "q"] if self.has_moved else ["p", "q", "all"]
 
     def rows(self, name):
         """The dataset's clips, by their frames."""
@@ -110,7 +116,7 @@ class Sequences(RuleBasedStateMachine):
         return found
 
     def editable(self):
-        pairs = ((name, clip) for name, oracle in self.oracles.items() for clip in oracle.clips())
+        pairs = ((name, clip) for name in self.usable() for clip in self.oracles[name].clips())
         return [(name, clip) for name, clip in pairs if clip.video not in self.pruned]
 
     def pick(self, data):
@@ -135,12 +141,16 @@ class Sequences(RuleBasedStateMachine):
             found |= {column: row.get(column) for column in ("stars", "grade")}
             found["answer"] = examples_given.get(row.clip_id)
             assert found == {field: oracle.value(field, clip) for field in FIELDS}, (name, clip)
+            stored = [each for source in oracle.sources for each in source if set(each.each()) & set(clip.each())]
+            if crop is None and self.with_overlays[name].issuperset(stored):
+                assert repaired(row) == expected_repair(clip, stored), (name, clip)
 
     @initialize(data=st.data())
     def decide_something(self, data):
         """Most sequences are short, and have nothing to lose without this."""
         self.edit(data, "caption")
         self.choose(data, "drop")
+        self.find_overlays("p")
 
     @precondition(editable)
     @rule(data=st.data(), field=st.sampled_from(["caption", "no caption", "tag", "crop", "answer"]))
@@ -257,10 +267,10 @@ class Sequences(RuleBasedStateMachine):
         clipmill.open(self.path(name)).join_clips(rows[early].clip_id, rows[late].clip_id)
         self.corrected(name, [early, late], [early._replace(end=late.end)], has_parent=False)
 
-    @precondition(lambda self: any(self.undos.values()))
+    @precondition(lambda self: any(map(self.undos.get, self.usable())))
     @rule(data=st.data())
     def undo(self, data):
-        name = data.draw(st.sampled_from([name for name, undos in self.undos.items() if undos]))
+        name = data.draw(st.sampled_from([name for name in self.usable() if self.undos[name]]))
         clipmill.open(self.path(name)).undo_edit()
         self.undos[name].pop()()
         self.check(name)
@@ -276,6 +286,8 @@ class Sequences(RuleBasedStateMachine):
         for clip, row in self.rows(name).items() if kill is not None else ():
             assert row["caption_edited"] == oracle.value("caption", clip), "a killed job shows no clip without it"
         work()
+        if stored_clips(video, *span) not in oracle.sources:
+            self.with_overlays[name] = {each for each in self.with_overlays[name] if each.video != video}
         oracle.sources = [*(each for each in oracle.sources if each[0].video != video), stored_clips(video, *span)]
         self.cut_anew(name)
 
@@ -293,7 +305,7 @@ class Sequences(RuleBasedStateMachine):
         for video in {stored[0].video for stored in sources} - {0} if name in self.lowered else ():
             if [Frames(video, *SHORT)] not in sources:
                 sources.append([Frames(video, *SHORT)])
-        self.undos[name], self.is_behind = [], True
+        self.undos[name] = []
         self.check(name)
 
     @rule(kill=KILLS, copy=st.booleans())
@@ -303,22 +315,32 @@ class Sequences(RuleBasedStateMachine):
         self.interrupted(work, kill)
         work()
         self.oracles["all"].merge(deepcopy([self.oracles["p"], self.oracles["q"]]))
-        self.undos["all"], self.is_behind = [], False
+        self.undos["all"], self.has_moved = [], False
+        self.with_overlays["all"] = self.with_overlays["p"] | self.with_overlays["q"]
         self.check("all")
 
-    @rule(name=st.sampled_from(["p", "q", "all"]))
-    def move(self, name):
+    @rule(name=st.sampled_from(["p", "q", "all"]), merges=st.booleans())
+    def move(self, name, merges):
         moved = self.path(name).rename(self.root / f"{name}-moved-{next(self.numbers)}")
         self.folders[name] = moved.name
-        self.merge(None)
+        self.has_moved = True
+        if merges:
+            self.merge(None)
+
+    @rule(name=st.sampled_from(["p", "q"]))
+    def find_overlays(self, name):
+        store_overlays(Dataset(self.path(name)))
+        self.with_overlays[name] = {each for stored in self.oracles[name].sources for each in stored}
+        self.check(name)
 
     @rule(name=st.sampled_from(["p", "q", "all"]))
     def score(self, name):
-        if self.oracles[name].clips():
+        if name in self.usable() and self.oracles[name].clips():
             clipmill.score(self.path(name), scorers=[brightness], progress=False)
             self.scored.add(name)
             self.check(name)
 
+    @precondition(lambda self: not self.has_moved)
     @rule(data=st.data())
     def prune(self, data):
         name = data.draw(st.sampled_from(["p", "q", "all"] if self.is_copied else ["p", "q"]))
@@ -330,15 +352,20 @@ class Sequences(RuleBasedStateMachine):
     @precondition(lambda self: len(self.editable()) > 8)
     @rule(data=st.data(), kill=KILLS)
     def remove(self, data, kill):
-        if self.is_behind:  # a removal may delete a tar in which only the last merge still reads other clips
-            self.merge(None)
         name, _, clip, _, _ = self.pick(data)
         for each in self.oracles:
             self.rows(each)
         work = partial(clipmill.remove, self.path(name), self.videos / f"{clip.video}.mp4")
-        self.interrupted(work, kill)
-        work()
-        for each, oracle in self.oracles.items():
+        try:
+            self.interrupted(work, kill)
+            work()
+        except clipmill.DatasetError as error:  # the merged dataset cannot copy clips out of a part that has moved
+            if not self.has_moved or "nothing was removed" not in str(error):
+                raise
+            self.merge(None)
+            work()
+        for each in self.usable():
+            oracle = self.oracles[each]
             has_it = any(stored[0].video == clip.video for stored in oracle.sources)
             if each in (name, "all") or (name == "all" and has_it):
                 oracle.removed.add(clip.video)
@@ -352,6 +379,8 @@ class Sequences(RuleBasedStateMachine):
 
     @rule(name=st.sampled_from(["p", "q", "all"]))
     def export_shards(self, name):
+        if name not in self.usable():
+            return
         samples = list(in_shards(self.path(name)))
         assert sorted((sample[1:4] for sample in samples), key=lambda each: each[0]) == self.expected(name)
         for side, frames, *_ in samples:
@@ -359,6 +388,8 @@ class Sequences(RuleBasedStateMachine):
 
     @rule(name=st.sampled_from(["p", "q", "all"]))
     def export_folder(self, name):
+        if name not in self.usable():
+            return
         found = []
         for side in ("train", "validation"):
             folder, clips = self.root / f"export-{name}-{side}", clipmill.open(self.path(name)).decision()
@@ -377,6 +408,8 @@ class Sequences(RuleBasedStateMachine):
         if sys.exc_info()[0] is not None:  # the first failure says more
             return
         self.opened.clear()
+        if self.has_moved:
+            self.merge(None)
         for name in self.oracles:
             self.check(name)
             self.export_shards(name)
