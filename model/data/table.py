@@ -93,7 +93,8 @@ class SampleTable:
         if len(tables) == 1:
             return tables[0]
         urls: list[str] = []
-        held, summaries = {}, []
+        held: dict[int, pa.Table] = {}
+        summaries = []
         for table in tables:
             held |= {len(urls) + number: index for number, index in table._held.items()}
             for each in table._summaries:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
@@ -13,7 +13,7 @@ from model.data.latents import autoencoder_hash
 from model.data.overlap import video_of
 from model.evaluation.errors import EvaluationError
 from model.tasks.video_model import VideoModel
-from model.training.config import ComputeConfig, DataConfig, StageConfig
+from model.training.config import ComputeConfig, DataConfig, StageConfig, Task
 from model.training.held_out import HeldOutLoss
 from model.training.latents_check import check_autoencoder
 from model.training.launch import process_group
@@ -43,7 +43,8 @@ def held_out_losses(
             about, kind = model.description, (model.description.task, autoencoder_hash(model.autoencoder))
             if not results:
                 first_kind = kind
-                stage = StageConfig(name="held out", task=about.task, frames=about.frames, uncaptioned="train")
+                task = cast(Task, about.task)  # the description has checked it
+                stage = StageConfig(name="held out", task=task, frames=about.frames, uncaptioned="train")
                 stage = replace(stage, **{"height": about.height, "width": about.width, **settings})
             if kind != first_kind:
                 raise EvaluationError(

@@ -220,7 +220,7 @@ class _Cache:
 def _layout(folder: Path, sets: Sequence[Selection]) -> dict[int, list[_Clip]]:
     """The clips of each shard of latents, by its number; none for a shard that is to go."""
     layout: dict[int, list[_Clip]] = defaultdict(list, {int(tar.stem): [] for tar in folder.glob(_NUMBERED)})
-    homes = {}
+    homes: dict[str, int] = {}
     for number in sorted(layout):
         with suppress(OSError, pa.ArrowInvalid):  # its clips count as new
             keys = pq.ParquetFile(_index_of(folder / f"{number:06d}.tar")).read(["key"])["key"]
