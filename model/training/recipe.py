@@ -135,11 +135,12 @@ def _decision_for(part: _Part, records: Mapping[str, dict[str, Any]]) -> str:
 
 def _missing(storage: Storage, dataset: str, name: str, records: Mapping[str, dict[str, Any]]) -> list[str]:
     """The commands that make a decision and its export, as far as they are not there."""
-    export = f"clipmill export {shlex.quote(dataset)} --decision {name}"
+    export = shlex.join(["clipmill", "export", dataset, "--decision", name])
     if name not in records:
         clips = next(iter(records.values()))["clips"]["candidates"]
         held_out = "1" if clips < _FEW_CLIPS else "10%" if clips < _MANY_CLIPS else "1%"
-        return [f"clipmill decide {shlex.quote(dataset)} --preset {name} --name {name} --validation {held_out}", export]
+        decide = ["clipmill", "decide", dataset, "--preset", name, "--name", name, "--validation", held_out]
+        return [shlex.join(decide), export]
     if not records[name]["clips"]["kept"]:
         raise ConfigError(f"{dataset}: the decision {name} keeps no clip; loosen its rules, or name another")
     folder = f"shards/{name}/train" if "validation_split" in records[name]["rules"] else f"shards/{name}"
