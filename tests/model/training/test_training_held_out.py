@@ -105,7 +105,7 @@ def test_the_best_checkpoint_is_kept_exported_and_measured_alike_by_evaluate(tmp
     done = CliRunner().invoke(train, ["export", written(tmp_path, config), "--best", "-o", str(tmp_path / "best")])
     assert done.exit_code == 0, done.output
     models = [str(tmp_path / "best"), str(measured / "01-s/model")]
-    done = CliRunner().invoke(evaluate, ["loss", *models, "--shards", str(export), "--json"])
+    done = CliRunner().invoke(evaluate, ["loss", *models, "--shards", f"file://{export}", "--json"])
     found = json.loads(done.stdout)
     assert (len(found["keys"]), found["videos"]) == (3, 2)
     assert [each["loss"] for each in found["models"]] == pytest.approx([min(losses), losses[-1]], rel=1e-4)

@@ -333,7 +333,10 @@ def test_wrong_rules_are_one_line_and_exit_code_2(root: Path, tmp_path: Path, te
     [
         (["decide", "{tmp}/none", "--preset", "paper"], "{tmp}/none does not exist"),
         (["decide", "{tmp}", "--preset", "paper"], "is not a Clipmill dataset"),
-        (["decide", "{root}", "--preset", "nice"], "no preset is called 'nice'; there are: clean, offline, paper"),
+        (
+            ["decide", "{root}", "--preset", "nice"],
+            "no preset is called 'nice'; there are: clean, finetune, offline, paper",
+        ),
         (["decide", "{root}", "--rules", "{tmp}/none.yaml"], "{tmp}/none.yaml: No such file"),
         (["decide", "{root}", "--preset", "paper", "--name", "a/b"], "'a/b' cannot name a decision"),
         (["decide", "{empty}", "--preset", "paper"], "holds no clips, so there is nothing to decide"),

@@ -37,6 +37,7 @@ TAKES_URLS = {
     "diff": "names",
     **{f"edit {each}": "dataset" for each in ("caption", "drop", "history", "keep", "replace", "reset", "restore")},
     **{f"edit {each}": "dataset" for each in ("tag", "undo", "untag", "trim", "split", "join", "crop", "transcript")},
+    "evaluate loss": "shards",
     "evaluate study make": "models",
     "export": "dataset output",
     "find": "dataset",
@@ -52,6 +53,7 @@ TAKES_URLS = {
     "spec validate": "spec",
     "submit": "spec output",
     "train index": "shards",
+    "train recipe": "dataset",
 }
 """Parameters by command. A new path is added here and tried with a URL, or has the type `LocalPath`."""
 
@@ -116,6 +118,7 @@ def test_commands_work_on_an_object_store(bucket: str, tmp_path: Path) -> None:
     clipmill(f"export {out} --decision again")
     clipmill(f"export {out} --decision again --verify")
     assert "3 samples" in clipmill(f"train index {out}/shards/again")
+    assert f"clipmill export {out} --decision finetune" in clipmill(f"train recipe {out} --tiny")
     models = f"a={out}/shards/default b={out}/shards/again"  # on a store, evaluation reads only shards
     assert "3 tasks" in clipmill(f"evaluate study make {models} -o {tmp_path}/study")
     clipmill(f"report {out} --decision again")
