@@ -222,7 +222,7 @@ def load(choice: Choice, *, device: str = "cpu", **options: Any) -> Any:
         arguments["name"] = name
     model = made(weights=paths, device=device if implementation.gpu else "cpu", **arguments)
     if name and has_name:
-        model.name = name
+        model.name = name_of(choice)
     return model
 
 
