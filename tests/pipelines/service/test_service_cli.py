@@ -62,7 +62,9 @@ def test_a_job_from_the_command_line(jobs: Jobs, tmp_path: Path) -> None:
     assert clipmill("stop", "one").output == "one stopping\n"
     jobs.tick()
     jobs.tick()
-    assert clipmill("status", "one").output == "cancelled\n"
+    cancelled = clipmill("status", "one")
+    assert cancelled.stdout == "cancelled\n"
+    assert "clipmill resume one" in cancelled.stderr
     assert clipmill("logs", "-f", "one").output == clipmill("logs", "one").output
     assert clipmill("resume", "one").output == "one queued\n"
     jobs.ray.set("two", "SUCCEEDED", 0)  # type: ignore[attr-defined]
