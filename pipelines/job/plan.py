@@ -334,10 +334,10 @@ def _on_cards(spec: Spec, gpu_hours: dict[str, float], gpus: int, card_gb: float
     for name, hours in gpu_hours.items():
         asked = workers_of(spec, tasks[name])[1]
         footprint = footprint_of(tasks[name], 0.0 if asked.gpus == "auto" else min(1.0, asked.gpus))
-        most = (
-            math.inf if asked.actors == "auto" else asked.actors if isinstance(asked.actors, int) else asked.actors[1]
-        )
-        models[name], least_hours = Model(footprint, hours, most=most / scale), max(least_hours, hours / most)
+        actors_asked = asked.actors[1] if isinstance(asked.actors, tuple) else asked.actors
+        most = math.inf if actors_asked == "auto" else actors_asked
+        models[name] = Model(footprint, hours, most=most / scale)
+        least_hours = max(least_hours, hours / most)
     placer = Placer(models, [Card(card_gb)] * min(gpus, _PLACED_CARDS))
     placement = placer.rearranged(placer.completed())
     if missing := placer.missing(placement):

@@ -65,10 +65,8 @@ class Work:
 
     def stages(self, spec: Spec, pools: Pools, threads: int | None = None) -> list[Stage]:
         """`threads`: of each scoring stage; by default as many as its actors have CPUs."""
-        balanced, limits = (
-            balanced_stages(spec, self.tasks, pools),
-            Limits(spec.resources.timeout, spec.resources.memory),
-        )
+        balanced = balanced_stages(spec, self.tasks, pools)
+        limits = Limits(spec.resources.timeout, spec.resources.memory)
         stages = [Stage("source", *self.reader, pools.source, "source" in balanced, limits)]
         for name in by_stage(self.tasks):
             pool = scoring_pools(pools)[name]
