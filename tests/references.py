@@ -146,45 +146,20 @@ def _sentence(text: str) -> str:
 
 
 def commands() -> str:
-    """The overview of `clipmill --help`, and a section for each command."""
+    """The overview of `clipmill --help`, and the subcommands of each group."""
     context = click.Context(main, info_name="clipmill", terminal_width=120)
     overview = context.make_formatter()
     main.format_commands(context, overview)
-    return f"\n```text\n{overview.getvalue()}```\n" + "".join(_subcommands(context, level=2))
+    return f"\n```text\n{overview.getvalue()}```\n\n" + table("Command, Subcommands", _groups(context))
 
 
-def _subcommands(parent: click.Context, level: int) -> Iterator[str]:
-    """The help of each command of a group. An option that subcommands share is described for the first of them."""
-    described: dict[tuple[str, str], str] = {}
+def _groups(parent: click.Context) -> Iterator[list[str]]:
     for name in parent.command.list_commands(parent):
         command = parent.command.get_command(parent, name)
-        context = click.Context(command, parent=parent, info_name=name)
-        title = context.command_path.removeprefix("clipmill ")
-        text = context.make_formatter()
-        command.format_usage(context, text)
-        command.format_help_text(context, text)
-        command.format_epilog(context, text)
-        yield f"\n{'#' * level} {title}\n\n```text\n{re.sub(r' +$', '', text.getvalue(), flags=re.M)}```\n"
-
-        visible = [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
-        options = [each.get_help_record(context) for each in visible]
-        is_subcommand = parent.parent is not None
-        shared = [option for option in options if is_subcommand and option in described]
-        own = [option for option in options if option not in shared]
-        described |= dict.fromkeys(own, title)
-        if own:
-            rows = ([f"`{flags.replace('|', ', ')}`", _plain(meaning)] for flags, meaning in own)
-            yield "\n" + table("Option, Meaning", rows)
-        for first, same in itertools.groupby(shared, described.get):
-            flags = ", ".join(f"`{re.search(r'--[a-z-]+|-[a-z]', flags)[0]}`" for flags, _ in same)
-            yield f"\nAs in [{first}](#{first.replace(' ', '-')}): {flags}.\n"
         if isinstance(command, click.Group):
-            yield from _subcommands(context, level + 1)
-
-
-def _plain(text: str) -> str:
-    """Help text as one line in which Markdown finds no HTML tag."""
-    return " ".join(text.split()).replace("<", "&lt;")
+            context = click.Context(command, parent=parent, info_name=name)
+            yield [f"`{context.command_path}`", ", ".join(f"`{each}`" for each in command.list_commands(context))]
+            yield from _groups(context)
 
 
 @functools.cache
