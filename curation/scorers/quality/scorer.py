@@ -19,9 +19,9 @@ class Quality(BuiltIn):
     columns = (
         Column(
             "sharpness",
-            doc="steepness of the strongest edges at 288p; blurred below 0.3",
+            doc="steepness of the strongest edges at 288p; blurred below 0.22",
             better="high",
-            words=Words("sharpness", low="blurry", about="how crisp the edges are; below 0.3 looks blurred"),
+            words=Words("sharpness", low="blurry", about="how crisp the edges are; below 0.22 looks blurred"),
         ),
         Column(
             "exposure",
