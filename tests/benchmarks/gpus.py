@@ -5,8 +5,8 @@
 Profiles, clusters and videos are those of `gpu_costs`, with all costs scaled so that the optimum is --rate clips a
 second. Models on one card divide its time. In the cluster `unlike`, the last node is away for the second of three
 periods. Ray Data runs on one node only, since it does not know a card's memory: `autoscaling` has pools from 1 up with
-GPU fractions by memory, and `tuned` has flow and captions on every card. Left out: real kernels, the size of frames,
-the network and storage.
+GPU fractions by memory, and `tuned` has one actor with all models on every card, which can reach the optimum. Left
+out: real kernels, the size of frames, the network and storage.
 """
 
 import math
@@ -38,7 +38,9 @@ ROOT = Path(__file__).parents[2]
 _SCALED = ("a", "b", "prepare_s", "load_s")
 _STORE = {"object_store_memory": 1 << 30}
 _SHOW_EVERY_S = 60
-_TUNED = {"flow": 0.51, "captions": 0.45}  # so that Ray puts no two actors of one stage on a card
+# Costs are scaled to one rate, so batches and loads take longer on more GPUs.
+_WARM_UP_S = {"1": 30, "2": 45, "8": 100, "unlike": 100}
+_WINDOW_S = {"1": 60, "2": 80, "8": 150, "unlike": 150}
 
 
 def join(ray_cluster, node: Node, name: str):
@@ -69,18 +71,19 @@ def run_ray_data(models: dict[str, Model], feed: Iterator, folder: str, system: 
     per_block = 16 if len(rows[0]["segments"]) == 1 else 1
     blocks = [pa.Table.from_pylist(rows[start : start + per_block]) for start in range(0, len(rows), per_block)]
     graph = ray.data.from_arrow(blocks[:250]).map_batches(sleeping_models.read_rows, batch_size=None)
-    for name, model in models.items():
+    stages = [list(models.values())] if system == "tuned" else [[model] for model in models.values()]
+    for stage in stages:
         if system == "tuned":
-            pool, gpus = ray.data.ActorPoolStrategy(size=node.gpus if name in _TUNED else 1), _TUNED.get(name, 0.01)
+            pool, gpus = ray.data.ActorPoolStrategy(size=node.gpus), 1
         else:
-            pool, gpus = ray.data.ActorPoolStrategy(min_size=1), round(model.memory_gb / node.card_gb, 2)
+            pool, gpus = ray.data.ActorPoolStrategy(min_size=1), round(stage[0].memory_gb / node.card_gb, 2)
         graph = graph.map_batches(
             sleeping_models.SleepingRows,
-            fn_constructor_args=(model._asdict(), folder),
+            fn_constructor_args=([model._asdict() for model in stage], folder),
             compute=pool,
             num_cpus=0,
             num_gpus=gpus,
-            batch_size=model.batch,
+            batch_size=stage[0].batch,
             batch_format="pyarrow",
         )
     for batch in graph.iter_batches(batch_size=None, batch_format="pyarrow"):
@@ -124,10 +127,10 @@ def measure(options, folder: str) -> None:
             time.sleep(1)
         found = []
         for period in range(3 if options.cluster == "unlike" else 1):
-            if period:
-                ray_cluster.remove_node(last, allow_graceful=False) if period == 1 else join(
-                    ray_cluster, there[-1], "back"
-                )
+            if period == 1:
+                ray_cluster.remove_node(last, allow_graceful=False)
+            elif period == 2:
+                join(ray_cluster, there[-1], "back")
             time.sleep(options.warm_up)
             start, cpu_s = time.time(), time.process_time()
             time.sleep(options.seconds)
@@ -158,10 +161,13 @@ def main() -> None:
     parser.add_argument("--release", help="a commit to compare with")
     parser.add_argument("--ray-data", action="store_true")
     parser.add_argument("--rate", type=float, default=8.0)
-    parser.add_argument("--warm-up", type=float, default=110, help="seconds after the first clip is stored")
-    parser.add_argument("--seconds", type=float, default=100)
+    parser.add_argument("--warm-up", type=float, help="seconds after the first clip is stored")
+    parser.add_argument("--seconds", type=float, help="that are measured")
     parser.add_argument("--system", help="run only this one, in this process")
     options = parser.parse_args()
+    if options.warm_up is None:
+        options.warm_up = _WARM_UP_S[options.cluster]
+    options.seconds = options.seconds or _WINDOW_S[options.cluster]
     if options.system:
         measure(options, os.getcwd())
         return

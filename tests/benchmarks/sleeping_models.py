@@ -108,10 +108,10 @@ def read_rows(batch):
 class SleepingRows:
     """For Ray Data. It is not charged for preparing clips, as if a stage on idle CPUs did that."""
 
-    def __init__(self, costs: dict, folder: str) -> None:
-        self._costs, self._folder = costs, folder
-        time.sleep(costs["load_s"])
+    def __init__(self, models: list[dict], folder: str) -> None:
+        self._models, self._folder = models, folder
+        time.sleep(sum(costs["load_s"] for costs in models))
 
     def __call__(self, batch: pa.Table) -> pa.Table:
-        use_card(self._folder, self._costs["a"] + self._costs["b"] * len(batch))
+        use_card(self._folder, sum(costs["a"] + costs["b"] * len(batch) for costs in self._models))
         return batch
