@@ -10,7 +10,24 @@ from workers import watchdog
 from workers.child import main as main
 from workers.wire import Kind, _blocks, messages, size_of
 
-Answer = tuple[Kind, str, dict[str, Any]] | Literal["kept", "scoring", "scored"]
+
+class Entered(NamedTuple):
+    """The process begins to work in a stage.
+
+    Attributes:
+        stage: its place in the chain; None when the process becomes idle.
+        at, cpu_s: the machine's monotonic clock, and the CPU time of the process.
+        segments, clips: what the stage is given. Clips are counted only where batches are gathered.
+    """
+
+    stage: int | None
+    at: float
+    cpu_s: float
+    segments: int
+    clips: int
+
+
+Answer = tuple[Kind, str, dict[str, Any]] | Entered | Literal["kept", "scoring", "scored"]
 """A message; or word that a segment waits for its batch, that the batch begins, or that it is stored."""
 
 
@@ -31,10 +48,17 @@ class StageChain:
         limits: watchdog.Limits | None = None,
         name: str = "",
         gathering: Gathering | None = None,
+        is_metered: bool = False,
     ) -> None:
-        """With `limits`, this process gets a watchdog of this name. With `gathering`, batches span blocks."""
+        """Create the stages.
+
+        Args:
+            limits, name: of a watchdog for this process.
+            gathering: lets batches span blocks.
+            is_metered: it also yields `Entered`.
+        """
         self._first, *self._others = [actor(*arguments) for actor, arguments in stages]
-        self._gathering = gathering
+        self._gathering, self._is_metered = gathering, is_metered
         self._kept: list[pa.Table] = []
         self._clips, self._bytes, self._kept_since = 0, 0, 0.0
         if limits is not None:
@@ -45,8 +69,12 @@ class StageChain:
         block, alone = block if isinstance(block, tuple) else (block, False)
         if alone:
             yield from self._score_kept()
-        if block is None:
-            return
+        if block is not None:
+            yield from self._read(block, alone)
+        yield from self._enter(None)
+
+    def _read(self, block: pa.Table, alone: bool) -> Iterator[Answer]:
+        yield from self._enter(0)
         with watchdog.step():
             parts = _blocks(self._first(block))
         for part in watchdog.steps(parts):
@@ -56,6 +84,13 @@ class StageChain:
                 yield "kept"
             if self._is_due():
                 yield from self._score_kept()
+            yield from self._enter(0)
+
+    def _enter(self, stage: int | None, part: pa.Table | None = None) -> Iterator[Entered]:
+        if self._is_metered:
+            segments = [] if part is None else [clips for *_, clips in messages(part) if clips is not None]
+            clips = sum(size_of(each).clips for each in segments) if self._gathering else 0
+            yield Entered(stage, time.monotonic(), time.process_time(), len(segments), clips)
 
     def _keep(self, part: pa.Table) -> bool:
         """Keep a segment for the next batch. False for any other message."""
@@ -83,7 +118,8 @@ class StageChain:
             yield "scored"
 
     def _through_stages(self, part: pa.Table) -> Iterator[Answer]:
-        for stage in self._others:
+        for place, stage in enumerate(self._others, start=1):
+            yield from self._enter(place, part)
             with watchdog.step():
                 part = pa.concat_tables(_blocks(stage(part)))
         for kind, uri, note, _ in messages(part):

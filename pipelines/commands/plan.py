@@ -94,6 +94,8 @@ def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
     console.print(f"projection: {total}, by the rates of {video_s / 3600:.2f} h of video")
     if on_gpus := [f"{group.name} {count(group.gpu_hours)}" for group in plan.groups if group.gpu_hours]:
         console.print(f"GPU hours          {', '.join(on_gpus)}")
+    elif plan.gpus:
+        console.print("GPU hours          not counted: the sample ran on no GPU. Curate it on one to plan with them.")
     console.print(f"as the spec is     {_span(plan.hours)} on {plan.nodes} nodes; {plan.bottleneck} is the bottleneck")
     if plan.hours > 1.5 * plan.balanced_hours:
         actors = {group.name: group.balanced for group in plan.groups}[plan.bottleneck]

@@ -4,8 +4,8 @@
     wall hours                 = those of the slowest group of actors: processor hours / actors at work
 
 A sample of the corpus, curated with the same spec on a machine of the same kind, is the measurement. Nothing is assumed
-about stages that did not run. An actor counts as one processor at work. The stages that ran on GPUs under Ray have GPU
-hours too, and are placed on the planned cards as a job would place them.
+about stages that did not run. An actor counts as one processor at work. The stages that ran on GPUs have GPU hours
+too, and are placed on the planned cards as a job would place them.
 """
 
 import math

@@ -1,4 +1,4 @@
-"""How busy the stages and GPUs of a job on Ray are, and what holds the job up.
+"""How busy the stages and GPUs of a job are, and what holds the job up.
 
 A running job writes its last half minute into progress.json. The totals stay in usage.json, for the report.
 """
@@ -146,7 +146,12 @@ class Usage:
         loads = [(self.gpu_busy if self._fills_gpus(each) else each.busy, each.totals.gpu_s) for each in self.stages]
         if not loads or max(loads)[0] < _UNUSED:
             return None
-        return self.stages[0 if self.stages[0].busy >= _SATURATED else loads.index(max(loads))]
+        readers, *later = self.stages
+        if readers.busy >= _SATURATED:
+            return readers
+        if any(stage.queue and stage.busy >= _UNUSED for stage in later):  # the readers pause for one of these
+            return later[loads[1:].index(max(loads[1:]))]
+        return self.stages[loads.index(max(loads))]
 
     def advice(self) -> str:
         """One sentence that names the bottleneck and what would relieve it."""
@@ -264,7 +269,7 @@ class UsageLog:
             self._read, self._seen = read, deque([(time.monotonic(), Usage())])
 
     def end_pass(self) -> Usage | None:
-        """Return its totals; None if it was not on Ray."""
+        """Return its totals; None if no stage has started."""
         with self._lock:
             read, self._read = self._read, None
             return usage if read is not None and (usage := read()).stages else None
@@ -289,7 +294,7 @@ def parse_usage(data: Any) -> Usage | None:
 
 
 def read_usage(storage: Storage) -> Usage | None:
-    """The totals of the dataset's runs on Ray."""
+    """The totals of the dataset's runs on Ray or on a GPU."""
     try:
         return _JSON.validate_json(storage.read(NAME))
     except (FileNotFoundError, ValidationError):

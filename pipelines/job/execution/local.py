@@ -13,10 +13,11 @@ from uuid import uuid4
 import pyarrow as pa
 
 from pipelines.job.errors import Refused
+from pipelines.job.execution._local_meter import LocalMeter
 from pipelines.job.execution.executor import BATCH_BYTES, Event, Outcome, Stage
 from workers import watchdog
 from workers.child import Child
-from workers.process import Gathering, StageChain
+from workers.process import Entered, Gathering, StageChain
 from workers.source import OVERDUE
 
 _STARTS = 3  # in a row that may fail, as on Ray
@@ -57,6 +58,7 @@ class LocalExecutor:
             batch = min(batch, items // (_BATCHES_EACH * number))
         self._gathering = Gathering(batch, BATCH_BYTES, _WAIT_S) if batch > 1 else None
         self._suspects: set[str] = set()  # a process has died with them, so they share none with others
+        self.meter = LocalMeter(stages)
 
     def expect(self, items: int) -> None:
         self._stages, self._number = self._spare_stages, self.capacity
@@ -74,7 +76,8 @@ class LocalExecutor:
 
     def _start(self) -> _Process:
         name = uuid4().hex
-        process = _Process(Child(StageChain, (self._stages, self._limits, name, self._gathering)), name)
+        is_metered = True
+        process = _Process(Child(StageChain, (self._stages, self._limits, name, self._gathering, is_metered)), name)
         self._processes[process.child.connection] = process
         return process
 
@@ -89,6 +92,7 @@ class LocalExecutor:
                 answer = process.child.connection.recv()
             except (EOFError, OSError):
                 del self._processes[connection]
+                self.meter.forget(process.name)
                 yield from self._lost(process)
                 continue
             if not process.loaded:
@@ -104,6 +108,8 @@ class LocalExecutor:
             if process.item is not None:
                 (process.kept if process.has_kept_item else done).append(process.item)
             process.item, process.has_kept_item, process.is_busy = None, False, False
+        elif isinstance(answer, Entered):
+            self.meter.note(process.name, answer)
         elif answer == "kept":
             process.has_kept_item = True
         elif answer == "scoring":

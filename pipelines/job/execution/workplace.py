@@ -153,7 +153,9 @@ class Workplace(ExitStack):
             yield
         finally:
             usage = self._progress.usage.end_pass()
-            if usage and any(stage.totals.segments for stage in usage.stages):  # a refused job leaves nothing
+            has_worked = usage and any(stage.totals.segments for stage in usage.stages)  # a refused job leaves nothing
+            # Of local processes on CPUs, the table of sources has the same times.
+            if usage and has_worked and (self.metrics is not None or usage.gpus):
                 add_usage(self._dataset.storage, usage)
 
     def shares(self, work: Work, items: int) -> list[StartExecutor]:
@@ -214,7 +216,9 @@ class Workplace(ExitStack):
                 processes = 1 if large else max(1, min(self._cpus, expected))
                 spare = work.stages(spec, pools, 1), 0 if large else self._cpus - processes  # for a long video's ranges
                 threads = self._cpus // processes if large or any(map(_has_slow_model, tasks)) else 1
-                return LocalExecutor(work.stages(spec, pools, threads), processes, spare, items=number)
+                local = LocalExecutor(work.stages(spec, pools, threads), processes, spare, items=number)
+                self._progress.usage.follow(local.meter.read)
+                return local
         metrics = self._connect()
         from pipelines.job.execution.on_ray import RayExecutor
 

@@ -102,7 +102,7 @@ class LiveJob:
     written: float  # when this was written, seconds since 1970
     ended: str | None = None  # why the job stopped before it was finished
     unit: str = "videos"  # what `sources` counts: see `Progress`
-    usage: Usage | None = None  # of the last half minute, while stages run on Ray
+    usage: Usage | None = None  # of the last half minute, while stages run
     service_job: str | None = None  # its ID, if the service has started it
 
     @property

@@ -80,6 +80,26 @@ def test_a_batch_spans_videos_and_a_bad_clip_costs_only_itself(way, request):
     assert rows["bad"]["together_error"] == "internal_error: ValueError: bad"
 
 
+def test_a_local_process_tells_the_usage_of_its_stages_and_of_its_gpu():
+    tasks = [Task(Counting(), Counting.columns, {})]
+    stages = [
+        Stage("source", Reader, (), Pool(1, 0.5)),
+        Stage("together", ScorerActor, (tasks,), Pool(1, 0.5, gpus=1), batch=4),
+        Stage("writer", Writer, (), Pool(1, 0.1)),
+    ]
+    with closing(LocalExecutor(stages, 1)) as executor:
+        list(stream(executor, ((name, pa.table({"uri": [name]})) for name in "abcdef"), attempts=1))
+    usage = executor.meter.read()
+    assert [(each.actors, each.gpus, each.totals.segments) for each in usage.stages] == [
+        (1, 0, 6),
+        (1, 1, 6),
+        (1, 0, 6),
+    ]
+    assert [each.fill for each in usage.stages] == [None, 6 / 8, None]
+    assert 0 < usage.gpu_busy == usage.stages[1].busy < sum(each.busy for each in usage.stages) <= 1
+    assert str(usage.nodes[0]).endswith("GPU 0: together")
+
+
 def test_a_batch_takes_the_segments_that_fill_the_scorers_calls_within_its_bytes():
     def taken(*sizes, alone=None):
         queue = Queue(16)
