@@ -33,6 +33,7 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.shard_summary import CAPTION_COLUMNS as CAPTION_COLUMNS
 from curation.dataset.shard_summary import FACTS, facts_of_export, roles
+from curation.dataset.storage import DESKTOP_FILES
 from model.data.strict_tar import strict_tar
 
 MEDIA = {
@@ -118,8 +119,10 @@ def _glob(fs: fsspec.AbstractFileSystem, pattern: str) -> list[str]:
     """fsspec asks for the details of every local file, which takes seconds with 100,000 shards."""
     folder = pattern.removesuffix("/*.tar")
     if isinstance(fs, LocalFileSystem) and not _is_glob(folder) and os.path.isdir(folder):
-        return [f"{folder}/{name}" for name in os.listdir(folder) if name.endswith(".tar")]
-    return list(fs.glob(pattern))
+        paths = [f"{folder}/{name}" for name in os.listdir(folder) if name.endswith(".tar")]
+    else:
+        paths = fs.glob(pattern)
+    return [path for path in paths if not os.path.basename(path).startswith(DESKTOP_FILES)]
 
 
 def open_shard(url: str) -> Shard:

@@ -47,6 +47,13 @@ def test_a_missing_shard_is_named(tmp_path: Path, one: Path) -> None:
         dataset[(0, 0)]
 
 
+@pytest.mark.parametrize("pattern", ["", "*.tar", "*0.tar"])
+def test_the_companion_files_of_macos_are_no_shards(tmp_path: Path, pattern: str) -> None:
+    for name in ("000000.tar", "._000000.tar"):
+        (tmp_path / name).touch()
+    assert find_shards([str(tmp_path / pattern)]) == [str(tmp_path / "000000.tar")]
+
+
 def test_a_store_that_cannot_be_asked_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     class NoCredentials(Exception):
         """As botocore's: no OSError."""
