@@ -2,8 +2,8 @@
 
 Any bytes decode in a code page, and a caption is too short for statistics. So each page is asked whether the text
 obeys the spelling of a language that uses it, and an answer counts only if no other page gives another such text.
+charset-normalizer is no replacement: it reads short French and Russian captions wrongly, without an error.
 """
-# the letters of other alphabets are meant
 
 import codecs
 import locale
