@@ -17,9 +17,10 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from itertools import islice
 from pathlib import Path
+from unittest.mock import patch
 
 import pyarrow as pa
 import ray
@@ -40,13 +41,24 @@ _STORE = {"object_store_memory": 1 << 30}
 _SHOW_EVERY_S = 60
 # Costs are scaled to one rate, so batches and loads take longer on more GPUs.
 _WARM_UP_S = {"1": 30, "2": 45, "8": 100, "unlike": 100}
-_WINDOW_S = {"1": 60, "2": 80, "8": 150, "unlike": 150}
+_WINDOW_S = {"1": 90, "2": 150, "8": 150, "unlike": 150}
 
 
 def join(ray_cluster, node: Node, name: str):
     os.environ.update(SLEEPING_NODE=name, SLEEPING_GPUS=str(node.gpus))
     os.environ.update(SLEEPING_GB=str(node.card_gb), SLEEPING_SPEED=str(node.speed))
     return ray_cluster.add_node(num_cpus=node.cpus, num_gpus=node.gpus, memory=8 << 30, **SMALL_NODE | _STORE)
+
+
+def with_least_memory(models: dict[str, Model]) -> AbstractContextManager:
+    """A built-in captioner halves its batch on a small card, which a custom scorer has no way to declare."""
+    from pipelines.job.execution import gpus  # no release has it
+
+    def footprint_of(tasks: list[Task], asked: float) -> gpus.Footprint:
+        model = models[tasks[0].stage]
+        return gpus.Footprint(model.memory_gb, model.least_gb or model.memory_gb, asked)
+
+    return patch.object(gpus, "footprint_of", footprint_of)
 
 
 def run_job(models: dict[str, Model], feed: Iterator, folder: str, *_: object) -> Iterator:
@@ -122,6 +134,8 @@ def measure(options, folder: str) -> None:
         os.environ["SLEEPING_GPUS"] = "0"
         run = run_ray_data if options.system in ("autoscaling", "tuned") else run_job
         arguments = (models, videos(options.videos, scale * READ_S), folder, options.system, there[0])
+        if options.system == "clipmill":
+            job.enter_context(with_least_memory(models))
         job.enter_context(running(run(*arguments)))
         while not Path(folder, "stored").exists():
             time.sleep(1)
