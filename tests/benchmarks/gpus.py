@@ -86,6 +86,7 @@ def run_ray_data(models: dict[str, Model], feed: Iterator, folder: str, system: 
     stages = [list(models.values())] if system == "tuned" else [[model] for model in models.values()]
     for stage in stages:
         if system == "tuned":
+            graph = graph.repartition(target_num_rows_per_block=stage[0].batch, strict=True)  # so that batches are full
             pool, gpus = ray.data.ActorPoolStrategy(size=node.gpus), 1
         else:
             pool, gpus = ray.data.ActorPoolStrategy(min_size=1), round(stage[0].memory_gb / node.card_gb, 2)

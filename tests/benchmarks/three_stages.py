@@ -102,7 +102,7 @@ def main() -> None:
     parser.add_argument("dataset")
     parser.add_argument("vae")
     parser.add_argument("-o", "--work", type=Path, required=True)
-    parser.add_argument("--steps", type=int, nargs=3, default=[200, 200, 100])
+    parser.add_argument("--steps", type=int, nargs=3, default=[750, 750, 300])
     parser.add_argument("--samples", type=int, default=3)
     options = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s", datefmt="%H:%M:%S")
