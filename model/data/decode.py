@@ -191,13 +191,17 @@ def _decode(
     needed = {int(p) for p in pts[wanted]}
     taken: dict[int, np.ndarray] = {}
     place: tuple[float, float] = (0.5, 0.5) if crop is None else (float(crop.random()), float(crop.random()))
-    container.seek(int(pts[wanted[0]]), stream=stream, backward=True)
-    for frame in shown_frames(_Skipping(container, needed), stream):  # type: ignore[arg-type]
-        if frame.pts in needed:
-            taken[frame.pts] = fit(frame, size, place, aspect)
-            if len(taken) == len(needed):
-                break
-    if len(taken) < len(needed):
+    # A seek loses the frames just before an open GOP's keyframe, and those during an intra refresh.
+    for start in (pts[wanted[0]], pts[0]):
+        container.seek(int(start), stream=stream, backward=True)
+        for frame in shown_frames(_Skipping(container, needed), stream):  # type: ignore[arg-type]
+            if frame.pts in needed:
+                taken[frame.pts] = fit(frame, size, place, aspect)
+                if len(taken) == len(needed):
+                    break
+        if len(taken) == len(needed):
+            break
+    else:
         raise CannotRead(f"gave {len(taken)} of the {len(needed)} frames wanted")
     pixels = np.stack([taken[int(p)] for p in pts[wanted]])
     times_s = (pts[wanted] - pts[0]) * float(stream.time_base or 0)
