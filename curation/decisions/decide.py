@@ -251,9 +251,30 @@ def outcome_with_trims(scores: ScoreTable, bounds: Sequence[Bound]) -> tuple[Out
     result = outcome_of(scores, found, made)
     if not any(bound.crop for bound in bounds):
         return result, None
-    lost_ms = trimmed_ms(scores)
-    places = scores.once("trimmed places", lambda: np.flatnonzero(lost_ms))  # a slider then reads only these clips
-    return result, _counted(found, made[places], 1000.0 * lost_ms[places])
+    return result, _trims_in(scores, found, made)
+
+
+def trims_of(scores: Scores, bounds: Sequence[Bound]) -> Outcome | None:
+    """Return the second result of `outcome_with_trims`, part by part. A mask may occur once for each part."""
+    if not any(bound.crop for bound in bounds):
+        return None
+    found = reasons(scores, bounds)
+    parts = list(scores.map(_part_trims, found, step="counting trims", columns=columns_read(found)))
+    kinds = {"masks": object if len(found) > _MASK_BITS else np.uint64, "clips": np.int64, "us": np.int64}
+    columns = (np.array([value for part in parts for value in part[name]], kind) for name, kind in kinds.items())
+    return Outcome(tuple(found), *columns)
+
+
+@reusable
+def _part_trims(part: PartScores, found: Sequence[Reason]) -> dict[str, list[int]]:
+    trims = _trims_in(part, found, masks(part, found))
+    return {"masks": trims.masks.tolist(), "clips": trims.clips.tolist(), "us": trims.us.tolist()}
+
+
+def _trims_in(part: PartScores, found: Sequence[Reason], made: np.ndarray) -> Outcome:
+    lost_ms = trimmed_ms(part)
+    places = part.once("trimmed places", lambda: np.flatnonzero(lost_ms))  # a slider then reads only these clips
+    return _counted(found, made[places], 1000.0 * lost_ms[places])
 
 
 def _counted(found: Sequence[Reason], made: np.ndarray, clip_us: np.ndarray) -> Outcome:
@@ -370,7 +391,7 @@ def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
         if bound.rule.balance:
             rules[name]["resolved"] = _balance.resolved(scores, bound.rule.balance)
         if bound.rule.fraction is not None:
-            rules[name]["splits"] = _split.counts(scores, bound.rule.fraction, judged.kept)
+            rules[name]["splits"] = _split.counts(scores, bound.rule.fraction, judged.kept, bound.crop)
         if name == schema.BY_HAND.name:
             stays, chosen = result.total(result.has([r for r in of if not r.drops])), bound.rule.keep + bound.rule.drop
             rules[name]["clips"] |= {"kept": stays[0], "missing": len(chosen) - stays[0] - alone[0]}

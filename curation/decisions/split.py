@@ -91,11 +91,11 @@ def _with_mostly_copied(scores: Scores, leaks: ClipSet) -> ClipSet:
         return leaks | ClipSet.at(scores.clips, (batch["place"].to_numpy() for batch in batches))
 
 
-def counts(scores: Scores, fraction: Fraction, keeps: ClipSet) -> dict[str, dict[str, float]]:
+def counts(scores: Scores, fraction: Fraction, keeps: ClipSet, is_trimmed: bool = False) -> dict[str, dict[str, float]]:
     """Clips, seconds and sources that a decision keeps on each side."""
     sums = "coalesce(sum(chosen), 0), coalesce(sum(chosen_us), 0), count(DISTINCT hash(video))"
     sql = f"SELECT {sums} FROM runs WHERE chosen > 0 AND (draw < ?) = ?"
-    with counted_runs(scores, keeps, draws=True):
+    with counted_runs(scores, keeps, draws=True, is_trimmed=is_trimmed):
         rows = [scores.con.execute(sql, [float(fraction), name == VALIDATION]).fetchall()[0] for name in SPLITS]
     return {
         name: {"clips": clips, "seconds": us / 1e6, "sources": sources}

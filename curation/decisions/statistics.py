@@ -22,11 +22,11 @@ import pyarrow.compute as pc
 from curation.dataset import schema
 from curation.decisions.by_part import ClipSet, Scores, clips_where, reusable, stored_rows
 from curation.decisions.caption_words import caption_origins, caption_statistics
-from curation.decisions.decide import Marked, Outcome, judge
+from curation.decisions.decide import Marked, Outcome, judge, trims_of
 from curation.decisions.distributions import correlations, described_scores, score_summaries
 from curation.decisions.other_columns import other_columns
 from curation.decisions.part_scores import PartScores
-from curation.decisions.reasons import KEPT_BY_HAND, Bound
+from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit
 from curation.decisions.score_table import (
     SchemaError,
     ScoreTable,
@@ -89,7 +89,8 @@ def statistics(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
     """Every statistic of one decision. `open_sources` must have been called on the table's connection."""
     judged = judge(scores, bounds)
     result = judged.outcome
-    funnel_ = funnel(scores.once("intake", lambda: _intake(scores.con, _trimmed_in_parts(scores))), result)
+    taken_in = scores.once("intake", lambda: _intake(scores.con, _trimmed_in_parts(scores)))
+    funnel_ = funnel(taken_in, result, trims_of(scores, bounds))
     summaries = score_summaries(scores, described_scores(scores, bounds, list(FORMATS)), bounds, judged.kept)
     return {
         "schema": schema.VERSION,
@@ -315,7 +316,7 @@ PER_SOURCE: pa.Schema = pa.schema(
 
 def per_source(scores: Scores, bounds: Sequence[Bound], *, batch_rows: int = 65536) -> Iterator[pa.RecordBatch]:
     """The funnel of each source (schema PER_SOURCE), in order of uri. A duplicate has no clips of its own."""
-    with counted_runs(scores, judge(scores, bounds).kept):
+    with counted_runs(scores, judge(scores, bounds).kept, is_trimmed=crop_limit(bounds) is not None):
         reader = scores.con.sql(
             f"SELECT source_id, source_uri, status, reason, duration_s, {', '.join(LOSSES)}, coalesce(n, 0) AS clips, "
             "coalesce(all_us, 0) / 1e6 AS candidate_s, coalesce(m, 0) AS kept_clips, "

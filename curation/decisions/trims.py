@@ -1,5 +1,8 @@
 """The time that `crop: auto` trims off clips. Whole milliseconds add up to the same in any parts and order."""
 
+from collections.abc import Mapping
+from typing import Any
+
 import numpy as np
 
 from curation.decisions.part_scores import PartScores
@@ -16,7 +19,16 @@ def trimmed_ms(part: PartScores) -> np.ndarray:
     return np.asarray(part.once("trimmed_ms", compute))
 
 
+def delivered_us(part: PartScores, is_trimmed: bool) -> np.ndarray:
+    """Return each clip's duration as it is delivered, in microseconds. `is_trimmed` is true with `crop: auto`."""
+    return part.columns.us - 1000.0 * trimmed_ms(part) if is_trimmed else part.columns.us
+
+
+def recorded_yield_s(decision: Mapping[str, Any]) -> float:
+    """Return the seconds that a saved decision delivers. Its `seconds` are those of the untrimmed clips."""
+    return max(0.0, float(decision["seconds"]["kept"] - decision.get("trimmed_s", 0.0)))
+
+
 def delivered_s(scores: ScoreTable, places: np.ndarray, crop_limit: float | None) -> float:
     """Return the duration of the clips at these places, as delivered. `crop_limit` is None without `crop: auto`."""
-    lost_ms = 0 if crop_limit is None else trimmed_ms(scores)[places].sum()
-    return float(scores.columns.us[places].sum() / 1e6 - lost_ms / 1000)
+    return float(delivered_us(scores, crop_limit is not None)[places].sum() / 1e6)

@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.decisions.by_part import ClipSet, Scores
 from curation.decisions.part_scores import PartScores
+from curation.decisions.trims import delivered_us
 
 PER_VIDEO = (
     "(SELECT hash(source_id) AS source, sum(clips)::BIGINT AS n, sum(us)::BIGINT AS all_us, "
@@ -20,23 +21,25 @@ PER_VIDEO = (
 
 
 @contextmanager
-def counted_runs(scores: Scores, chosen: ClipSet, *, draws: bool = False) -> Iterator[None]:
+def counted_runs(scores: Scores, chosen: ClipSet, *, draws: bool = False, is_trimmed: bool = False) -> Iterator[None]:
     """The relation `runs`, with a row for each run of clips of one source: `source_id`, `video`, `start` (a place),
-    `clips`, `us`, the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`."""
-    with scores.gathered("runs", _counted, chosen, draws, step="counting videos"):
+    `clips`, `us`, the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`.
+    With `is_trimmed`, `chosen_us` is what `crop: auto` delivers."""
+    with scores.gathered("runs", _counted, chosen, draws, is_trimmed, step="counting videos"):
         yield
 
 
-def _counted(part: PartScores, chosen: ClipSet, draws: bool) -> pa.Table:
+def _counted(part: PartScores, chosen: ClipSet, draws: bool, is_trimmed: bool) -> pa.Table:
     ids, edges = runs_of(part)
 
     def sums(values: np.ndarray) -> np.ndarray:
         return np.add.reduceat(values, edges[:-1]).astype(np.int64)
 
     us = part.shared(_durations)["us"].to_numpy()
+    delivered = part.shared(_trimmed_durations)["us"].to_numpy() if is_trimmed else us
     columns = {"source_id": ids, "video": run_videos(part), "start": part.start + edges[:-1]}
     columns |= {"clips": np.diff(edges), "us": sums(us)}
-    columns |= {"chosen": sums(chosen.where), "chosen_us": sums(us * chosen.where)}
+    columns |= {"chosen": sums(chosen.where), "chosen_us": sums(delivered * chosen.where)}
     return pa.table(columns | ({"draw": run_draws(part)} if draws else {}))
 
 
@@ -66,6 +69,10 @@ def run_videos(part: PartScores) -> pa.Array:
 def _durations(part: PartScores) -> pa.Table:
     """Stored instead of the sums of `_counted`, of which every decision would leave its own."""
     return pa.table({"us": part.columns.us})
+
+
+def _trimmed_durations(part: PartScores) -> pa.Table:
+    return pa.table({"us": delivered_us(part, is_trimmed=True)})
 
 
 def run_draws(part: PartScores) -> np.ndarray:

@@ -4,6 +4,7 @@ import shlex
 
 import click
 
+from curation.decisions.trims import recorded_yield_s
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.changes.merging.merge import Merged, Options, merge
@@ -42,7 +43,7 @@ def _summary(merged: Merged) -> list[str]:
         "parts": count(len(merged.parts.parts)),
         "videos": count(merged.videos) + copies,
         "clips": f"{count(clips['candidates'])}, {clock(seconds['candidates'])}",
-        "kept": f"{clip_count(clips['kept'])}, {clock(seconds['kept'])}, by decision {name}",
+        "kept": f"{clip_count(clips['kept'])}, {clock(recorded_yield_s(record))}, by decision {name}",
         "media": "copied" if merged.parts.copied else "in the parts: keep these, or merge again with --copy",
         "shards": storage.url(f"shards/{name}") if merged.spec.shards.write else f"to write them: {export}",
         "dataset": storage.url(),

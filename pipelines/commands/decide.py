@@ -17,6 +17,7 @@ from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.rules import EXTENDS, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
+from curation.decisions.trims import recorded_yield_s
 from curation.fetch.path_option import LocalPath
 from pipelines.ablation.subsets import ablate
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -163,10 +164,11 @@ def _warn_of_lost_rules(dataset: Dataset, name: str, rules: Rules) -> None:
 def as_table(summary: dict[str, Any]) -> str:
     """A decision for a terminal."""
     clips, seconds = summary["clips"], summary["seconds"]
-    share = seconds["kept"] / seconds["candidates"] if seconds["candidates"] else None
+    kept_s = recorded_yield_s(summary)
+    share = kept_s / seconds["candidates"] if seconds["candidates"] else None
     lines = [
         f"decision {summary['name']}: {count(clips['kept'])} of {count(clips['candidates'])} clips kept, "
-        f"{clock(seconds['kept'])} of {clock(seconds['candidates'])} ({percent(share)})"
+        f"{clock(kept_s)} of {clock(seconds['candidates'])} ({percent(share)})"
     ]
     if words := by_hand_words(summary):
         lines.append(f"  {words}")

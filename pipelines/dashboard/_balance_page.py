@@ -10,9 +10,11 @@ from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.by_part import ClipSet
 from curation.decisions.decide import marked
+from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rule, RulesError, parse_rule, write_share
 from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
 from curation.decisions.score_table import SchemaError
+from curation.decisions.trims import delivered_s
 from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, dressed, html
@@ -47,8 +49,8 @@ def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
             after, before = marks.keeps, marks.keeps.copy()
             for reason in marks.reasons:
                 before |= marks.has(reason) & (reason.filter == BALANCE)
-        totals = [(int(where.sum()), float(scores.columns.us[where].sum()) / 1e6) for where in (before, after)]
-        splits = {} if fraction is None else _split.counts(scores, fraction, ClipSet.of(after))
+        totals = [(int(where.sum()), delivered_s(scores, where, crop_limit(bounds))) for where in (before, after)]
+        splits = {} if fraction is None else _split.counts(scores, fraction, ClipSet.of(after), view.rules.crop)
         told = Told(totals[0], totals[1], splits, [], 0, _balance.resolved(scores, balance)["best"])
         try:
             cluster = _balance.clusters_of(scores, Balance(content=True, clusters=balance.clusters)) + 1

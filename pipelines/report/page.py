@@ -223,7 +223,7 @@ def sources_of(scores: Scores, bounds: Sequence[Bound], most: int) -> list[dict[
     names = [column[0] for column in result.description or []]
     rows = [dict(zip(names, row, strict=True)) for row in result.fetchall()]
     listed = ", ".join(str(row["source"]) for row in rows if row["status"] == "ok") or "NULL"
-    with counted_runs(scores, judge(scores, bounds).kept):
+    with counted_runs(scores, judge(scores, bounds).kept, is_trimmed=crop_limit(bounds) is not None):
         kept = scores.con.execute(
             "SELECT hash(source_id) AS source, sum(chosen), sum(chosen_us) FROM runs "
             f"WHERE source IN ({listed}) GROUP BY 1"
