@@ -22,7 +22,7 @@ from curation.decisions.masking import OVERLAYS
 from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rules
 from curation.decisions.trims import delivered_s
-from pipelines.catalog.choices import corrections, manual_edits
+from pipelines.catalog.choices import corrections, manual_edits, video_choices
 from pipelines.catalog.clip import Clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name, names, read_decision, write_decision
@@ -303,40 +303,64 @@ class Clips:
 
     # --- editing ---
 
-    def keep(self, decision: str | None = None) -> None:
+    def keep(self, decision: str | None = None, *, whole_videos: bool = False) -> None:
         """Keep these clips in a saved decision, whatever its rules say: by default in the one that this selection
-        comes from, else in `default`."""
-        self._choose(decision, "keep")
+        comes from, else in `default`. With `whole_videos`, keep all clips that their videos have or will have."""
+        self._choose(decision, "keep", whole_videos)
 
-    def drop(self, decision: str | None = None) -> None:
+    def drop(self, decision: str | None = None, *, whole_videos: bool = False) -> None:
         """Drop these clips from a saved decision, as for `keep`. No clip is deleted."""
-        self._choose(decision, "drop")
+        self._choose(decision, "drop", whole_videos)
 
-    def reset(self, decision: str | None = None) -> None:
+    def reset(self, decision: str | None = None, *, whole_videos: bool = False) -> None:
         """Leave these clips to a saved decision's rules again, as for `keep`."""
-        self._choose(decision, "")
+        self._choose(decision, "", whole_videos)
 
     def _decision_name(self, given: str | None) -> str:
         return given or self._saved or "default"
 
-    def _choose(self, decision: str | None, choice: str) -> None:
+    def _choose(self, decision: str | None, choice: str, whole_videos: bool) -> None:
         with self._editing() as (snapshot, places):
             choices = dict.fromkeys(_ids(snapshot, places).sort().to_pylist(), choice)
+            if whole_videos:
+                video_choices.choose_videos(self.dataset, list(choices), self._decision_name(decision), choice)
+                return
             chosen = manual_edits.choose(
                 self.dataset, whole_scores(self.catalog), self._decision_name(decision), choices
             )
         if chosen.warning:
             warnings.warn(chosen.warning, stacklevel=3)
 
-    def tag(self, name: str) -> int:
-        """Add a tag to these clips. Returns how many did not have it."""
-        with self._editing() as (snapshot, places):
-            return _changed(manual_edits.set_tag(snapshot.edits, _ids(snapshot, places).to_pylist(), name))
+    def tag(self, name: str, *, whole_videos: bool = False) -> int:
+        """Add a tag to these clips. Returns how many did not have it, or with `whole_videos` how many these have."""
+        return self._tag(name, on=True, whole_videos=whole_videos)
 
-    def untag(self, name: str) -> int:
+    def untag(self, name: str, *, whole_videos: bool = False) -> int:
         """Remove a tag from these clips. Returns how many had it."""
+        return self._tag(name, on=False, whole_videos=whole_videos)
+
+    def _tag(self, name: str, *, on: bool, whole_videos: bool) -> int:
         with self._editing() as (snapshot, places):
-            return _changed(manual_edits.set_tag(snapshot.edits, _ids(snapshot, places).to_pylist(), name, on=False))
+            ids = _ids(snapshot, places).to_pylist()
+            if whole_videos:
+                return _changed(video_choices.tag_videos(self.dataset, ids, name, on))
+            return _changed(manual_edits.set_tag(snapshot.edits, ids, name, on))
+
+    def mark_overlay(self, box: Sequence[float], *, present: bool = True, whole_videos: bool = False) -> int:
+        """Mark a logo or subtitles, which `crop: auto` then repairs like found ones. Returns how many clips changed.
+
+        Args:
+            box: left, top, right and bottom, as fractions of the stored frame.
+            present: False says instead that the overlays whose middle is in the box are none.
+            whole_videos: also in all other clips that these clips' videos have or will have.
+        """
+        with self._editing() as (snapshot, places):
+            if not (ids := _ids(snapshot, places).to_pylist()):
+                return 0
+            change = video_choices.mark_overlay(self.dataset, ids, box, present=present, whole_videos=whole_videos)
+        if warning := video_choices.no_repair_warning(self.dataset, self._decision_name(None)):
+            warnings.warn(warning, stacklevel=2)
+        return _changed(change)
 
     def replace_captions(self, old: str, new: str, *, regex: bool = False, ignore_case: bool = False) -> int:
         """Search and replace in the captions of these clips. Returns how many changed."""
@@ -392,6 +416,12 @@ class Clips:
     def crop_clip(self, clip_id: str, rectangle: corrections.Rectangle) -> Clip:
         """Crop a clip to (left, top, right, bottom), as fractions of the stored frame; or `"none"`, or `"auto"`."""
         return self._corrected(corrections.crop(self.catalog, clip_id, rectangle, editing_crop_limit(self)))[0]
+
+    def crop_videos(self, rectangle: corrections.Rectangle) -> int:
+        """As `crop_clip`, for all clips that these clips' videos have or will have. Returns how many they have."""
+        with self._editing() as (snapshot, places):
+            ids = _ids(snapshot, places).to_pylist()
+            return _changed(corrections.crop_videos(self.catalog, ids, rectangle, editing_crop_limit(self)).change)
 
     def _corrected(self, done: corrections.Corrected) -> list[Clip]:
         for line in conflict_warnings(done.change.conflicts if done.change else ()):

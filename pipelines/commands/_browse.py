@@ -15,10 +15,11 @@ from curation.decisions.score_table import ScoreTable
 from curation.decisions.trims import delivered_s
 from curation.fetch.member import file_name
 from curation.scorers.transcript.words import clip_transcript
-from pipelines.catalog.choices import manual_edits
+from pipelines.catalog.choices import manual_edits, video_choices
 from pipelines.catalog.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
+from pipelines.catalog.footage.layouts import clips_of_videos
 from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
 from pipelines.catalog.search import listing
 from pipelines.catalog.search.find import finder_of, read_columns
@@ -32,6 +33,8 @@ from pipelines.commands.find import _MIN_PROBABILITY, _MIN_SIMILARITY
 
 _SHOWN = ("clip_id", "source_uri", "start_s", "duration_s")
 _TEXTS = (TRANSCRIPT, *(f"caption_{kind}" for kind in CAPTIONS))
+_FOR_SOURCES = ("drop", "reset", "tag", "untag", "overlay")
+"""With `--source` alone, these are about the whole video. `keep` would override the filters for unseen clips."""
 _FIELD = click.option(
     "--transcripts",
     "field",
@@ -157,6 +160,7 @@ def edit() -> None:
         clipmill edit replace out "The video shows " "" --all
         clipmill edit trim out CLIP_ID --start 1 --end 7
         clipmill edit crop out CLIP_ID 0,0,0.5,1
+        clipmill edit overlay out 0.8,0,1,0.15 --source intro.mp4
         clipmill edit undo out
 
     Export again to bring changes into shards and trainers' folders.
@@ -182,6 +186,9 @@ def _on_selection(name: str, *arguments: str) -> Callable[[Callable[..., None]],
                 chosen.found.places = np.intersect1d(chosen.found.places, listing.places_of(chosen.scores, clip_ids))
             if not len(chosen.found.places):
                 raise DatasetError("no clip matches; nothing was changed")
+            is_source = not clip_ids and [key for key in query if query[key]] == ["source"]
+            if is_source and name in _FOR_SOURCES:  # unless the source is only some time spans of its video
+                given["whole_videos"] |= len(clips_of_videos(chosen.edits, chosen.ids)) == len(chosen.ids)
             act(chosen, **given)
 
         command = click.option("--all", "everything", is_flag=True, help="All clips of the dataset.")(plainly(run))
@@ -193,9 +200,13 @@ def _on_selection(name: str, *arguments: str) -> Callable[[Callable[..., None]],
     return declare
 
 
-def _choose(chosen: _Selection, choice: str) -> None:
-    manual = dict.fromkeys(chosen.ids, choice)
-    decision, _, warning = manual_edits.choose(chosen.dataset, chosen.scores, chosen.decision, manual)
+def _choose(chosen: _Selection, choice: str, whole_videos: bool) -> None:
+    manual = dict.fromkeys(clips_of_videos(chosen.edits, chosen.ids) if whole_videos else chosen.ids, choice)
+    if whole_videos:
+        video_choices.choose_videos(chosen.dataset, chosen.ids, chosen.decision, choice)
+        decision, warning = read_decision(chosen.dataset, chosen.decision), ""
+    else:
+        decision, _, warning = manual_edits.choose(chosen.dataset, chosen.scores, chosen.decision, manual)
     if warning:
         click.echo(f"warning: {warning}", err=True)
     click.echo(f"{manual_edits.choice_words(manual)}\n{as_table(decision).splitlines()[0]}")
@@ -206,33 +217,62 @@ def _report(change: Change | None) -> None:
 
 
 @_on_selection("keep")
-def _keep(chosen: _Selection) -> None:
+@_correct.WHOLE_VIDEOS
+def _keep(chosen: _Selection, whole_videos: bool) -> None:
     """Keep clips in a decision, whatever its rules say."""
-    _choose(chosen, "keep")
+    _choose(chosen, "keep", whole_videos)
 
 
 @_on_selection("drop")
-def _drop(chosen: _Selection) -> None:
+@_correct.WHOLE_VIDEOS
+def _drop(chosen: _Selection, whole_videos: bool) -> None:
     """Drop clips from a decision, whatever its rules say."""
-    _choose(chosen, "drop")
+    _choose(chosen, "drop", whole_videos)
 
 
 @_on_selection("reset")
-def _reset(chosen: _Selection) -> None:
+@_correct.WHOLE_VIDEOS
+def _reset(chosen: _Selection, whole_videos: bool) -> None:
     """Leave clips to the decision's rules again."""
-    _choose(chosen, "")
+    _choose(chosen, "", whole_videos)
 
 
 @_on_selection("tag", "tag")
-def _tag(chosen: _Selection, tag: str) -> None:
+@_correct.WHOLE_VIDEOS
+def _tag(chosen: _Selection, tag: str, whole_videos: bool) -> None:
     """Add a tag to clips."""
-    _report(manual_edits.set_tag(chosen.edits, chosen.ids, tag))
+    _set_tag(chosen, tag, on=True, whole_videos=whole_videos)
 
 
 @_on_selection("untag", "tag")
-def _untag(chosen: _Selection, tag: str) -> None:
+@_correct.WHOLE_VIDEOS
+def _untag(chosen: _Selection, tag: str, whole_videos: bool) -> None:
     """Remove a tag from clips."""
-    _report(manual_edits.set_tag(chosen.edits, chosen.ids, tag, on=False))
+    _set_tag(chosen, tag, on=False, whole_videos=whole_videos)
+
+
+def _set_tag(chosen: _Selection, tag: str, *, on: bool, whole_videos: bool) -> None:
+    if whole_videos:
+        _report(video_choices.tag_videos(chosen.dataset, chosen.ids, tag, on))
+    else:
+        _report(manual_edits.set_tag(chosen.edits, chosen.ids, tag, on))
+
+
+@_on_selection("overlay", "box")
+@click.option("--remove", is_flag=True, help="The overlays whose middle is in BOX are none.")
+@_correct.WHOLE_VIDEOS
+def _overlay(chosen: _Selection, box: str, remove: bool, whole_videos: bool) -> None:
+    """Mark a logo or subtitles, so that each clip is cropped, masked or dropped.
+
+    BOX is LEFT,TOP,RIGHT,BOTTOM as fractions of the stored frame.
+    """
+    sides = _correct.parse_rectangle(box)
+    change = video_choices.mark_overlay(
+        chosen.dataset, chosen.ids, sides, present=not remove, whole_videos=whole_videos
+    )
+    _report(change)
+    if change:
+        click.echo(video_choices.repairs_words(chosen.edits, change, chosen.decision))
 
 
 @_on_selection("replace", "old", "new")

@@ -15,6 +15,8 @@ from pipelines.catalog.rows.journal import conflict_warnings
 from pipelines.catalog.words.reasons import reasons_words
 from pipelines.commands.decide import plainly
 
+WHOLE_VIDEOS = click.option("--whole-videos", is_flag=True, help="Also all other clips of the video, and later ones.")
+
 
 @click.command("trim")
 @click.argument("dataset")
@@ -56,18 +58,26 @@ def _join(dataset: str, clip_ids: tuple[str, str]) -> None:
 @click.argument("dataset")
 @click.argument("clip_id")
 @click.argument("rectangle")
+@WHOLE_VIDEOS
 @plainly
-def _crop(dataset: str, clip_id: str, rectangle: str) -> None:
+def _crop(dataset: str, clip_id: str, rectangle: str, whole_videos: bool) -> None:
     """Set the part of a clip that every export shows.
 
     RECTANGLE is LEFT,TOP,RIGHT,BOTTOM as fractions of the stored frame, such as 0,0,0.5,1 for its left half; `none`
     for the whole frame; or `auto` to leave the crop to the decision again.
     """
-    clips = open_clips(dataset)
-    sides: corrections.Rectangle = rectangle
+    clips, sides = open_clips(dataset), parse_rectangle(rectangle)
+    if whole_videos:
+        _report(clips, corrections.crop_videos(clips.catalog, [clip_id], sides, editing_crop_limit(clips)))
+    else:
+        _report(clips, corrections.crop(clips.catalog, clip_id, sides, editing_crop_limit(clips)))
+
+
+def parse_rectangle(text: str) -> corrections.Rectangle:
+    """Return the numbers between the commas, or else the text."""
     with suppress(ValueError):
-        sides = [float(side) for side in rectangle.split(",")]
-    _report(clips, corrections.crop(clips.catalog, clip_id, sides, editing_crop_limit(clips)))
+        return [float(side) for side in text.split(",")]
+    return text
 
 
 COMMANDS = (_trim, _split, _join, _crop)

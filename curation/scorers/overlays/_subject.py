@@ -20,10 +20,20 @@ _CENTRE_HEIGHT = 0.4  # from the top: heads are above the middle
 
 def subject_weights(frames: Luma, picture: Box, overlays: Sequence[Box]) -> NDArray[np.float32]:
     """What each pixel of `picture` is worth. Needs two frames."""
-    offsets = np.linspace(-0.5, 0.5, _CELLS), np.linspace(0, 1, _CELLS) - _CENTRE_HEIGHT
-    across, down = (np.exp(-0.5 * (each / _CENTRE_SPREAD) ** 2) for each in offsets)
+    return weights_of(subject_motion(frames, picture, overlays), picture)
+
+
+def subject_motion(frames: Luma, picture: Box, overlays: Sequence[Box]) -> NDArray[np.float32]:
+    """Return what moves against the scene, in a square of cells over `picture`. It needs two frames."""
     firsts = evenly(np.arange(len(frames) - 1), _PAIRS)
     motion = np.mean([_own_motion(frames[first], frames[first + 1], picture, overlays) for first in firsts], axis=0)
+    return np.asarray(motion)
+
+
+def weights_of(motion: NDArray[np.float32], picture: Box) -> NDArray[np.float32]:
+    """Return `subject_weights` from a square of motion of any size."""
+    offsets = np.linspace(-0.5, 0.5, len(motion)), np.linspace(0, 1, len(motion)) - _CENTRE_HEIGHT
+    across, down = (np.exp(-0.5 * (each / _CENTRE_SPREAD) ** 2) for each in offsets)
     weights = (1 + _CENTRE_WEIGHT * np.outer(down, across)) * (1 + _MOTION_WEIGHT * motion / (motion.mean() + _NOISE))
     return np.asarray(cv2.resize(weights, (picture.width, picture.height)), np.float32)
 

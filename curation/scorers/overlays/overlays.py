@@ -21,7 +21,7 @@ from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
 
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
-_FRAMES, _CHECKED_FRAMES, _FACE_FRAMES = 16, 3, 4
+_FRAMES, _CHECKED_FRAMES, FACE_FRAMES = 16, 3, 4
 _MARGIN_PX = 4
 _CROPS = 2  # a crop that still shows a likely overlay is made once more
 _SURE_TEXT = 0.6
@@ -91,7 +91,7 @@ class OverlaySearch:
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
 
         may_crop = any(each.probability >= POSSIBLE for each in found)
-        places = evenly(np.arange(len(frames)), _FACE_FRAMES) if may_crop else [len(frames) // 2]
+        places = evenly(np.arange(len(frames)), FACE_FRAMES) if may_crop else [len(frames) // 2]
         faces = [
             face for at in places for face in self._faces(frames[at], picture, _certain(found, timeline.numbers[at]))
         ]
@@ -130,9 +130,12 @@ class OverlaySearch:
         return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text, source_frames)
 
     def _faces(self, frame: Luma, picture: Box, overlays: Sequence[Box]) -> list[Face]:
-        """Those of the scene, not of a logo or a sticker that this frame shows."""
-        found = ((box.within(picture), p) for box, p in self._face_network.find(frame))
-        return [Face(box, p) for box, p in found if all(box.within(each).area < 0.8 * box.area for each in overlays)]
+        return faces_of_scene([Face(box.within(picture), p) for box, p in self._face_network.find(frame)], overlays)
+
+
+def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Box]) -> list[Face]:
+    """Leave out the faces that are part of a logo or a sticker."""
+    return [Face(box, p) for box, p in faces if all(box.within(each).area < 0.8 * box.area for each in overlays)]
 
 
 def _overlay(region: Region, picture: Box, during: tuple[range, ...]) -> Overlay:

@@ -17,7 +17,7 @@ from pipelines.catalog.footage.layouts import joined_columns, videos_of
 from pipelines.catalog.footage.rule import COLUMN, DECISION, SET
 from pipelines.catalog.rows.corrected_columns import read_column_values, write_column_values
 from pipelines.catalog.rows.corrected_rows import read_footage
-from pipelines.catalog.rows.journal import FOOTAGE, Edits
+from pipelines.catalog.rows.journal import FOOTAGE, NOTES, Edits
 
 Fields = dict[str, dict[str, Any]]
 """Values by field or name, and then by clip id."""
@@ -51,7 +51,7 @@ class ByClip:
         self._columns = joined_columns(dataset.clip_schema())
         self.decisions: set[str] = set()
         for (name, clip_id), value in edits.current().items():
-            if clip_id in wanted and name != FOOTAGE:
+            if clip_id in wanted and name != FOOTAGE and not name.startswith(NOTES):
                 self._values[clip_id][name] = value
         for name, choices in manual_choices(dataset):
             self.decisions.add(DECISION + name)

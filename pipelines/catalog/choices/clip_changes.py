@@ -11,6 +11,7 @@ import json
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 
 from curation.dataset.video_identity import video_id
 from curation.moved import former
@@ -20,8 +21,9 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.footage.cuts import Layout
 from pipelines.catalog.footage.layouts import videos_of
 from pipelines.catalog.footage.record import File, Record, read_records, write_records
-from pipelines.catalog.footage.rule import DECISION, DROP, Conflict
+from pipelines.catalog.footage.rule import DECISION, DROP, Conflict, VideoChoices
 from pipelines.catalog.footage.spans import without
+from pipelines.catalog.footage.whole_video import ByField, on_all_frames
 from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.queries.snapshot import table_files
 from pipelines.catalog.rows.journal import CONCEPT, FOLLOWED, FOOTAGE, TRANSCRIPT, Change, Values
@@ -31,6 +33,9 @@ from pipelines.catalog.transaction import transaction
 __getattr__ = former(__name__, "pipelines._released.opening")
 
 _TAKES_DROPPED = ", which takes in frames that were dropped"
+
+ForVideos = Mapping[str, Callable[[VideoChoices], ByField]]
+"""By video, a function from its choices to those that replace them in some fields."""
 
 
 @contextmanager
@@ -64,7 +69,12 @@ def finish_change(dataset: Dataset) -> None:
 
 
 def correct(
-    dataset: Dataset, action: str, values: Values, parents: Mapping[str, str], undoes: int | None = None
+    dataset: Dataset,
+    action: str,
+    values: Values,
+    parents: Mapping[str, str],
+    undoes: int | None = None,
+    for_videos: ForVideos | None = None,
 ) -> Change | None:
     """Change the footage or the crop of some clips, as one change of the journal. Returns None if nothing changes.
 
@@ -75,13 +85,17 @@ def correct(
     with changing(dataset) as catalog:
         edits = catalog.edits.refresh()
         footages = {clip_id: value for (name, clip_id), value in values.items() if name == FOOTAGE}
-        following = Following(edits, videos_of(edits, (clip_id for _, clip_id in values)))
+        for_videos = for_videos or {}
+        following = Following(edits, videos_of(edits, (clip_id for _, clip_id in values)).union(for_videos))
         following.take_in()
         for clip_id, value in footages.items():
             following.set(FOOTAGE, clip_id, value, edits.value(FOOTAGE, clip_id))
         for video, before in following.layouts.items():
             after = before.changed(footages)
-            fixed = {**_retained(following, video, after, parents), **values}
+            replaced = for_videos[video](following.records[video].chosen) if video in for_videos else {}
+            following.replace_choices(video, replaced)
+            retained = _retained(following, video, after, parents)
+            fixed = {key: value for key, value in retained.items() if key[0] not in replaced} | dict(values)
             for conflict, is_dropped in _partly_dropped(following.records[video], after, fixed):
                 if is_dropped:
                     following.conflicts.append(conflict)
@@ -91,6 +105,22 @@ def correct(
         change = write(catalog, following.writes(action, undoes)) if following.fields else None
     conflicts = tuple(str(each) for each in dict.fromkeys(following.conflicts) if each.clip_id not in parents)
     return change and replace(change, conflicts=conflicts)
+
+
+def choose_for_videos(
+    dataset: Dataset,
+    action: str,
+    clip_ids: Collection[str],
+    fields: Mapping[str, str | None],
+    trims: Values | None = None,
+) -> Change | None:
+    """Give every clip that these clips' videos have, or will have, these values. `trims` join the same change."""
+    with changing(dataset) as catalog:
+        videos = videos_of(catalog.edits.refresh(), clip_ids)
+        action += ", for the whole video" if len(videos) == 1 else f", for {len(videos)} whole videos"
+        parents = {clip_id: clip_id for _, clip_id in trims or ()}
+        for_videos = dict.fromkeys(videos, partial(on_all_frames, fields))
+        return correct(dataset, action, trims or {}, parents, for_videos=for_videos)
 
 
 def _partly_dropped(record: Record, after: Layout, fixed: Fixed) -> Iterator[tuple[Conflict, bool]]:

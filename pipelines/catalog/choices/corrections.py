@@ -13,18 +13,22 @@ from itertools import pairwise
 from numbers import Real
 from typing import Any, NamedTuple
 
-from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, Footage, correction_of, stored_parts
-from curation.clips.delivery import SMALLEST_PX, Delivery, even_span, plan_delivery
+from curation.clips.clean_range import clean_range
+from curation.clips.correction import MANUAL_CROP, PART, WHOLE_FRAME, Footage, correction_of, stored_parts
+from curation.clips.delivery import COLUMNS, SMALLEST_PX, Delivery, even_span, plan_delivery
+from curation.dataset.segment import PRUNED
 from curation.errors import CannotDecode
 from curation.moved import former
 from pipelines.catalog.choices import clip_changes
 from pipelines.catalog.choices.writes import judge_corrected
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.footage.cuts import footage_between, journal_value, nearest_edge, split_ids
+from pipelines.catalog.footage.layouts import clips_of_videos
+from pipelines.catalog.footage.whole_video import Note
 from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.snapshot import Snapshot
-from pipelines.catalog.rows.corrected_rows import JOINED, Row, leaves_clean_range, read_footage
-from pipelines.catalog.rows.journal import CROP, FOOTAGE, Change, Values
+from pipelines.catalog.rows.corrected_rows import JOINED, Row, corrected_rows_of, leaves_clean_range, read_footage
+from pipelines.catalog.rows.journal import CROP, FOOTAGE, JUDGED_CROP, NOTES, VIDEO, Change, Values
 from pipelines.catalog.search import listing
 from pipelines.catalog.tables.media import frame_times
 from pipelines.catalog.transaction import transaction
@@ -32,6 +36,7 @@ from pipelines.catalog.transaction import transaction
 __getattr__ = former(__name__, "pipelines._released.opening")
 
 _END_SLACK_S = 0.05  # a duration that was read with one decimal may lie this far beyond the end
+_SHORTEST_PART_S = 0.2  # a split that leaves less, or a single frame, was meant as a trim
 
 Rectangle = Sequence[float] | str
 """Left, top, right and bottom as fractions of the stored frame; `none` for all of it, `auto` for no manual crop."""
@@ -74,8 +79,8 @@ def trim(
         values = {(FOOTAGE, clip_id): journal_value(clip_id, wanted)}
         action = f"trim to {times[first]:.3f}-{times[last]:.3f} s"
         is_automatic = crop_limit is not None and row[MANUAL_CROP[0]] is None
-        if is_automatic and leaves_clean_range(snapshot.dataset, clip_id, wanted):
-            values[CROP, clip_id] = json.dumps(_as_fractions(delivery))
+        if is_automatic and leaves_clean_range(snapshot.dataset, clip_id, wanted, snapshot.edits):
+            values |= {(name, clip_id): value for name, value in _crop_fields(_as_fractions(delivery)).items()}
             action += ", with the automatic crop as a manual one"
         return Corrected(_commit(catalog, action, values, parents={clip_id: clip_id}), (clip_id,))
 
@@ -91,6 +96,7 @@ def split(catalog: Catalog, clip_id: str, at: float) -> Corrected:
                 f"cannot split at {at:g} s: choose a time between {footage.start_s:.3f} s and {footage.end_s:.3f} s, "
                 "where the clip starts and ends in the stored one"
             )
+        _check_parts(row, footage, times, middle)
         first, second = (
             _without_unused(footage_between(footage.clips, times, *edges), times)
             for edges in ((footage.start, middle), (middle, footage.end))
@@ -133,8 +139,8 @@ def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle, crop_limit: float
     with _locked(catalog) as snapshot:
         row = _row(snapshot, clip_id)
         sides = _sides(row, rectangle)
-        words = rectangle if isinstance(rectangle, str) else ",".join(f"{side:.3g}" for side in rectangle)
-        values = {(CROP, clip_id): json.dumps(sides) if sides else None}
+        words = _rectangle_words(rectangle)
+        values = {(name, clip_id): value for name, value in _crop_fields(sides).items()}
         delivery, parents = plan_delivery(row, crop_limit), {}
         if sides and delivery.trim:
             values[FOOTAGE, clip_id] = journal_value(clip_id, _shown(*_footage(snapshot, row), delivery))
@@ -143,19 +149,41 @@ def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle, crop_limit: float
         return Corrected(_commit(catalog, f"crop {words}", values, parents), (clip_id,))
 
 
+def crop_videos(
+    catalog: Catalog, clip_ids: Sequence[str], rectangle: Rectangle, crop_limit: float | None = None
+) -> Corrected:
+    """Do what `crop` does to every clip that these clips' videos have, or will have."""
+    with _locked(catalog) as snapshot:
+        listing.places_of(snapshot.scores, clip_ids)  # refuses an unknown id
+        ids, sides, trims = clips_of_videos(snapshot.edits, clip_ids), None, {}
+        for row in corrected_rows_of(snapshot.edits, ids, [*COLUMNS, *PART]):
+            sides, delivery = _sides(row, rectangle), plan_delivery(row, crop_limit)
+            if sides and delivery.trim and row["media_file"] != PRUNED:
+                shown = _shown(*_footage(snapshot, row), delivery)
+                trims[FOOTAGE, row["clip_id"]] = journal_value(row["clip_id"], shown)
+        action = f"crop {_rectangle_words(rectangle)}"
+        change = clip_changes.choose_for_videos(catalog.dataset, action, ids, _crop_fields(sides), trims)
+        return Corrected(change, tuple(clip_ids))
+
+
 def undo(catalog: Catalog, number: int) -> Change | None:
     """Take back a change that is a correction. Its footage goes back as a whole or not at all."""
     with catalog.lock, transaction(catalog.dataset):
         edits = catalog.edits.refresh()
-        rows = [row for row in edits.read_change(f"{number:08d}.parquet").to_pylist() if row["field"] == FOOTAGE]
+        written = edits.read_change(f"{number:08d}.parquet").to_pylist()
+        rows = [row for row in written if row["field"] == FOOTAGE]
         is_undone = all(edits.value(FOOTAGE, row["clip_id"]) == row["before"] for row in rows)
         changed = [row["clip_id"] for row in rows if edits.value(FOOTAGE, row["clip_id"]) != row["value"]]
         if changed and not is_undone:
             raise DatasetError(
                 f"cannot undo change {number}: clip {changed[0]} was trimmed, split or joined since; undo that first"
             )
-        trimmed = {row["clip_id"]: row["clip_id"] for row in rows} if len(rows) == 1 else {}
-        return _commit(catalog, f"undo {number}", edits.inverse(number), trimmed, undoes=number)
+        notes = [Note.parsed(row["value"]) for row in written if row["field"].startswith(VIDEO) and row["value"]]
+        trimmed = {row["clip_id"]: row["clip_id"] for row in rows} if len(rows) == 1 or notes else {}
+        noted = {name for note in notes for name in note.before}
+        inverse = edits.inverse(number)
+        values = {key: inverse[key] for key in inverse if key[0] not in noted and not key[0].startswith(NOTES)}
+        return _commit(catalog, f"undo {number}", values, trimmed, number, {note.video: note.undone for note in notes})
 
 
 def neighbours(snapshot: Snapshot, clip_id: str) -> tuple[str | None, str | None]:
@@ -186,13 +214,39 @@ def _locked(catalog: Catalog) -> Iterator[Snapshot]:
 
 
 def _commit(
-    catalog: Catalog, action: str, values: Values, parents: Mapping[str, str] | None = None, undoes: int | None = None
+    catalog: Catalog,
+    action: str,
+    values: Values,
+    parents: Mapping[str, str] | None = None,
+    undoes: int | None = None,
+    for_videos: clip_changes.ForVideos | None = None,
 ) -> Change | None:
     (footages,) = catalog.edits.values(FOOTAGE)
     _check_no_overlap(footages | {clip_id: value for (field, clip_id), value in values.items() if field == FOOTAGE})
-    change = clip_changes.correct(catalog.dataset, action, values, parents or {}, undoes)
+    change = clip_changes.correct(catalog.dataset, action, values, parents or {}, undoes, for_videos)
     catalog.edits.refresh()
     return change
+
+
+def _crop_fields(sides: Sequence[float] | None) -> dict[str, str | None]:
+    return {CROP: json.dumps(sides), JUDGED_CROP: ""} if sides else {CROP: None, JUDGED_CROP: None}
+
+
+def _rectangle_words(rectangle: Rectangle) -> str:
+    return rectangle if isinstance(rectangle, str) else ",".join(f"{side:.3g}" for side in rectangle)
+
+
+def _check_parts(row: Row, footage: Footage, times: Sequence[float], middle: int) -> None:
+    """Refuse a split that leaves next to nothing on one side, also after the automatic trim."""
+    parts = [(footage.start, middle), (middle, footage.end)]
+    if trim := clean_range(row):
+        parts += [(footage.start + trim.start, middle), (middle, footage.start + trim.end)]
+    for start, end in parts:
+        if start < end and (end - start == 1 or round(times[end] - times[start], 3) < _SHORTEST_PART_S):
+            raise DatasetError(
+                f"cannot split at {times[middle]:.3f} s: each part needs {_SHORTEST_PART_S} s and two frames, and one "
+                f"would have {end - start}; trim the clip instead"
+            )
 
 
 def _check_no_overlap(footages: Mapping[str, str | None]) -> None:
@@ -298,17 +352,23 @@ def _stored_clips(row: Row) -> list[Mapping[str, Any]]:
     return [part for part in correction.parts if part["clip_id"] in used]
 
 
-def _sides(row: Row, rectangle: Rectangle) -> list[float] | None:
-    """The columns `MANUAL_CROP`."""
-    if isinstance(rectangle, str) and rectangle in ("none", "auto"):
-        return WHOLE_FRAME if rectangle == "none" else None
+def checked_sides(rectangle: Rectangle, what: str, example: str) -> list[float]:
+    """Return a rectangle's four sides. `what` and `example` are for the error."""
     given = [] if isinstance(rectangle, str) or not hasattr(rectangle, "__iter__") else list(rectangle)
     sides = [float(side) for side in given if isinstance(side, Real) and 0 <= float(side) <= 1]
     if not len(sides) == len(given) == len(MANUAL_CROP) or sides[0] >= sides[2] or sides[1] >= sides[3]:
         raise DatasetError(
-            "a crop is left, top, right, bottom as fractions from 0 to 1, with left < right and top < bottom, such as "
-            f"0,0,0.5,1; or none, or auto. Got {rectangle!r}"
+            f"{what} is left, top, right, bottom as fractions from 0 to 1, with left < right and top < bottom, such as "
+            f"{example}. Got {rectangle!r}"
         )
+    return sides
+
+
+def _sides(row: Row, rectangle: Rectangle) -> list[float] | None:
+    """The columns `MANUAL_CROP`."""
+    if isinstance(rectangle, str) and rectangle in ("none", "auto"):
+        return WHOLE_FRAME if rectangle == "none" else None
+    sides = checked_sides(rectangle, "a crop", "0,0,0.5,1; or none, or auto")
     width, height = even_span(row["width"], *sides[::2])[1], even_span(row["height"], *sides[1::2])[1]
     if min(width, height) < SMALLEST_PX:
         raise DatasetError(f"this crop leaves {width:.0f}×{height:.0f} pixels; each side needs {SMALLEST_PX} or more")

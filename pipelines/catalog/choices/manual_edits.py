@@ -130,11 +130,17 @@ class Replacement(NamedTuple):
         return edits.commit(f"replace {self.old!r} by {self.new!r}", values)
 
 
-def set_tag(edits: Edits, clip_ids: Sequence[str], tag: str, on: bool = True) -> Change | None:
-    """Add a tag to clips, or remove it."""
+def tag_field(tag: str) -> str:
+    """Return a tag's field in the journal. Raises DatasetError."""
     if not re.fullmatch(DECISION_NAME, tag):  # rules name tags as they name sets
         raise DatasetError(f"{tag!r} cannot name a tag: use letters, digits, and - _ . after the first letter")
-    values = {(TAG + tag, clip_id): "" if on else None for clip_id in clip_ids}
+    return TAG + tag
+
+
+def set_tag(edits: Edits, clip_ids: Sequence[str], tag: str, on: bool = True) -> Change | None:
+    """Add a tag to clips, or remove it."""
+    field = tag_field(tag)
+    values = {(field, clip_id): "" if on else None for clip_id in clip_ids}
     return edits.commit(f"{'tag' if on else 'untag'} {tag}", lambda: values)
 
 
@@ -154,7 +160,7 @@ def undo(edits: Edits, number: int | None = None) -> str:
     change = changes[number]
     if change.action == FOLLOWED:
         raise DatasetError(f"change {number} gave a job's new clips the choices about their frames; edit those clips")
-    if change.is_correction:
+    if change.is_correction or change.is_for_videos:
         made = corrections.undo(open_catalog(edits.dataset), number)
     else:
         made = edits.commit(f"undo {number}", lambda: edits.inverse(change.number), number)

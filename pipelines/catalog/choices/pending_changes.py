@@ -1,5 +1,6 @@
 """The choices of some videos on their way from the clips that these had to the clips that they have."""
 
+import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial
@@ -7,10 +8,11 @@ from functools import partial
 from pipelines.catalog.choices.by_clip import ByClip, Fields, journal_values
 from pipelines.catalog.choices.writes import Writes
 from pipelines.catalog.footage.cuts import Layout, take_in_cuts, with_chosen_cuts
-from pipelines.catalog.footage.layouts import read_layouts, stored_times
+from pipelines.catalog.footage.layouts import read_layouts, stored_subject, stored_times
 from pipelines.catalog.footage.record import Record, read_records
 from pipelines.catalog.footage.rule import COLUMN, DECISION, SET, Conflict, PlacedClip
-from pipelines.catalog.rows.journal import CROP, FOOTAGE, TAG, TRANSCRIPT, Edits
+from pipelines.catalog.footage.whole_video import ByField, Note
+from pipelines.catalog.rows.journal import CORRECTING, FOOTAGE, OVERLAY, SUBJECT, TAG, TRANSCRIPT, VIDEO, Edits
 
 Fixed = Mapping[tuple[str, str], str | None]
 """Values by field and clip id that a clip gets, whatever the rule says."""
@@ -84,6 +86,8 @@ class Following:
             chosen.take_in(name, values)
             for clip, value in values.items():
                 self.set(name, clip.clip_id, value, now[clip.clip_id].get(name))
+                if value is not None and name.startswith(OVERLAY):
+                    self._measure_subject(clip)
         gone = record.clips.keys() - now.keys()
         for clip_id in gone:
             for name, value in self._now.of(clip_id).items():
@@ -93,11 +97,27 @@ class Following:
         take_in_cuts(chosen, layout)
         record.clips = {clip.clip_id: clip.span for clip in clips}
 
+    def replace_choices(self, video: str, choices: ByField) -> None:
+        """Replace a video's own choices of some fields, with a note for the undo. Call `give` next."""
+        own = self.records[video].chosen.choices
+        before = {name: own.get(name, []) for name in choices}
+        if before != choices:
+            note = json.dumps(Note(video, before, choices))
+            # The other clips get an empty value, so that the change counts them.
+            for number, clip in enumerate(self.layouts[video].clips()):
+                self.set(f"{VIDEO}{self._edits.last_number + 1}", clip.clip_id, "" if number else note, None)
+            own.update(choices)
+
+    def _measure_subject(self, clip: PlacedClip) -> None:
+        for row in clip.stored:
+            if not (self._edits.value(SUBJECT, row["clip_id"]) or row["clip_id"] in self.fields.get(SUBJECT, ())):
+                self.set(SUBJECT, row["clip_id"], stored_subject(self._edits.dataset, row), None)
+
     def set(self, name: str, clip_id: str, value: str | None, before: str | None) -> None:
         """Note a value that has to be written, unless the clip id has it already."""
         if value != before:
             self.fields[name][clip_id] = value
-            if name.startswith((DECISION, FOOTAGE, CROP)):
+            if name.startswith((DECISION, *CORRECTING)):
                 self._judged.add(clip_id)
 
     def writes(self, action: str, undoes: int | None = None) -> Writes:

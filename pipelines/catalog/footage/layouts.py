@@ -1,5 +1,6 @@
 """Read the clips of some videos out of a dataset of any size."""
 
+import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import accumulate
@@ -10,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.clips.correction import PART
+from curation.clips.delivery import plan_delivery
 from curation.dataset.entries import MARK
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
@@ -23,9 +25,11 @@ from pipelines.catalog.footage.rule import Row
 from pipelines.catalog.rows.corrected_rows import read_footage
 from pipelines.catalog.rows.journal import FOOTAGE, Edits
 from pipelines.catalog.tables.lookup import rows_of_clips, rows_of_videos
-from pipelines.catalog.tables.media import frame_times
+from pipelines.catalog.tables.media import clip_media, frame_times
 
 _COLUMNS = (*VIDEO_COLUMNS, *PART, *words.COLUMNS, "source_uri", "time_base", "frames", "width", "height")
+_BARS = ("picture_area", "crop_left", "crop_top", "crop_right", "crop_bottom")
+_SUBJECT_FPS, _SUBJECT_PX = 2, 288  # the frames of the search for overlays
 
 
 def joined_columns(schema: pa.Schema) -> list[str]:
@@ -38,6 +42,12 @@ def videos_of(edits: Edits, clip_ids: Iterable[str]) -> set[str]:
     """Return the videos of those of these clips that the dataset has."""
     stored_ids = {_first_stored(clip_id, edits.value(FOOTAGE, clip_id)) for clip_id in clip_ids}
     return set(map(video_id, rows_of_clips(edits.dataset, CLIPS, stored_ids, VIDEO_COLUMNS)))
+
+
+def clips_of_videos(edits: Edits, clip_ids: Iterable[str]) -> list[str]:
+    """Return the ids of all clips of these clips' videos."""
+    layouts = read_layouts(edits, sorted(videos_of(edits, clip_ids)))
+    return [clip.clip_id for layout in layouts.values() for clip in layout.clips()]
 
 
 def count_pruned(edits: Edits, clip_ids: Iterable[str]) -> int:
@@ -53,7 +63,7 @@ def read_layouts(edits: Edits, videos: Collection[str]) -> dict[str, Layout]:
     if not videos:
         return {}
     dataset, schema = edits.dataset, edits.dataset.clip_schema()
-    rows = _committed(dataset, rows_of_videos(dataset, schema, videos, [*_COLUMNS, *joined_columns(schema)]))
+    rows = _committed(dataset, rows_of_videos(dataset, schema, videos, [*_COLUMNS, *_BARS, *joined_columns(schema)]))
     stored: dict[str, list[Row]] = {video: [] for video in videos}
     video_of = {}
     for row in sorted(rows, key=itemgetter("source_id", "start_pts")):
@@ -77,6 +87,18 @@ def stored_times(dataset: Dataset, rows: Sequence[Row]) -> list[float]:
     return list(
         accumulate((row["duration_s"] / row["frames"] for row in rows for _ in range(row["frames"])), initial=0.0)
     )
+
+
+def stored_subject(dataset: Dataset, row: Row) -> str | None:
+    """Decode a stored clip, and return its value of the field `SUBJECT`. None if its media is pruned or damaged."""
+    from curation.clips.render import render_frames  # these bring the codecs, which deciding does not need
+    from curation.scorers.overlays.marks import measure_subject
+
+    try:
+        frames = render_frames(clip_media(dataset, row), plan_delivery(row, None), _SUBJECT_FPS, _SUBJECT_PX)
+    except CannotDecode:
+        return None
+    return json.dumps(measure_subject(frames, row))
 
 
 def _first_stored(clip_id: str, value: str | None) -> str:

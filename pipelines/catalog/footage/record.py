@@ -141,11 +141,13 @@ def _as_data(chosen: VideoChoices) -> dict[str, Any]:
     return {"choices": choices, "cuts": chosen.cuts, "parts": list(map(_as_data, chosen.parts))}
 
 
-def _from_data(data: Mapping[str, Any]) -> VideoChoices:
-    def choice(span: list[int], value: str | None, made_on: list[int], *rest: Any) -> Choice:
-        return Choice(Span(*span), value, Span(*made_on), *rest)
+def parsed_choice(span: list[int], value: str | None, made_on: list[int], *rest: Any) -> Choice:
+    """Return the choice whose fields JSON has as a list."""
+    return Choice(Span(*span), value, Span(*made_on), *rest)
 
+
+def _from_data(data: Mapping[str, Any]) -> VideoChoices:
     def by_name(key: str) -> dict[str, list[Choice]]:
-        return {name: [choice(*each) for each in choices] for name, choices in data[key].items()}
+        return {name: [parsed_choice(*each) for each in choices] for name, choices in data[key].items()}
 
     return VideoChoices(by_name("choices"), by_name("cuts"), list(map(_from_data, data["parts"])))

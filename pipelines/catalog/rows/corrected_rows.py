@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 from curation.clips.clean_range import clean_range, range_columns
 from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
 from curation.clips.delivery import plan_delivery
+from curation.clips.mask import OVERLAY_BOXES
 from curation.dataset.extra_columns import conformed
 from curation.dataset.segment import PRUNED
 from curation.scorers.built_in import SCORERS
@@ -24,9 +25,10 @@ from curation.scoring.column import SCORED_ON
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_columns import fitting, read_column_values
+from pipelines.catalog.rows.corrected_overlays import in_stored_frame, marked_columns, overlay_left_in_crop
 from pipelines.catalog.rows.corrected_scores import read_scores
 from pipelines.catalog.rows.corrected_times import retimed_repairs, retimed_speech, source_frames
-from pipelines.catalog.rows.journal import CROP, FOOTAGE, Edits
+from pipelines.catalog.rows.journal import CROP, FOOTAGE, JUDGED_CROP, OVERLAY, SUBJECT, Edits
 from pipelines.catalog.tables.lookup import rows_of_clips
 
 JOINED = "joined"
@@ -34,6 +36,7 @@ _OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
 """Scores that no correction makes stale: a trimmed copy is still a copy."""
 _RECTANGLES = {"picture_area": "crop", "crop_area": "clean"}
 _IN_STORED_FRAME = {*_RECTANGLES, *(each.name for area in _RECTANGLES for each in columns_of(SCORERS)[area].beside)}
+_OF_REPAIR = {"text_area_cropped", "text_area_masked"}
 _OF_AUDIO = set(columns_of([each for each in SCORERS if each.audio and not each.frames]))
 
 Row = dict[str, Any]
@@ -63,14 +66,16 @@ class CorrectedRows:
     """
 
     def __init__(self, dataset: Dataset, edits: Edits | None = None) -> None:
-        footages, crops = (edits or Edits(dataset)).refresh().values(FOOTAGE, CROP)
+        edits = (edits or Edits(dataset)).refresh()
+        footages, crops = edits.values(FOOTAGE, CROP)
+        marks = edits.with_prefix(OVERLAY)
         columns = read_column_values(dataset)
-        self._replaced = pa.array([*footages.keys() | crops.keys() | columns.keys()], pa.string())
+        self._replaced = pa.array([*footages.keys() | crops.keys() | marks.keys() | columns.keys()], pa.string())
         self.stored_ids: dict[str, list[str]] = {}
         self.joined_parts: list[tuple[str, Row]] = []
         if not self:
             return
-        shown = (key for key in (*footages, *crops, *columns) if footages.get(key) != JOINED)
+        shown = (key for key in (*footages, *crops, *marks, *columns) if footages.get(key) != JOINED)
         clips = {key: read_footage(footages.get(key)) for key in shown}
         made_of = {key: list(footage.clips) if footage else [key] for key, footage in clips.items()}
         schema, measured = dataset.clip_schema(), read_scores(dataset)
@@ -87,10 +92,10 @@ class CorrectedRows:
         rows = []
         for key, ids in self.stored_ids.items():
             parts = [stored[each] for each in ids]
-            is_corrected = key in footages or key in crops
-            row = (
-                _corrected(key, parts, clips[key], crops.get(key), measured.get(key, {})) if is_corrected else parts[0]
-            )
+            row = parts[0]
+            if key in footages or key in crops or key in marks:
+                overlays = _Overlays.of(edits, key, ids, marks)
+                row = _corrected(key, parts, clips[key], crops.get(key), measured.get(key, {}), overlays)
             joined = columns.get(key, {})
             rows.append(row | {name: fitting(joined[name], schema.field(name).type) for name in joined.keys() & row})
         self._rows = pa.Table.from_pylist(rows, schema)
@@ -130,23 +135,54 @@ def corrected_clips(dataset: Dataset, columns: Sequence[str]) -> pa.Table:
     return CorrectedRows(dataset).applied(dataset.clips(["clip_id", *columns]))
 
 
-def leaves_clean_range(dataset: Dataset, clip_id: str, footage: Footage) -> bool:
+def corrected_rows_of(edits: Edits, clip_ids: Sequence[str], columns: Sequence[str]) -> list[Row]:
+    """Return `clip_id` and these columns of a few clips, in no order, from a dataset of any size."""
+    corrections, schema = CorrectedRows(edits.dataset, edits), edits.dataset.clip_schema()
+    wanted, names = pa.chunked_array([clip_ids], pa.string()), list(dict.fromkeys(["clip_id", *columns]))
+    stored = rows_of_clips(edits.dataset, schema, corrections.made_of(wanted).to_pylist(), names)
+    rows = corrections.applied(pa.Table.from_pylist(stored, pa.schema(map(schema.field, names))))
+    return list(rows.filter(pc.is_in(rows["clip_id"], wanted)).to_pylist())
+
+
+def leaves_clean_range(dataset: Dataset, clip_id: str, footage: Footage, edits: Edits | None = None) -> bool:
     """Whether `crop: auto` would leave out some or all frames of a clip, if it had this footage."""
     stored = {row["clip_id"]: row for row in rows_of_clips(dataset, dataset.clip_schema(), set(footage.clips))}
     parts = [stored[each] for each in footage.clips]
-    row = _corrected(clip_id, parts, footage, None, read_scores(dataset).get(clip_id, {}))
+    edits = edits or Edits(dataset).refresh()
+    overlays = _Overlays.of(edits, clip_id, list(footage.clips), edits.with_prefix(OVERLAY))
+    row = _corrected(clip_id, parts, footage, None, read_scores(dataset).get(clip_id, {}), overlays)
     is_outside = row["crop_area"] == 0 and any(map(clean_range, parts))
     return is_outside or clean_range(row) is not None
 
 
+class _Overlays(NamedTuple):
+    """What the journal says about a clip's overlays: its marks, its stored clips' subjects, and `JUDGED_CROP`."""
+
+    marks: Mapping[str, str]
+    subjects: list[str]
+    is_crop_judged: bool
+
+    @classmethod
+    def of(cls, edits: Edits, clip_id: str, stored_ids: list[str], marks: Mapping[str, Mapping[str, str]]) -> Self:
+        subjects = [subject for each in stored_ids if (subject := edits.value(SUBJECT, each))]
+        return cls(marks.get(clip_id, {}), subjects, edits.value(JUDGED_CROP, clip_id) is not None)
+
+
 def _corrected(
-    clip_id: str, parts: list[Row], footage: Footage | None, crop: str | None, measured: Mapping[str, Row]
+    clip_id: str,
+    parts: list[Row],
+    footage: Footage | None,
+    crop: str | None,
+    measured: Mapping[str, Row],
+    overlays: _Overlays,
 ) -> Row:
     """`measured`: the clip's scores by the key of the correction that they saw, the latest last."""
     rectangle = json.loads(crop) if crop else None
     key = _State.of(parts[0], footage, crop).key
     row = dict(next((each for each in parts if each["clip_id"] == clip_id), parts[0]), clip_id=clip_id)
     states = {name: _State.parsed(name).usable(scores) for name, scores in measured.items()}
+    stored_boxes = row[OVERLAY_BOXES]
+    is_judged = overlays.is_crop_judged or bool(overlays.marks)
     for scores in states.values():  # until it is scored again, the latest values are the nearest
         row |= scores
     earlier = [[states[name] | {"start_s": _State.parsed(name).start_s, "duration_s": math.inf}] for name in states]
@@ -154,16 +190,34 @@ def _corrected(
     row |= retimed_speech([parts, *reversed(earlier)], row["start_s"], row["duration_s"])
     if footage:
         row |= retimed_repairs(_used(parts, footage), row)
-    row |= (current := states.get(key, {}))
+    elif is_judged:  # those of another state are in its frame and time
+        row[OVERLAY_BOXES] = stored_boxes
+    current = states.get(key, {})
+    if rectangle and is_judged:
+        row |= _in_clean_range(parts, row)
+        if current.get(OVERLAY_BOXES) is not None:  # the job has seen more of the video, so its boxes stay
+            current[OVERLAY_BOXES] = [*(row[OVERLAY_BOXES] or ()), *in_stored_frame(current[OVERLAY_BOXES], rectangle)]
+    row |= current
+    if overlays.marks:
+        row |= marked_columns(row, overlays.marks, overlays.subjects)
     if rectangle:  # it replaces the automatic repair, in time as well
         row |= dict(zip(MANUAL_CROP, rectangle, strict=True)) | range_columns(None)
         row |= dict.fromkeys((name for name in current if name.endswith(SCORED_ON)), _crop_seen(row))
+        if is_judged:
+            row["overlay_left"] = overlay_left_in_crop(row)
     if footage and footage.is_joined and row["continuity"] is not None:
         row["continuity"] = 1.0  # a person has said that there is no cut
     stale = _made_stale(_scores_in(row) - _scores_in(current), footage, rectangle)
     pointers = [{name: each[name] for name in PART} for each in parts]
     stored_s = sum(each["duration_s"] for each in parts)
     return row | {CORRECTION: Correction(footage, pointers, stored_s, key, sorted(stale)).as_json()}
+
+
+def _in_clean_range(parts: list[Row], row: Row) -> Row:
+    """Return the scores of the automatic trim, for a clip whose manual trim lies inside that."""
+    if len(parts) > 1 or not clean_range(parts[0]) or clean_range(row) or row["crop_area"] == 0:
+        return {}
+    return {name: value for name in ("continuity", "black") if (value := parts[0][f"clean_{name}"]) is not None}
 
 
 class _State(NamedTuple):
@@ -195,6 +249,8 @@ class _State(NamedTuple):
 def _made_stale(scores: set[str], footage: Footage | None, rectangle: list[float] | None) -> set[str]:
     if footage is None and rectangle == WHOLE_FRAME:  # `scored_on` tells which of them saw a crop
         return set()
+    if footage is None and rectangle is None:  # it has only marks, and `scored_on` tells the rest
+        return scores & _OF_REPAIR
     unchanged = _OF_STORED_CLIP | (_RECTANGLES.keys() if rectangle else set()) | (set() if footage else _OF_AUDIO)
     return scores - unchanged
 

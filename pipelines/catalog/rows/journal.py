@@ -32,7 +32,13 @@ from pipelines.catalog.words.formatting import count, some_of
 CAPTION, TRANSCRIPT, TAG = "caption", "transcript", "tag:"
 CONCEPT, YES = "concept:", "yes"
 FOOTAGE, CROP = "footage", "crop"
+OVERLAY = "overlay:"  # see `corrected_overlays`
+JUDGED_CROP = "judged_crop"  # rules judge the overlays in this clip's crop; an earlier release's crops lack it
+REVIEWED = "reviewed:"  # before the verdict that a person has confirmed
+SUBJECT, VIDEO, AUDIT = NOTES = "subject", "video:", "audit:"
+"""Fields, or their prefixes, that are no choices and so do not follow the footage."""
 FOLLOWED = "follow the footage"  # the action of a change that a job has made, and that cannot be undone
+CORRECTING = (FOOTAGE, CROP, JUDGED_CROP, OVERLAY)  # the fields that change a clip's row
 TAGS = "manual_tags"  # in a clip's row; `tags` is a common column of the lists that videos come with
 _ROWS = pa.schema([(name, pa.string()) for name in ("clip_id", "field", "value", "before")])
 _FILE = re.compile(r"\d{8}\.parquet")
@@ -58,6 +64,7 @@ class Change:
     undoes: int | None = None
     is_correction: bool = False
     conflicts: tuple[str, ...] = ()
+    is_for_videos: bool = False
 
     @property
     def words(self) -> str:
@@ -112,10 +119,12 @@ class Edits:
                     else:
                         values[clip_id] = value
                 about = json.loads(table.schema.metadata[_ABOUT])
-                corrected = table.filter(pc.is_in(table["field"], pa.array([FOOTAGE, CROP])))["clip_id"].to_pylist()
+                corrects = pc.match_substring_regex(table["field"], f"^({'|'.join(CORRECTING)})")
+                corrected = table.filter(corrects)["clip_id"].to_pylist()
                 self.corrected = self.corrected.union(corrected)
                 said = about["action"], about["time"], len(table["clip_id"].unique()), about["undoes"]
-                self.changes.append(Change(int(name[:8]), *said, is_correction=bool(corrected)))
+                is_for_videos = bool(pc.any(pc.starts_with(table["field"], VIDEO)).as_py())
+                self.changes.append(Change(int(name[:8]), *said, bool(corrected), is_for_videos=is_for_videos))
                 self._stamps[name] = stamps[name]
             files = [stamps[f"{each.number:08d}.parquet"] for each in self.changes if each.is_correction]
             files += [listed[corrected_columns.NAME]] if corrected_columns.NAME in listed else []
@@ -148,6 +157,15 @@ class Edits:
         """For each of these fields, its values by clip id."""
         with self._lock:
             return [dict(self._fields.get(field, {})) for field in fields]
+
+    def with_prefix(self, prefix: str) -> dict[str, dict[str, str]]:
+        """Return the values of the fields that start with this, by clip id and field."""
+        found: dict[str, dict[str, str]] = {}
+        with self._lock:
+            for field in sorted(name for name in self._fields if name.startswith(prefix)):
+                for clip_id, value in self._fields[field].items():
+                    found.setdefault(clip_id, {})[field] = value
+        return found
 
     def captions(self) -> pa.Table:
         """`clip_id` and `caption_edited` of the edited clips."""
