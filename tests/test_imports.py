@@ -26,7 +26,7 @@ FOLDERS = {
     "clipmill": "",
 }
 """Each may import those before it, and none after it."""
-CATALOG = "words dataset tables transaction rows footage decisions queries search choices clip clips"
+CATALOG = "words dataset tables transaction rows footage decisions queries search choices review clip clips"
 """The same inside `pipelines.catalog`."""
 KNOWS = {
     "curation": set(),

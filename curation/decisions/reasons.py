@@ -267,7 +267,7 @@ def remembered(scores: Scores, question: str, bounds: Sequence[Bound], answer: C
 def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> list[tuple[str, str, ClipSet]]:
     """Text, filter and clips of the reasons that look at what `found` leaves."""
     of = {bound.rule.score: bound for bound in bounds}
-    pruned = scores.once(PRUNED, lambda: clips_where(scores, _is_pruned, step="finding pruned clips"))
+    pruned = pruned_clips(scores)
     if not (pruned or of.keys() & {COPIES, BALANCE, SPLIT}):
         return []
     within = None if not bounds or bounds[0].within is None else ClipSet.at(scores.clips, [bounds[0].within])
@@ -295,6 +295,12 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
             drop(f"{BALANCE} {limit}", BALANCE, where)
     drop(PRUNED, PRUNED, gone)
     return last
+
+
+def pruned_clips(scores: Scores) -> ClipSet:
+    """Return the clips whose media `prune` has deleted."""
+    found: ClipSet = scores.once(PRUNED, lambda: clips_where(scores, _is_pruned, step="finding pruned clips"))
+    return found
 
 
 def _is_pruned(part: PartScores) -> np.ndarray:
@@ -360,6 +366,11 @@ def masks(scores: PartScores, found: Sequence[Reason]) -> np.ndarray:
     by_hand, gates = (sum(1 << reason.bit for reason in found if _rank(reason) == rank) for rank in (0, 1))
     over_blocks(scores.clips, mark, light=True)
     return made
+
+
+def overridden(scores: ScoreTable, found: Sequence[Reason], places: Sequence[int]) -> list[list[str]]:
+    """Return the filters and gates that would drop each of these clips without its manual choice."""
+    return why(scores, [reason for reason in found if reason.filter != BY_HAND.name], places)
 
 
 def why(scores: ScoreTable, found: Sequence[Reason], places: Sequence[int]) -> list[list[str]]:

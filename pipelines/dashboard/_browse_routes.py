@@ -5,7 +5,7 @@ import io
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from typing import Any, Literal
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
 import numpy as np
 from fastapi import APIRouter, HTTPException, Query, Request
@@ -14,15 +14,17 @@ from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
 
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
-from pipelines.catalog.choices import manual_edits
+from pipelines.catalog.choices import manual_edits, video_choices
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.review.queue import SCREEN
 from pipelines.catalog.rows.journal import Change
 from pipelines.catalog.rows.parts import showing
 from pipelines.catalog.search import examples, listing
 from pipelines.catalog.search.find import Found, Question, read_picture
+from pipelines.catalog.search.vectors import model_of
 from pipelines.catalog.words import formatting
-from pipelines.dashboard import _concepts, _scoring, _sources
+from pipelines.dashboard import _concepts, _review, _scoring, _sources
 from pipelines.dashboard._browser import PAGE, Browser, Expired
 from pipelines.dashboard._corrections import CORRECTIONS, correct, footage_of
 from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
@@ -48,15 +50,16 @@ class _Edit(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     action: Literal[
-        "choose", "tag", "untag", "caption", "preview", "replace", "undo", "trim", "split", "join", "crop", "answer"
-    ]
+        "choose", "tag", "untag", "caption", "preview", "replace", "undo", "trim", "split", "join", "crop", "answer",
+        "overlay", "confirm", "draw", "audit",
+    ]  # fmt: skip
     clips: list[str] = []
     listing: str | None = None
     excluded: list[str] = []
     choice: _Choice = ""
     choices: dict[str, _Choice] = {}
     text: str = ""  # the tag, the caption, the replacement, or the concept
-    answer: bool | None = None
+    answer: bool | None = None  # for a concept, or whether a box is an overlay
     field: Literal["caption", "transcript"] = "caption"  # which text is edited or replaced in
     seen: str | None = None
     old: str = ""
@@ -66,6 +69,10 @@ class _Edit(BaseModel):
     start_s: float | None = None  # of a trim, or of the second part of a split
     end_s: float | None = None
     rectangle: list[float] | Literal["none", "auto"] = "auto"
+    whole_videos: bool = False
+    answers: dict[str, str] = {}  # of an audit, as are the next two
+    size: int = 0
+    seed: int | None = None
 
 
 class _Image(BaseModel):
@@ -79,7 +86,7 @@ class _Save(BaseModel):
 
 
 class _Concept(BaseModel):
-    action: Literal["create", "filter"]
+    action: Literal["create", "embed", "filter"]
     name: str
 
 
@@ -112,13 +119,22 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     def find(request: Request, name: str) -> RedirectResponse:
         return RedirectResponse(f"{base}/d/{name}/browse?{search_in_browse(request.query_params)}")
 
+    @router.get("/review")
+    def review(request: Request, name: str) -> RedirectResponse:
+        return RedirectResponse(
+            f"{base}/d/{name}/browse?{urlencode({'review': _review.QUEUE, **request.query_params})}"
+        )
+
     @router.get("/browse")
     def page(request: Request, name: str) -> HTMLResponse:
         settings = {"link": f"{base}/d/{name}", "page": PAGE, "mayChange": request.scope.get("may_change", True)}
-        settings |= {"runsJobs": runs_jobs, "mostStripImages": MOST_IMAGES}
+        settings |= {"runsJobs": runs_jobs, "mostStripImages": MOST_IMAGES, "screen": SCREEN}
+        here = "review" if "review" in request.query_params else "browse"
         template = figures.environment().get_template("dashboard/browse.html.j2")
-        links = _links(registry, name, "/browse", base, home)
-        content = template.render(name=name, head=head(base), static=static_link(base), links=links, settings=settings)
+        links = _links(registry, name, f"/{here}", base, home)
+        content = template.render(
+            name=name, head=head(base), static=static_link(base), links=links, settings=settings, here=here
+        )
         return HTMLResponse(content, 200 if registry.get(name) else 404)
 
     @router.get("/browse/clips")
@@ -135,6 +151,10 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         asked = request.query_params
         source, verdict, sort = (asked.get(each, "") for each in ("source", "verdict", "sort"))
         with opened(name, latest=not key) as data:
+            if "review" in asked:
+                with data.lock:
+                    shown = _review.page_of(Browser(data, read_view(data, asked)), asked["review"], key, offset)
+                return JSONResponse(shown | {"timeline": None, "concepts": [], "columns": []})
             question = None if key else _question(asked, images)
             if concept and not key:
                 question, cutoff, least = _concepts.question_of(data, concept), None, 0.0
@@ -199,7 +219,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 raise HTTPException(409, f"{runs[name].activity} is still running; wait for it, or stop it")
             else:
                 decision = read_view(data, request.query_params).saved
-                runs[name] = _scoring.ScoringRun(data.dataset, decision, asked.action)
+                runs[name] = _scoring.start(data.dataset, decision, asked.action)
         return scoring(request, name)
 
     @router.post("/browse/image")
@@ -234,7 +254,14 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         with opened(name) as data, data.lock, showing(show):
             if asked.action == "filter":
                 return _concepts.use_as_filter(Browser(data, read_view(data, request.query_params)), asked.name)
-            _concepts.create(data, asked.name, _question(request.query_params, images))
+            search, lacks_embeddings = _question(request.query_params, images), model_of(data.scores) is None
+            if lacks_embeddings and not (runs_jobs and asked.action == "embed"):
+                return _concepts.offer_embeddings(data, asked.name, search, runs_jobs)
+            _concepts.create(data, asked.name, search)
+            if lacks_embeddings:
+                runs[name] = _scoring.ScoringRun(
+                    ["clipmill", "concept", str(data.dataset), asked.name], data.dataset, "embedding"
+                )
             return {"message": f"made {asked.name}"}
 
     @router.post("/browse/edit")
@@ -245,7 +272,10 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 answer = _apply(Browser(data, read_view(data, request.query_params)), change)
             except manual_edits.Conflict as conflict:
                 return JSONResponse({"detail": str(conflict), "caption": conflict.caption}, 409)
-            if data.sample and change.listing and change.action not in (*CORRECTIONS, "undo") and "message" in answer:
+            if request.query_params.get("review") == _review.QUEUE and change.choices:
+                after = Browser(data, read_view(data, request.query_params))
+                answer["offer"] = _review.offer(after, list(change.choices)[-1])
+            if data.sample and change.listing and not change.clips and change.action != "undo" and "message" in answer:
                 answer["message"] += "; clips outside the sample were not changed"
             return JSONResponse(answer)
 
@@ -282,7 +312,7 @@ def _save(browser: Browser, asked: _Save) -> dict[str, str]:
 
 def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
     """Make the change. Returns a `message`, and as `undo` the request that takes it back."""
-    scores, edits = browser.scores, browser.edits
+    edits = browser.edits
     if edit.action == "undo":
         is_correction = any(each.is_correction for each in edits.changes if each.number == edit.change)
         with browser.carrying_over(edit.listing) if edit.listing and is_correction else nullcontext():
@@ -290,16 +320,40 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
     if edit.action in CORRECTIONS:
         with browser.carrying_over(edit.listing or ""):
             done = correct(
-                browser, edit.action, edit.clips, start_s=edit.start_s, end_s=edit.end_s, rectangle=edit.rectangle
+                browser,
+                edit.action,
+                edit.clips,
+                start_s=edit.start_s,
+                end_s=edit.end_s,
+                rectangle=edit.rectangle,
+                whole_videos=edit.whole_videos,
             )
         return _done(done.change) | {"clip": done.clip_ids[0]}
-    if edit.listing is None:
+    if edit.action == "confirm":
+        _review.confirm(browser, edit.listing or "", edit.clips)
+        return {}
+    if edit.action == "draw":
+        return _done(_review.audit_of(browser).draw(edit.size, edit.seed))
+    if edit.action == "audit":
+        return _done(_review.audit_of(browser).answer(edit.answers)) | {"message": ""}
+    return _apply_to_selection(browser, edit)
+
+
+def _apply_to_selection(browser: Browser, edit: _Edit) -> dict[str, Any]:
+    scores, edits = browser.scores, browser.edits
+    if edit.listing is None or edit.clips:
         ids = edit.clips or list(edit.choices)
         places = browser.places(ids)
     else:
         places = browser.result(edit.listing).places
         places = places[~np.isin(places, browser.places(edit.excluded))]
         ids = listing.clip_ids(scores, places)
+    if edit.action == "overlay":
+        return _mark_overlay(browser, edit, ids)
+    if edit.whole_videos and edit.action == "choose":
+        return _done(video_choices.choose_videos(edits.dataset, ids, browser.saved_decision(), edit.choice))
+    if edit.whole_videos and edit.action in ("tag", "untag"):
+        return _done(video_choices.tag_videos(edits.dataset, ids, edit.text, edit.action == "tag"))
     if edit.action == "choose":
         return _choose(browser, edit.choices or dict.fromkeys(ids, edit.choice))
     if edit.action in ("tag", "untag"):
@@ -315,6 +369,15 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
         return _done(replacement.apply(edits, originals))
     changed = list(replacement.preview(edits, originals).values())
     return {"count": len(changed), "examples": changed[:4]}
+
+
+def _mark_overlay(browser: Browser, edit: _Edit, clip_ids: list[str]) -> dict[str, Any]:
+    decision, edits = browser.saved_decision(), browser.edits
+    with browser.carrying_over(edit.listing or ""):
+        change = video_choices.mark_overlay(
+            edits.dataset, clip_ids, edit.rectangle, present=bool(edit.answer), whole_videos=edit.whole_videos
+        )
+    return _done(change) | ({"message": video_choices.repairs_words(edits, change, decision)} if change else {})
 
 
 def _done(change: Change | None) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.columns import Column, suggested
 from curation.decisions.decide import outcome
-from curation.decisions.reasons import Bound, choices, crop_limit, has_masks
+from curation.decisions.reasons import Bound, choices, crop_limit, has_masks, overridden, reasons
 from curation.decisions.score_table import ScoreTable, high_column
 from curation.decisions.trims import delivered_s
 from curation.scorers.transcript.words import clip_transcript
@@ -38,7 +38,7 @@ from pipelines.dashboard.view import View
 
 PAGE = 48  # tiles
 _LISTINGS, _TILES = 16, 20_000  # kept in memory per dataset
-_TILE = (
+TILE = (
     *("clip_id", "source_id", "source_uri", "start_s", "duration_s"),
     *("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size"),
 )
@@ -60,8 +60,18 @@ class Browser:
     def start(self, query: listing.Query) -> str:
         """Answer a query. Returns the key of the result, which stays as it is while its clips are edited: further
         pages skip no clip, and "select all" means the clips that were counted."""
+        return self.remember(self._listed(query))
+
+    def saved_decision(self) -> str:
+        """Return the name of the decision that is shown. Raises DatasetError if the filters are not saved."""
+        if not self.view.saved:
+            raise DatasetError("this needs a saved decision: save the filters on the Decide page first")
+        return self.view.saved
+
+    def remember(self, result: listing.Listing) -> str:
+        """Keep a result for further requests, and return its key."""
         key = uuid.uuid4().hex
-        result = self._listings[key] = self._listed(query)
+        self._listings[key] = result
         result.places = result.places.astype(np.uint32)  # half the memory
         while len(self._listings) > _LISTINGS:
             del self._listings[next(iter(self._listings))]
@@ -117,7 +127,7 @@ class Browser:
 
     def rows(self, places: Sequence[int], columns: Sequence[str] = ()) -> list[dict[str, Any]]:
         """The tile's columns of these clips and `columns`, read once."""
-        tiles, wanted = self.data.tiles, {*_TILE, *columns}
+        tiles, wanted = self.data.tiles, {*TILE, *columns}
         if len(tiles) > _TILES:
             tiles.clear()
         known = {row["place"]: row for row in tiles.values()}
@@ -150,13 +160,17 @@ class Browser:
         return tiles
 
     def _judged(self, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """Each clip's reasons, or instead its manual choice."""
+        """Each clip's reasons, or instead its manual choice and the reasons that this overrides."""
         chosen, whys = choices(self.bounds), self.data.reasons_of(self.bounds, rows)
+        kept = [row["place"] for row in rows if chosen.get(row["clip_id"]) == "keep"]
+        failed = overridden(self.scores, reasons(self.scores, self.bounds), kept) if kept else []
+        overrides = dict(zip(kept, failed, strict=True))
         whys = [[] if row["clip_id"] in chosen else why for row, why in zip(rows, whys, strict=True)]
         return [
             {"id": row["clip_id"], "place": row["place"], "start": row["start_s"], "duration": row["duration_s"]}
             | {
                 "why": reasons_words(why, self.scores.known),
+                "overrides": reasons_words(overrides.get(row["place"], ()), self.scores.known),
                 "look": look(why),
                 "choice": chosen.get(row["clip_id"], ""),
             }

@@ -16,7 +16,6 @@ from curation.scorers.concepts.classifier import LIKELY, least_sure
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.search import examples, listing
 from pipelines.catalog.search.find import Question, places_by_id
-from pipelines.catalog.search.vectors import model_of
 from pipelines.catalog.words import display
 from pipelines.changes import concept
 from pipelines.dashboard._browser import Browser
@@ -54,13 +53,18 @@ def question_of(data: OpenDataset, name: str) -> Question:
     return Question(text, pictures=yes, answers=answers, unlike_pictures=no, concept=name)
 
 
+def offer_embeddings(data: OpenDataset, name: str, search: Question | None, runs_jobs: bool) -> dict[str, str]:
+    """Return the `offer` to compute the embeddings. Raises DatasetError where the page starts no job."""
+    if runs_jobs:
+        return {"offer": "No clip has an embedding yet. Computing them reads every clip once, in the background."}
+    command = shlex.join(["clipmill", "concept", str(data.dataset), name, "--text", search.words if search else ""])
+    raise DatasetError(f"no clip has an embedding yet; `{command}` computes them")
+
+
 def create(data: OpenDataset, name: str, search: Question | None) -> None:
     """Define a concept by the words of a search, with its clip and its image as the first examples."""
     if search is None:
         raise DatasetError("search for words, a clip or an image first")
-    if model_of(data.scores) is None:
-        command = shlex.join(["clipmill", "concept", str(data.dataset), name, "--text", search.words])
-        raise DatasetError(f"no clip has an embedding yet; `{command}` computes them")
     if name in concept.stored_spec(data.dataset).concepts:
         raise DatasetError(f"there is a concept {name} already; choose another name, or refine that one")
     images = [(frame, True) for frame in search.pictures if isinstance(frame, np.ndarray)]

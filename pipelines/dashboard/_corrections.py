@@ -10,6 +10,7 @@ from curation.decisions.reasons import crop_limit, has_masks
 from curation.errors import CannotDecode
 from pipelines.catalog.choices import corrections
 from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.rows.corrected_overlays import sides_of
 from pipelines.catalog.tables.media import frame_times
 from pipelines.catalog.words import display
 from pipelines.dashboard._browser import Browser
@@ -46,6 +47,7 @@ def footage_of(browser: Browser, clip_id: str) -> dict[str, Any]:
             for rectangle, box in zip(display.mask_rectangles(delivery), delivery.mask, strict=True)
         ],
         "crop": "auto" if manual[0] is None else "none" if manual == WHOLE_FRAME else "manual",
+        "overlays": [sides_of(box) for box in row["overlay_boxes"] or ()],
         "stored": display.stored_media(row),
         "previous": previous,
         "next": following,
@@ -60,6 +62,7 @@ def correct(
     start_s: float | None,
     end_s: float | None,
     rectangle: corrections.Rectangle,
+    whole_videos: bool,
 ) -> corrections.Corrected:
     """One of `CORRECTIONS`. A split's second part begins at `start_s`."""
     catalog, limit = browser.data.shown, crop_limit(browser.bounds)
@@ -68,6 +71,8 @@ def correct(
         raise DatasetError(f"{action} takes {needed} of the clips, not {len(clip_ids)}")
     if action == "join":
         return corrections.join(catalog, *clip_ids)
+    if action == "crop" and whole_videos:
+        return corrections.crop_videos(catalog, clip_ids, rectangle, limit)
     if action == "crop":
         return corrections.crop(catalog, clip_ids[0], rectangle, limit)
     if action == "split" and start_s is not None:

@@ -88,13 +88,17 @@ def described(dataset: Dataset, decision: str | None, action: Action, runs_here:
     return {"command": shlex.join(command), "note": note}
 
 
+def start(dataset: Dataset, decision: str | None, action: Action) -> "ScoringRun":
+    """Start the action's command."""
+    return ScoringRun(_command(dataset, decision, action), dataset, _ACTIVITIES[action])
+
+
 class ScoringRun:
     """One `clipmill` process. It outlives the tab that started it, and ends with the dashboard."""
 
-    def __init__(self, dataset: Dataset, decision: str | None, action: Action) -> None:
-        command = _command(dataset, decision, action)
+    def __init__(self, command: list[str], dataset: Dataset, activity: str) -> None:
         self._dataset, self._began, self._stopped = dataset, False, False
-        self.activity = _ACTIVITIES[action]
+        self.activity = activity
         self._log = tempfile.TemporaryFile("w+", errors="replace")  # noqa: SIM115
         program = [sys.executable, "-m", "pipelines.commands.main", *command[1:]]
         self._process = subprocess.Popen(program, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=self._log)

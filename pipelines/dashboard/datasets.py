@@ -142,6 +142,11 @@ class OpenDataset:
         """By clip id, the few columns that the Browse page has read."""
         return self.snapshot.once("tiles", dict)
 
+    @property
+    def audited(self) -> dict[str, dict[str, Any]]:
+        """The same for the clips of audits, which have no place."""
+        return self.snapshot.once("audited", dict)
+
     def what_if(self, rules: Rules, recorded: dict[str, Any] | None = None) -> WhatIf:
         """What these rules would do, or a recorded decision does. Raises RulesError."""
         with self.lock:
@@ -348,7 +353,7 @@ class OpenDataset:
 
     def stored(self, clip_id: str, place: int | None) -> dict[str, Any] | None:
         """Enough of a clip's row to serve its media. For the Browse page's tiles it waits for no other request."""
-        tile = self.tiles.get(clip_id)
+        tile = self.audited.get(clip_id) or self.tiles.get(clip_id)
         if tile and self.snapshot.is_readable():
             return tile
         with self.lock:  # a correction that is being saved holds it

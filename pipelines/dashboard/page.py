@@ -19,6 +19,7 @@ _T = TypeVar("_T")
 PAGES = {
     "": "Decide",
     "/browse": "Browse",
+    "/review": "Review",
     "/export": "Export",
     "/balance": "Balance",
     "/statistics": "Statistics",

@@ -7,6 +7,7 @@ from typing import Any
 from nicegui import ui
 
 from curation.decisions.rules import RulesError
+from pipelines.catalog.review.audit import Audit, audit_lines
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import figure, html, part, section
@@ -38,7 +39,9 @@ def read_statistics(dataset: OpenDataset, view: View) -> Told:
             is_preview = bool(rules.rules)
     bounds = dataset.bounds(rules, view.recorded)
     usage = read_usage(dataset.dataset.storage)
-    return Told(dataset.statistics(bounds), dataset.sources(bounds, SHOWN_SOURCES), usage, is_preview)
+    audit = Audit(dataset.snapshot.edits, view.saved).result() if view.saved else None
+    found = dataset.statistics(bounds) | {"audit": audit}
+    return Told(found, dataset.sources(bounds, SHOWN_SOURCES), usage, is_preview)
 
 
 def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
@@ -59,6 +62,8 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View) -> None:
         with ui.element("section").classes("panel"):
             html(f"<h2>Yield</h2>{part('about', about)}{part('facts', facts)}")
             html(figure("yield_bar", figures.steps_of_share(rows))).style("margin-top: 16px")
+        if view.saved:
+            html(section("audit", audit_lines(found.get("audit"))))
         with ui.element("section").classes("panel"):
             html("<h2>What each filter takes</h2>")
             html(f'<div class="scroll">{part("filters", found["filters"], known)}</div>')

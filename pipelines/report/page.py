@@ -31,6 +31,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision, write_parquet
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.review.audit import Audit, audit_lines
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.words import display
 from pipelines.catalog.words.reasons import drops, videos_without_clips
@@ -61,6 +62,8 @@ def write_report(dataset: str | Dataset, name: str, scores: Scores | None = None
         scores = whole_scores(catalog, every_score=True) if scores is None else scores
         bounds = bounds_of(scores, decision)
         found = {"decision": name} | statistics(scores, bounds)
+        if audit := Audit(catalog.edits, name).result():
+            found["audit"] = audit
         where.storage.write(f"statistics/{name}.json", as_json(found).encode())
         rows = per_source(scores, bounds)
         write_parquet(where, f"statistics/{name}.sources.parquet", PER_SOURCE, rows, repetitive=["status", "reason"])
@@ -118,6 +121,7 @@ def render(
             name=name,
             version=version("clipmill"),
             found=found,
+            audit=audit_lines(found.get("audit")),
             known=scores.known,
             funnel=rows,
             parts=figures.steps_of_share(rows),

@@ -23,6 +23,7 @@ from curation.dataset.storage import Storage
 from curation.decisions.crop import masks_overlays
 from curation.decisions.split import SPLITS, TRAIN
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.review.audit import Audit, audit_lines
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.words import formatting
@@ -34,6 +35,7 @@ from pipelines.export.shards.layout import placed_among, shard_numbers
 CARD, BESIDE = NAMES = ("README.md", "README.clipmill.md")
 _DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # the header names hundreds of columns
 _FILTERS = "## Filters"
+_AUDIT = "## Audit\n\nManual answers about random samples, with 95 % intervals, as of the last export."
 _CROPPED = "(`crop: auto`)"
 _MOST_LICENSES = 50
 _SHARDS_AT_ONCE = 256
@@ -100,6 +102,9 @@ def write_card_of(
     if decision is None and target not in texts:
         return
     filters = _filters(decision) if decision else texts[target].rpartition(_FILTERS)[2].rpartition("<!--")[0].strip()
+    audit = audit_lines(Audit(Edits(Dataset(storage.uri)), name).result()) if decision else []
+    if audit:
+        filters += f"\n\n{_AUDIT}\n\n" + "\n".join(f"- {_cell(line)}" for line in audit)
     splits = [(split or TRAIN, *found) for split, found in filled.items()]
     everything = [part for parts in contents.values() for part in parts]
     licenses, models = by_license(everything), by_model(everything, schema.names)

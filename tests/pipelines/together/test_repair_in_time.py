@@ -29,6 +29,7 @@ from pipelines.catalog.search.listing import Query
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.words.formatting import clock, repair_words
 from pipelines.commands.main import main
+from pipelines.dashboard._balance_page import read_balance
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.view import read_view
@@ -250,3 +251,35 @@ def test_a_scorer_that_decodes_the_clip_itself_sees_the_trimmed_one(curated):
         frames = clip_input(given, wanted).frames
         assert len(frames) == pytest.approx(count, abs=1)
         assert not shows_title(frames).any()
+
+
+def test_every_file_and_page_counts_the_delivered_seconds(out):
+    delivered_s = pytest.approx(kept(out)[0].delivery.duration_s)
+    assert json.loads((out / "statistics/default.json").read_text())["yield"]["kept_s"] == delivered_s
+    assert pq.read_table(out / "statistics/default.sources.parquet")["kept_s"].to_pylist() == [delivered_s]
+    data = OpenDataset("out", kept(out).dataset)
+    assert read_balance(data, read_view(data, {}), 1).after == (1, delivered_s)
+
+
+def test_a_box_and_a_crop_of_the_video_keep_the_trim_also_after_scoring(out):
+    (clip,), clips = kept(out), clipmill.open(out)
+    clips.mark_overlay((0.9, 0.8, 1, 1), whole_videos=True)
+    (marked,) = kept(out)
+    assert marked.delivery.is_cropped
+    assert marked.delivery.span == clip.delivery.span
+    with in_process():
+        clipmill.score(out, decision="default", progress=False)
+    assert kept(out)[0].delivery == marked.delivery
+    assert not correction_of(kept(out)[0]).stale
+    clips.crop_videos((0, 0, 0.75, 1))
+    assert kept(out)[0].frames().shape == (FRAMES - clip.clean_start_frame, 288, 384, 3)
+    clips.undo_edit()
+    assert kept(out)[0].delivery == marked.delivery
+
+
+def test_a_trim_that_brings_the_title_back_drops_the_clip_also_after_scoring(out):
+    kept(out).trim_clip(kept(out)[0].clip_id, 0, 5)
+    assert not len(kept(out))
+    with in_process():
+        clipmill.score(out, decision="default", progress=False)
+    assert not len(kept(out))

@@ -46,7 +46,7 @@ SPANS = {
 }
 SHORT = (53, 60)  # a second span of videos 1 and 2, which gives a clip only after `clips.min` is lowered
 SIZES = {"one part": (1000, 8), "many parts": (3, 1)}  # rows per file, and files of a small table
-IN_JOURNAL = ("caption", "crop", "tag", "answer")
+IN_JOURNAL = ("caption", "crop", "tag", "answer", "overlay")
 FIELDS = (*IN_JOURNAL, "choice", "set", "stars", "grade")
 LISTED = "as listed"
 KILLS = st.none() | st.integers(0, 30)
@@ -140,9 +140,10 @@ class Sequences(RuleBasedStateMachine):
             found |= {"choice": choices.get(row.clip_id), "set": row.clip_id in members or None}
             found |= {column: row.get(column) for column in ("stars", "grade")}
             found["answer"] = examples_given.get(row.clip_id)
+            found["overlay"] = any(box["probability"] == 1 for box in row["overlay_boxes"] or ()) or None
             assert found == {field: oracle.value(field, clip) for field in FIELDS}, (name, clip)
             stored = [each for source in oracle.sources for each in source if set(each.each()) & set(clip.each())]
-            if crop is None and self.with_overlays[name].issuperset(stored):
+            if crop is None and not found["overlay"] and self.with_overlays[name].issuperset(stored):
                 assert repaired(row) == expected_repair(clip, stored), (name, clip)
 
     @initialize(data=st.data())
@@ -180,6 +181,35 @@ class Sequences(RuleBasedStateMachine):
         _, oracle, clip, row, clips = self.pick(data)
         getattr(clips.where(f"clip_id={row.clip_id}"), choice or "reset")()
         oracle.say("choice", clip, choice)
+
+    def whole_videos(self):
+        """The oracle cannot have two parts that speak of the same frames, so only `all` chooses for video 0."""
+        return [(name, clip) for name, clip in self.editable() if clip.video or name == "all"]
+
+    @precondition(whole_videos)
+    @rule(data=st.data(), field=st.sampled_from(["choice", "tag", "crop", "overlay"]), undoes=st.booleans())
+    def choose_for_video(self, data, field, undoes):
+        self.say_of_video(*data.draw(st.sampled_from(self.whole_videos())), field, undoes)
+
+    def say_of_video(self, name, clip, field, undoes=False):
+        row, crop = self.rows(name)[clip], next(iter(CROPS))
+        one = self.opened[name].where(f"clip_id={row.clip_id}")
+        if field == "overlay" and row["overlay_boxes"] is None:
+            return
+        value, choose = {
+            "choice": ("drop", partial(one.drop, whole_videos=True)),
+            "tag": (True, partial(one.tag, "seen", whole_videos=True)),
+            "crop": (crop, partial(one.crop_videos, CROPS[crop])),
+            "overlay": (True, partial(one.mark_overlay, (0.9, 0, 1, 0.1), whole_videos=True)),
+        }[field]
+        changes = one.catalog.edits.refresh().last_number
+        choose()
+        if undoes and one.catalog.edits.refresh().last_number > changes:
+            one.undo_edit()
+        else:
+            self.oracles[name].say(field, Frames(clip.video, 0, SHORT[1]), value)
+            self.undos[name] = []
+        self.check(name)
 
     @precondition(editable)
     @rule(data=st.data())
@@ -235,7 +265,8 @@ class Sequences(RuleBasedStateMachine):
     def split(self, data, kill):
         name, oracle, clip, row, _ = self.pick(data)
         seams = [each.start for stored in oracle.sources for each in stored if each.each()[0] in clip.each()]
-        places = [*range(clip.start + 1, clip.end)]
+        starts = {clip.start, clip.start + (row["clean_start_frame"] or 0)}
+        places = [at for at in range(clip.start + 2, clip.end - 1) if at - 1 not in starts]  # no part has one frame
         if not places:
             return
         at = data.draw(st.sampled_from([each for each in seams if each in places] * 10 + places))
@@ -419,16 +450,35 @@ class Sequences(RuleBasedStateMachine):
         shutil.rmtree(self.root)
 
 
+def first_datasets(videos, original):
+    original.mkdir()
+    for name, video in list(SPANS)[:3]:
+        run_job(videos, original, name, name, video, SPANS[name, video][0])
+    merge([f"{original}/p", f"{original}/q"], f"{original}/all", Options())
+    return original
+
+
+def test_choices_about_a_video_reach_its_later_clips_and_a_merge_and_go_with_its_removal(videos, tmp_path):
+    with in_process():
+        steps = Sequences(videos, first_datasets(videos, tmp_path / "original"), tmp_path / "copy")
+        steps.find_overlays("p")
+        for field in ("choice", "tag", "crop", "overlay"):
+            steps.say_of_video("p", Frames(1, 0, 20), field)
+        steps.add_short_shots("p", None)
+        steps.merge(None)
+        assert steps.rows("all")[Frames(1, *SHORT)]["manual_tags"] == ["seen"]
+        clipmill.remove(steps.path("p"), videos / "1.mp4")
+        for name in ("p", "all"):
+            steps.oracles[name].removed.add(1)
+            steps.check_nothing_is_left(name, steps.path(name))
+
+
 @pytest.mark.hypothesis
 @pytest.mark.timeout(4 * 3600 if os.environ.get("HYPOTHESIS_PROFILE") == "long" else 600)
 @pytest.mark.parametrize("size", SIZES)
 def test_what_was_decided_stays_decided(videos, tmp_path, size):
-    original, numbers = tmp_path / "original", count()
-    original.mkdir()
     with in_process(), table_sizes(*SIZES[size]):
-        for name, video in list(SPANS)[:3]:
-            run_job(videos, original, name, name, video, SPANS[name, video][0])
-        merge([f"{original}/p", f"{original}/q"], f"{original}/all", Options())
+        original, numbers = first_datasets(videos, tmp_path / "original"), count()
         # A step takes about a second, so shrinking would take hours.
         few = examples(2, stateful_step_count=12, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
         run_state_machine_as_test(lambda: Sequences(videos, original, tmp_path / str(next(numbers))), settings=few)

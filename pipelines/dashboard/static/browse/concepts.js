@@ -5,6 +5,7 @@ import { forTarget } from "./edits.js";
 import { opened } from "./inspector.js";
 import { media, params, request } from "./links.js";
 import { allowed, send, settled } from "./saving.js";
+import { whenScored } from "./scoring.js";
 import { selectedCount } from "./selection.js";
 import { toast } from "./toast.js";
 import { go, load, view } from "./view.js";
@@ -105,17 +106,26 @@ function askConceptName() {
   const words = (params().get("q") ?? "").toLowerCase().match(/[a-z][a-z0-9]*/g) ?? [];
   form.elements.name.value = words.filter((word) => !["a", "an", "the"].includes(word)).slice(0, 3).join("_");
   $("concept-problem").textContent = "";
+  form.querySelector(".primary").textContent = "Start";
+  let action = "create";
   form.onsubmit = async (event) => {
     event.preventDefault();
     const name = form.elements.name.value.trim();
-    const answer = await request("concept", null, { action: "create", name }).catch((error) => error);
+    const answer = await request("concept", null, { action, name }).catch((error) => error);
     if (answer instanceof Error) {
       $("concept-problem").textContent = answer.message;
       return;
     }
+    if (answer.offer) {
+      action = "embed";
+      $("concept-problem").textContent = answer.offer;
+      form.querySelector(".primary").textContent = "Compute embeddings";
+      return;
+    }
     $("concept-dialog").close();
     document.activeElement.blur();
-    return go({ ...NO_SEARCH, concept: name });
+    const shown = { ...NO_SEARCH, concept: name };
+    return action === "embed" ? whenScored(shown) : go(shown);
   };
   $("concept-dialog").showModal();
   form.elements.name.select();

@@ -6,6 +6,7 @@ import { correct, drag, drawEditor, footage, onStored, showsStored } from "./edi
 import { inOrder, steps } from "./keys.js";
 import { allowed } from "./saving.js";
 import { toast } from "./toast.js";
+import { asFractions, askBoxScope, boxing, stopBox } from "./videos.js";
 
 const HANDLE_PX = 10, SMALLEST_CROP_PX = 16;
 let dragged = null; // the rectangle under the pointer: x, y, width, height
@@ -15,18 +16,22 @@ const isCrop = (box) => Math.min(box[2], box[3]) >= SMALLEST_CROP_PX;
 
 export function forgetDragged() {
   dragged = null;
+  stopBox();
 }
 
 // Width over height; null if the rectangle may have any shape.
 function lockedAspect() {
   const chosen = $("aspect").value;
-  if (!chosen) return null;
+  if (!chosen || boxing) return null;
   const [width, height] = chosen === "frame" ? footage.size : chosen.split(":");
   return width / height;
 }
 
 export function drawRectangle() {
-  const [x, y, width, height] = dragged ?? footage.box, [wide, high] = footage.size;
+  const [x, y, width, height] = dragged ?? (boxing ? [0, 0, ...footage.size] : footage.box), [wide, high] = footage.size;
+  const outline = ([left, top, right, bottom]) => `M${left * wide} ${top * high}H${right * wide}V${bottom * high}H${left * wide}Z`;
+  $("found").setAttribute("d", boxing ? footage.overlays.map(outline).join("") : "");
+  $("draw-box").ariaPressed = Boolean(boxing);
   const handles = [[0, 0], [0, 1], [1, 0], [1, 1], [0.5, 0], [0.5, 1], [0, 0.5], [1, 0.5]];
   $("crop").setAttribute("viewBox", `0 0 ${wide} ${high}`);
   $("crop").firstElementChild.setAttribute("d", `M0 0H${wide}V${high}H0ZM${x} ${y}v${height}h${width}v${-height}Z`);
@@ -40,7 +45,7 @@ export function drawRectangle() {
 function grip(event) {
   const toFrame = $("crop").getScreenCTM().inverse(), { x, y } = new DOMPoint(event.clientX, event.clientY).matrixTransform(toFrame);
   const [left, top, width, height] = footage.box, sides = [left, top, left + width, top + height], near = HANDLE_PX * toFrame.a;
-  const isInside = x > sides[0] - near && x < sides[2] + near && y > sides[1] - near && y < sides[3] + near;
+  const isInside = !boxing && x > sides[0] - near && x < sides[2] + near && y > sides[1] - near && y < sides[3] + near;
   const held = sides.map((side, i) => isInside && Math.abs([x, y][i % 2] - side) < near);
   const isAtMiddle = Math.abs(x - left - width / 2) < near || Math.abs(y - top - height / 2) < near;
   const isManual = footage.crop === "manual";
@@ -73,8 +78,7 @@ function insideFrame(corner, extent) {
 }
 
 function saveRectangle(box) {
-  const [x, y, width, height] = box;
-  correct({ action: "crop", rectangle: [x, y, x + width, y + height].map((side, i) => side / footage.size[i % 2]) });
+  correct({ action: "crop", rectangle: asFractions(box) });
   Object.assign(footage, { box, crop: "manual" });
   drawEditor();
 }
@@ -94,9 +98,10 @@ function dragRectangle(event) {
   };
   drag(event, moved, () => {
     const box = dragged;
+    if (boxing && box?.[2] && box[3]) return askBoxScope(box, () => { forgetDragged(); drawEditor(); });
     dragged = null;
     if (box && isCrop(box)) return saveRectangle(box);
-    if (box) toast(`a crop is at least ${SMALLEST_CROP_PX} px on each side`, { bad: true });
+    if (box && !boxing) toast(`a crop is at least ${SMALLEST_CROP_PX} px on each side`, { bad: true });
     drawEditor();
   });
 }

@@ -217,7 +217,11 @@ export const EDITOR_KEYS = {
   o: () => onStored(() => trim(undefined, frame + 1)),
   s: () => onStored(() => correct({ action: "split", start_s: footage.times[frame] })),
   j: () => join("next"),
-  c: () => onStored(() => toast("drag a rectangle on the video, or move its edges")),
+  c: () => onStored(() => {
+    forgetDragged();
+    drawEditor();
+    toast("drag a rectangle on the video, or move its edges");
+  }),
   v: () => needFootage().then(() => showStored(!showsStored)),
   p: togglePlay,
   m: () => { player.muted = !player.muted; },

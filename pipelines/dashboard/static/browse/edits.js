@@ -14,14 +14,15 @@ const CHOICE_WORDS = { keep: "keep", drop: "drop", "": "leave to the rules" };
 let batch = null; // manual choices that wait for their turn: saving a large decision takes seconds
 
 // The selection, or without one the current clip.
-function target() {
+export function target() {
   if (!selectedCount()) return { clips: [clips[current].id] };
   return selection.all ? { listing: view.listing, excluded: [...selection.ids] } : { clips: [...selection.ids] };
 }
 
 // A change to the `target` of now: `sendTo(body, words)`.
 export function forTarget() {
-  const chosen = target(), which = selectedCount() ? clipsWord(selectedCount()) : clipWords(clips[current]);
+  const chosen = { ...target(), whole_videos: $("whole-videos").checked };
+  const which = selectedCount() ? clipsWord(selectedCount()) : clipWords(clips[current]);
   return (body, words) => send({ body: () => ({ ...body, ...chosen }), words: () => `${words} ${which}`, clips: chosen.clips, canRetry: true });
 }
 

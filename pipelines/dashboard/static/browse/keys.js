@@ -6,11 +6,13 @@ import { answerByKey } from "./concepts.js";
 import { EDITOR_KEYS, join, trackKey } from "./editor.js";
 import { askReplace, askTag, choose } from "./edits.js";
 import { closeClip, opened } from "./inspector.js";
+import { isReview, reviewKeys } from "./review.js";
 import { undoLast } from "./saving.js";
 import { select, selectAll, selectedCount } from "./selection.js";
 import { discardAndClose, editors, editText, saveAndMove } from "./texts.js";
 import { grid, preview } from "./tiles.js";
 import { toast } from "./toast.js";
+import { startBox } from "./videos.js";
 import { clips, current, move } from "./view.js";
 import { capitalized } from "./words.js";
 
@@ -81,10 +83,10 @@ function write(box, text, start = box.selectionStart, end = box.selectionEnd) {
 }
 
 function gridKeys(key) {
-  if (isCommand(key)) return { a: () => selectAll(true) };
+  if (isCommand(key)) return isReview() ? {} : { a: () => selectAll(true) }; // Review has clips that are not shown
   const across = () => getComputedStyle(grid).gridTemplateColumns.split(" ").length;
   // Until a tile is visibly the current one, a key only shows which that is.
-  const shown = preview.isConnected || opened !== null || grid.contains(document.activeElement);
+  const shown = preview.isConnected || isReview() || opened !== null || grid.contains(document.activeElement);
   const by = (tiles) => () => move(shown ? current + tiles() : current);
   const change = (act) => (shown || selectedCount() ? act : () => move(current));
   const edit = (step) => editText(step, current, $("caption"));
@@ -93,7 +95,7 @@ function gridKeys(key) {
     " ": () => select(current, key.shiftKey),
     enter: edit, e: edit,
     k: change(() => choose("keep")), d: change(() => choose("drop")), u: change(() => choose("")),
-    t: change(askTag), r: change(askReplace),
+    t: change(askTag), r: change(askReplace), b: change(() => startBox(opened ?? current)),
     escape: () => (opened === null ? selectAll(false) : closeClip()),
   };
 }
@@ -110,7 +112,7 @@ function actionOf(key) {
   const always = isCommand(key) ? { z: undoLast } : { "/": () => $("search").q.select(), "?": () => $("keys-dialog").showModal() };
   const inEditor = hasTiles && opened !== null && !isCommand(key) && { ...EDITOR_KEYS, j: () => join(key.shiftKey ? "previous" : "next") };
   const answers = !isCommand(key) && { y: () => answerByKey(true, key), n: () => answerByKey(false, key) };
-  return { ...(hasTiles && gridKeys(key)), ...answers, ...always, ...inEditor }[key.key.toLowerCase()];
+  return { ...(hasTiles && (isCommand(key) ? gridKeys(key) : reviewKeys(key, gridKeys(key)))), ...answers, ...always, ...inEditor }[key.key.toLowerCase()];
 }
 
 function pressed(key) {

@@ -8,12 +8,14 @@ import { startEditing } from "./edits.js";
 import { openClip, opened } from "./inspector.js";
 import { inOrder, startKeys, steps } from "./keys.js";
 import { params, request, setParams } from "./links.js";
+import { isAudit, isReview, startReview } from "./review.js";
 import { newScope, queue } from "./saving.js";
 import { startScoring } from "./scoring.js";
 import { startSearch } from "./search.js";
 import { select, selectAll, selectedCount } from "./selection.js";
 import { saveTexts, startTexts } from "./texts.js";
 import { grid, play } from "./tiles.js";
+import { startVideos } from "./videos.js";
 import { clips, go, load, refresh, setCurrent, update } from "./view.js";
 import { fileName } from "./words.js";
 
@@ -50,6 +52,7 @@ function start() {
   // Not mouseover: a tile that scrolls under a resting pointer must not take over from the keyboard.
   grid.addEventListener("pointermove", (event) => {
     if (steps.length || !tileOf(event) || !(event.movementX || event.movementY)) return;
+    if (isReview() && opened === null) tileOf(event).focus({ preventScroll: true }); // all tiles play, so the focus shows the current one
     setCurrent(Number(tileOf(event).dataset.index));
     play(tileOf(event));
   });
@@ -68,10 +71,11 @@ function start() {
     if (!tileOf(event)) return;
     const index = Number(tileOf(event).dataset.index), modified = event.ctrlKey || event.metaKey;
     if (event.target.closest("a")) {
-      if (modified) return;
+      if (modified || isReview()) return;
       event.preventDefault();
       go({ source: clips[index].source, q: null, like: null, image: null, concept: null, where: null, verdict: null, sort: null });
-    } else if (modified || event.shiftKey || selectedCount() || event.target.closest(".check")) select(index, event.shiftKey);
+    } else if (isAudit()) tileOf(event).querySelector("video")?.requestFullscreen();
+    else if (modified || event.shiftKey || selectedCount() || event.target.closest(".check")) select(index, event.shiftKey);
     else openClicked(clips[index].id);
   });
   $("timeline").addEventListener("click", (event) => {
@@ -92,6 +96,8 @@ function start() {
   startCorrecting();
   startCropping();
   startScoring();
+  startVideos();
+  startReview();
   load();
 }
 

@@ -4,6 +4,7 @@ import { $, element } from "../dom.js";
 import { SETTINGS } from "../settings.js";
 import { closeBatch } from "./edits.js";
 import { params, request, setParams } from "./links.js";
+import { showOffer } from "./review.js";
 import { saveTexts } from "./texts.js";
 import { drawTile } from "./tiles.js";
 import { toast } from "./toast.js";
@@ -53,7 +54,12 @@ function succeed(change, answer) {
   }
   const bodies = answer.undo ? (change.undone?.() ?? [answer.undo]) : [];
   undos.push(...bodies.map((body) => ({ body, decision: answer.decision ?? null })));
+  if (!answer.message) {
+    $("toast").hidden = true;
+    return;
+  }
   toast(answer.message, { undo: bodies.length > 0 });
+  showOffer(answer.offer);
 }
 
 function fail(change, error) {

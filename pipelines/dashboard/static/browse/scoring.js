@@ -1,7 +1,7 @@
 // The Browse page's offers to caption the kept clips that have no caption, to score corrected clips again, and to add short shots.
 import { $ } from "../dom.js";
 import { SETTINGS } from "../settings.js";
-import { request } from "./links.js";
+import { request, setParams } from "./links.js";
 import { allowed, settled } from "./saving.js";
 import { reload } from "./texts.js";
 import { toast } from "./toast.js";
@@ -10,6 +10,12 @@ import { count } from "./words.js";
 const OFFERS = { caption: "Caption the kept clips", score: "Score the corrected clips", short: "Add the short shots" };
 const SCORING_POLL_MS = 1500;
 let scoring = null, scoringTimer;
+let nextView = null; // the parameters of the view that waits for the running job
+
+export function whenScored(view) {
+  nextView = view;
+  lookAtScoring();
+}
 
 export async function lookAtScoring(asked = request("scoring")) {
   const now = await asked.catch(() => null), wasRunning = scoring?.job, wasUnfinished = scoring?.unfinished;
@@ -36,6 +42,8 @@ export async function lookAtScoring(asked = request("scoring")) {
     else $("scoring-bar").removeAttribute("value");
   } else if (wasRunning) {
     toast(now.ended.message, { bad: now.ended.failed, untilSeen: true });
+    if (nextView && !now.ended.failed) setParams(nextView, "pushState");
+    nextView = null;
     reload();
   }
 }

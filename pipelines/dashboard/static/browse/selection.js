@@ -13,6 +13,7 @@ export const selectedCount = () => (selection.all ? view.total - selection.ids.s
 function drawSelection() {
   clips.forEach((clip, i) => { grid.children[i].ariaSelected = isSelected(clip); });
   $("actions").hidden = !selectedCount();
+  if (!selectedCount()) $("whole-videos").checked = false;
   $("selected").textContent = `${count(selectedCount())} selected`;
   grid.classList.toggle("selecting", selectedCount() > 0);
 }

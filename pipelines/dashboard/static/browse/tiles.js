@@ -2,6 +2,7 @@
 import { $, element } from "../dom.js";
 import { answerPills } from "./concepts.js";
 import { media, thumbnail } from "./links.js";
+import { drawAnswers, isReview } from "./review.js";
 import { hasFailed } from "./saving.js";
 import { isSelected } from "./selection.js";
 import { textOf } from "./texts.js";
@@ -59,11 +60,13 @@ export function drawTile(index) {
   caption.classList.toggle("edited", caption.textContent !== (clip.details?.caption.original ?? ""));
   tile.classList.toggle("failed", hasFailed(clip));
   if (caption.textContent) grid.classList.add("captioned");
+  drawAnswers(index);
 }
 
 // One video element moves from tile to tile: a browser has only so many decoders and connections.
 export const preview = element("video", { muted: true, loop: true, playsInline: true });
 export function play(tile) {
+  if (isReview()) return;
   if (tile?.classList.contains("open")) tile = null; // it plays in the editor
   if (tile?.contains(preview)) return;
   preview.remove();

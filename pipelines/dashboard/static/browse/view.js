@@ -6,6 +6,7 @@ import { drawConcept } from "./concepts.js";
 import { loadFootage } from "./editor.js";
 import { drawInspector, followOpened, hideInspector, openById, openClip, opened } from "./inspector.js";
 import { decisionParams, params, request, setParams } from "./links.js";
+import { drawReview, isOnScreen, isReview } from "./review.js";
 import { newScope, pending, settled } from "./saving.js";
 import { lookAtScoring } from "./scoring.js";
 import { isSearch, showSearch } from "./search.js";
@@ -107,10 +108,12 @@ export function fetchPage(page) {
 export async function update() {
   for (let first = 0; first < clips.length; first += SETTINGS.page) {
     const [top, bottom] = [first, Math.min(first + SETTINGS.page, clips.length) - 1].map((i) => grid.children[i].getBoundingClientRect());
-    if (top.top < innerHeight && bottom.bottom > 0) fetchPage(first / SETTINGS.page);
+    const isVisible = isReview() ? pageOf(first) >= pageOf(current) : top.top < innerHeight && bottom.bottom > 0;
+    if (isVisible) fetchPage(first / SETTINGS.page);
   }
   const before = clips.length;
-  if (view && before < view.total && $("more").getBoundingClientRect().top < 1.5 * innerHeight) {
+  const isEndNear = isReview() ? before < current + 2 * SETTINGS.screen : $("more").getBoundingClientRect().top < 1.5 * innerHeight;
+  if (view && before < view.total && isEndNear) {
     await fetchPage(pageOf(before));
     if (clips.length > before) update();
   }
@@ -120,10 +123,11 @@ export async function update() {
 export async function refresh() {
   fresh = new Map();
   update();
-  if (view) lookAtScoring();
+  if (view && !isReview()) lookAtScoring();
   if (!clips.length) return undefined;
   const index = opened ?? current, around = [index - 1, index, index + 1].filter((each) => clips[each]);
   const pages = Promise.all(around.map((each) => fetchPage(pageOf(each))));
+  if (isReview()) pages.then(update); // the queue may have grown by a page
   const followed = opened === null ? [] : [pages.then(followOpened), loadFootage()];
   return [...(await pages), ...(await Promise.all(followed))].find((each) => each instanceof Error);
 }
@@ -132,7 +136,7 @@ function show(answer, offset) {
   view = answer;
   answer.clips.forEach((clip, i) => {
     if (offset + i === clips.length) grid.append(makeTile(clip, offset + i));
-    if (pending > 0 && clips[offset + i]?.details) return; // the answer is older than what the tile shows
+    if (pending > 0 && clips[offset + i] && (clips[offset + i].details || isReview())) return; // the answer is older than what the tile shows
     replaceTile(clip, offset + i);
     clips[offset + i] = clip;
     drawTile(offset + i);
@@ -162,6 +166,7 @@ function show(answer, offset) {
   drawTimeline(view.timeline);
   drawInspector();
   drawConcept();
+  drawReview();
 }
 
 function showQuery() {
@@ -192,7 +197,7 @@ export function setCurrent(index) {
 }
 
 export async function move(index) {
-  if (!(await reach(index))) return;
+  if (!isOnScreen(index) || !(await reach(index))) return;
   grid.children[index].focus();
   if (opened !== null) await openClip(index);
 }

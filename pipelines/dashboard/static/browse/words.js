@@ -7,4 +7,5 @@ export const clock = (seconds) => new Date(1000 * seconds).toISOString().slice(s
 export const span = (start, duration) => `${clock(start)} · ${duration.toFixed(1)} s`;
 export const fileName = (uri) => (/^(?:zip|tar):\/\/(.*?)::/.exec(uri)?.[1] ?? uri).split("/").at(-1);
 export const clipWords = (clip) => `${fileName(clip.uri)} at ${clock(clip.start)}`;
-export const verdictOf = (clip) => ({ keep: "kept by hand", drop: "dropped by hand" })[clip.choice] ?? clip.why;
+const despite = (clip) => (clip.overrides ? `, despite: ${clip.overrides}` : "");
+export const verdictOf = (clip) => ({ keep: `kept by hand${despite(clip)}`, drop: "dropped by hand" })[clip.choice] ?? clip.why;

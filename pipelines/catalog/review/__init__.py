@@ -1,0 +1,1 @@
+"""Checking a decision: the queue of its most doubtful verdicts, and the audit of a random sample."""

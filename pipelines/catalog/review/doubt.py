@@ -1,0 +1,86 @@
+"""How likely each verdict is wrong, from the scores alone.
+
+A doubt is a sum of cues on the scale of log odds. The weights are set by judgement and not fitted, so a doubt orders
+clips and is no calibrated probability. tests/benchmarks/review.py measures that order.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from curation.decisions.decide import Marked
+from curation.decisions.reasons import Bound, judged_score
+from curation.decisions.score_table import ScoreTable, high_column, low_column
+from pipelines.catalog.words.reasons import reason_words
+
+CROPPED, OVERLAY_ELSEWHERE = "cropped", "an overlay in its video"
+
+# Of a kept clip. Each cue is from 0 to 1.
+_KEPT = -2.5
+_NEAR_THRESHOLD = 1.5
+_CROPPED, _TRIMMED, _TEXT = 1.0, 0.5, 1.0
+_OVERLAY_ELSEWHERE, _VIDEO_DROPPED = 0.7, 1.0
+_MUCH_TEXT = 0.02  # of the frame: a logo's or a subtitle's
+# Of a dropped clip.
+_DROPPED = 1.0
+_EACH_FILTER, _PAST_THRESHOLD, _VIDEO_KEPT = -0.8, -1.5, 1.0
+
+
+class Doubts(NamedTuple):
+    """By place, each clip's doubt and the number of its strongest cue among `cues`, which are in plain words."""
+
+    values: np.ndarray
+    strongest: np.ndarray
+    cues: list[str]
+
+
+def doubts(scores: ScoreTable, bounds: Sequence[Bound], marks: Marked, video: np.ndarray) -> Doubts:
+    """Return the doubts about these verdicts. `video` numbers each clip's video from 0."""
+
+    def in_other_clips(where: np.ndarray) -> np.ndarray:
+        """The fraction of the video's other clips for which this is true."""
+        return np.asarray((np.bincount(video, where)[video] - where) / np.maximum(np.bincount(video)[video] - 1, 1))
+
+    is_repaired = any(bound.crop for bound in bounds)
+    has_overlay = _values(scores, "overlay_area", is_repaired) > 0
+    cues = {
+        "": np.zeros(scores.clips),
+        "some text": _TEXT * np.minimum(_values(scores, "text_area", is_repaired) / _MUCH_TEXT, 1),
+        OVERLAY_ELSEWHERE: _OVERLAY_ELSEWHERE * in_other_clips(has_overlay),
+        "drops in its video": _VIDEO_DROPPED * in_other_clips(~marks.keeps),
+    }
+    if is_repaired:
+        cues[CROPPED] = _CROPPED * (has_overlay & (_values(scores, "crop_loss", is_repaired) > 0))
+        cues["trimmed"] = _TRIMMED * (_values(scores, "trim_loss", is_repaired) > 0)
+    of_dropped = _DROPPED + _VIDEO_KEPT * in_other_clips(marks.keeps)
+    for reason in marks.reasons:
+        if reason.drops:
+            of_dropped += _EACH_FILTER * marks.has(reason)
+    for text, values, threshold in _thresholds(scores, bounds):
+        inside, beyond = values[values <= threshold], values[values > threshold]
+        if len(inside) and (usual := np.median(inside)) < threshold:
+            words = CROPPED if text == "crop_loss above" else f"{reason_words(text, scores.known)}?"
+            cues[words] = cues.get(words, 0) + _NEAR_THRESHOLD * _between(values, usual, threshold) ** 2
+        if len(beyond):
+            of_dropped += _PAST_THRESHOLD * _between(values, threshold, beyond.max())
+    weights = np.stack(list(cues.values()), dtype=np.float32)
+    return Doubts(np.where(marks.keeps, _KEPT + weights.sum(axis=0), of_dropped), weights.argmax(axis=0), list(cues))
+
+
+def _values(scores: ScoreTable, name: str, is_repaired: bool) -> np.ndarray:
+    return np.nan_to_num(scores.column(high_column(judged_score(scores, name, is_repaired), "any")))
+
+
+def _thresholds(scores: ScoreTable, bounds: Sequence[Bound]) -> Iterator[tuple[str, np.ndarray, float]]:
+    """Yield the reason, the values and the threshold of each bound, with signs so that higher is worse."""
+    for bound in bounds:
+        name, score = bound.rule.score, judged_score(scores, bound.rule.score, bound.crop)
+        if bound.low is not None:
+            yield f"{name} below", -scores.column(low_column(score, bound.rule.frames)), -bound.low
+        if bound.high is not None:
+            yield f"{name} above", scores.column(high_column(score, bound.rule.frames)), bound.high
+
+
+def _between(values: np.ndarray, start: float, end: float) -> np.ndarray:
+    return np.nan_to_num(np.clip((values - start) / (end - start), 0, 1))

@@ -1,0 +1,133 @@
+"""The Review page, which is Browse with `review=queue`, or with `review=kept` or `dropped` for the audit.
+
+The queue is a listing that grows by a screenful with each confirmed one. It stays one ahead, so the page never waits.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+import numpy as np
+
+from curation.clips.delivery import COLUMNS, plan_delivery
+from curation.clips.mask import OVERLAY_BOXES, MaskBox
+from curation.decisions.reasons import crop_limit, has_masks
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.review.audit import ANSWERS, Audit, audit_lines
+from pipelines.catalog.review.queue import SCREEN, Queue
+from pipelines.catalog.rows.corrected_overlays import shown_boxes
+from pipelines.catalog.rows.corrected_rows import corrected_rows_of
+from pipelines.catalog.rows.journal import counted
+from pipelines.catalog.search import listing
+from pipelines.catalog.words import display
+from pipelines.catalog.words.reasons import reasons_words
+from pipelines.dashboard._browser import PAGE, TILE, Browser, Expired
+
+QUEUE = "queue"
+_EDGE = 0.03  # of the frame: the width of the mark on a cropped side, and the least crop that gets one
+_END_S = 0.4  # the length of the mark on a trimmed end
+
+
+def page_of(browser: Browser, mode: str, key: str, offset: int) -> dict[str, Any]:
+    """Return what Browse's `clips` does, with `review` for the panel above the grid."""
+    if mode == QUEUE:
+        return _queue_page(browser, key, offset)
+    if mode not in ANSWERS:
+        raise DatasetError(f"review is {QUEUE}, {' or '.join(ANSWERS)}, not {mode!r}")
+    return _audit_page(browser, mode, key, offset)
+
+
+def confirm(browser: Browser, key: str, clip_ids: Sequence[str]) -> None:
+    """Save that these verdicts are right, and add the screenful after the next one."""
+    _queue(browser).confirm(clip_ids, browser.places(clip_ids).tolist())
+    with suppress(Expired):  # the page then loads a new queue
+        result = browser.result(key)
+        more = _queue(browser).next(SCREEN, result.places.tolist())
+        result.places = np.append(result.places, more).astype(np.uint32)
+
+
+def offer(browser: Browser, clip_id: str) -> dict[str, Any] | None:
+    """After a wrong verdict, return the video's other clips that may share the mistake."""
+    queue, (place,) = _queue(browser), browser.places([clip_id])
+    if not queue.wrong[place] or not len(similar := queue.similar(place)):
+        return None
+    return {"clip": clip_id, "kept": bool(queue.keeps[place]), "others": listing.clip_ids(browser.scores, similar)}
+
+
+def audit_of(browser: Browser) -> Audit:
+    """Return the audit of the decision that is shown."""
+    return Audit(browser.edits, browser.saved_decision())
+
+
+def _queue(browser: Browser) -> Queue:
+    browser.saved_decision()
+    return Queue(browser.scores, browser.edits, browser.bounds)
+
+
+def _queue_page(browser: Browser, key: str, offset: int) -> dict[str, Any]:
+    queue = _queue(browser)
+    key = key or browser.remember(listing.Listing(np.array(queue.next(2 * SCREEN))))
+    tiles = browser.tiles(key, offset, "", details=True)
+    places = [tile["place"] for tile in tiles]
+    rows, examples = browser.rows(places, COLUMNS), browser.rows(_most_overlaid(browser, places), COLUMNS)
+    for tile, row, example in zip(tiles, rows, examples, strict=True):
+        suspects = _suspects(row, example, crop_limit(browser.bounds))
+        tile |= {"badge": queue.cue(row["place"]), "passes": bool(queue.keeps[row["place"]]), "suspects": suspects}
+        tile["size"] = plan_delivery(row, crop_limit(browser.bounds)).size
+    right, wrong, waiting = (int(each.sum()) for each in (queue.right, queue.wrong, queue.waiting))
+    lines = [f"{counted(right + wrong)} answered, {wrong} of them overruled. {counted(waiting)} left."]
+    return browser.summary(key) | {"clips": tiles, "review": {"lines": lines, "start": 0}}
+
+
+def _most_overlaid(browser: Browser, places: Sequence[int]) -> list[int]:
+    """Return for each clip the one of its video in which most overlays were found."""
+    scores = browser.scores
+    area = np.nan_to_num(scores.column(scores.score("overlay_area").name))
+    of_videos = (np.flatnonzero(scores.source == scores.source[place]) for place in places)
+    return [int(clips[area[clips].argmax()]) for clips in of_videos]
+
+
+def _suspects(row: Mapping[str, Any], example: Mapping[str, Any], limit: float | None) -> list[MaskBox]:
+    """Return where and when to look in the delivered clip: at its overlays, its repairs, or its video's overlays."""
+    if own := shown_boxes(row, limit):
+        return [box for box, _ in own]
+    delivery, suspects = plan_delivery(row, limit), []
+    whole = MaskBox(0, 0, 1, 1, 0, delivery.duration_s)
+    if trim := delivery.trim:
+        suspects += [whole._replace(end_s=_END_S)] if trim.start else []
+        suspects += [whole._replace(start_s=whole.end_s - _END_S)] if trim.end < row["frames"] else []
+    if delivery.is_cropped and row[OVERLAY_BOXES] and row["crop_area"]:
+        edges = {
+            "left": whole._replace(right=_EDGE),
+            "top": whole._replace(bottom=_EDGE),
+            "right": whole._replace(left=1 - _EDGE),
+            "bottom": whole._replace(top=1 - _EDGE),
+        }
+        suspects += [box for side, box in edges.items() if abs(row[f"clean_{side}"] - row[f"crop_{side}"]) > _EDGE]
+    elsewhere = [box | {"start_s": 0, "end_s": row["duration_s"]} for box in example[OVERLAY_BOXES] or ()]
+    return suspects or [box for box, _ in shown_boxes({**row, OVERLAY_BOXES: elsewhere}, limit)]
+
+
+def _audit_page(browser: Browser, verdict: str, key: str, offset: int) -> dict[str, Any]:
+    """The clips are looked up by id: of a huge dataset, the page's snapshot has only a sample."""
+    audit, limit = audit_of(browser), crop_limit(browser.bounds)
+    lines, is_outdated = audit_lines(audit.result()), audit.is_outdated()
+    sample = {} if is_outdated else audit.sample(verdict)
+    known, ids, tiles = browser.data.audited, list(sample)[offset : offset + PAGE], []
+    if not known.keys() >= sample.keys():
+        known |= {row["clip_id"]: row for row in corrected_rows_of(browser.edits, list(sample), [*TILE, *COLUMNS])}
+    if not known.keys() >= sample.keys():
+        raise DatasetError("some clips of this decision are gone; save it again on the Decide page")
+    for clip_id in ids:
+        row, drawn = known[clip_id], sample[clip_id]
+        time = display.delivered_time(row, limit)
+        shown = display.shown_as_delivered(row, limit, has_masks(browser.bounds))
+        tile = {"id": clip_id, "place": -1, "start": time["start_s"], "duration": time["duration_s"], "tags": []}
+        tile |= {"source": row["source_id"], "uri": row["source_uri"], "image": display.has_thumbnail(row)}
+        tile |= {"media": shown["_media"], "mask": shown["_mask"], "badge": "", "answer": drawn.answer}
+        tiles.append(tile | {"look": verdict, "why": reasons_words(drawn.reasons, browser.scores.known)})
+    unanswered = [number for number, each in enumerate(sample.values()) if not each.answer]
+    start = unanswered[0] // SCREEN * SCREEN if unanswered else len(sample)
+    review = {"lines": lines, "answers": ANSWERS[verdict], "start": start, "outdated": is_outdated}
+    summary = browser.summary(key or browser.remember(listing.Listing(np.zeros(0))))
+    return summary | {"total": len(sample), "sample": "", "clips": tiles, "review": review}

@@ -1,0 +1,158 @@
+// The Review page: Browse's grid, a screenful at a time, with the queue's or the audit's answers on each tile.
+import { $, element } from "../dom.js";
+import { SETTINGS } from "../settings.js";
+import { choose } from "./edits.js";
+import { closeClip, opened } from "./inspector.js";
+import { inOrder } from "./keys.js";
+import { params, request } from "./links.js";
+import { playTiles } from "./players.js";
+import { allowed, queue, refreshed, send, settled } from "./saving.js";
+import { selectAll } from "./selection.js";
+import { drawTile, grid } from "./tiles.js";
+import { toast } from "./toast.js";
+import { dropVideo, startBox } from "./videos.js";
+import { clips, current, go, load, reach, setCurrent, view } from "./view.js";
+import { capitalized, clipsWord, fileName } from "./words.js";
+
+const SEEN_MS = 250; // nobody looks at a screenful sooner, so an earlier Enter was meant for the one before
+let start = 0; // the index of the screenful's first tile
+let listing = null; // which `start` counts in
+let shownAt = 0;
+
+export const isReview = () => params().has("review");
+export const isAudit = () => isReview() && params().get("review") !== "queue";
+export const isOnScreen = (index) => !isReview() || (index >= start && index < start + SETTINGS.screen);
+const onScreen = () => clips.slice(start, start + SETTINGS.screen);
+
+function button(text, key, act, properties = {}) {
+  const onclick = (event) => {
+    event.stopPropagation();
+    event.currentTarget.blur(); // Enter is for the next screenful
+    inOrder(act);
+  };
+  return element("button", { type: "button", onclick, ...properties }, text, key ? element("kbd", {}, key) : "");
+}
+
+function overrule(index) {
+  const clip = clips[index];
+  selectAll(false);
+  setCurrent(index);
+  return choose(clip.choice ? "" : clip.passes ? "drop" : "keep", { stay: true });
+}
+
+export function drawAnswers(index) {
+  if (!view?.review) return;
+  const clip = clips[index], tile = grid.children[index], { answers } = view.review;
+  const state = `${clip.choice} ${clip.passes} ${clip.answer}`;
+  if (tile.dataset.answers === state) return; // a new button would lose a click that has begun
+  tile.dataset.answers = state;
+  const flaw = (answer, i) => button(capitalized(answer), String(i + 1), () => toggleFlaw(index, answer), { ariaPressed: clip.answer === answer });
+  const buttons = answers?.slice(1).map(flaw) ?? [
+    element("b", {}, clip.passes ? "Kept" : "Dropped"),
+    button(clip.passes ? "Drop" : "Keep", clip.passes ? "D" : "K", () => overrule(index), { ariaPressed: clip.choice === (clip.passes ? "drop" : "keep") }),
+    button("Box", "B", () => startBox(index), { title: "Mark a logo or subtitles, or take a false overlay away" }),
+  ];
+  tile.querySelector(".answers")?.remove();
+  tile.append(element("div", { className: "answers tools changes" }, ...buttons));
+}
+
+function sendAnswers(given) {
+  const answers = Object.fromEntries(given.map((clip) => [clip.id, clip.answer]));
+  send({ body: () => ({ action: "audit", answers }), words: () => `the audit of ${clipsWord(given.length)}`, clips: Object.keys(answers), canRetry: true });
+}
+
+function toggleFlaw(index, answer) {
+  if (!allowed() || !isOnScreen(index)) return;
+  clips[index].answer = clips[index].answer === answer ? view.review.answers[0] : answer;
+  drawTile(index);
+  sendAnswers([clips[index]]);
+}
+
+async function confirmScreen() {
+  if (!allowed() || !onScreen().length) return;
+  const ids = onScreen().map((clip) => clip.id);
+  if (isAudit()) {
+    for (const clip of onScreen()) clip.answer ??= view.review.answers[0];
+    sendAnswers(onScreen());
+  } else send({ body: () => ({ action: "confirm", clips: ids, listing }), words: () => `the review of ${clipsWord(ids.length)}`, clips: ids, canRetry: true });
+  const next = start + ids.length;
+  if (clips.length < next + SETTINGS.screen) {
+    await queue;
+    await refreshed;
+  }
+  await showScreen(next);
+}
+
+async function showScreen(first) {
+  if (opened !== null) closeClip();
+  await reach(Math.min(first + SETTINGS.screen, view.total) - 1);
+  start = first;
+  shownAt = performance.now();
+  selectAll(false);
+  drawReview();
+  grid.children[start]?.focus({ preventScroll: true });
+}
+
+function hint() {
+  if (!isAudit()) return onScreen().length ? "The most doubtful verdicts first. Overrule the wrong ones." : "No verdict is left to review.";
+  if (view.review.outdated) return "Draw a new sample to audit the decision as it is now.";
+  if (!view.total) return "There is no sample of these clips. Review the queue first, then draw one.";
+  if (!onScreen().length) return "This sample is complete.";
+  return `Random clips ${start + 1} to ${start + onScreen().length} of ${view.total}. Mark the wrong verdicts; this changes no clip.`;
+}
+
+export function drawReview() {
+  const review = view?.review;
+  if (!review) return;
+  if (listing !== view.listing) {
+    [listing, start] = [view.listing, review.start];
+    queueMicrotask(() => inOrder(() => showScreen(start)));
+  }
+  for (const each of $("review-modes").children) each.ariaPressed = each.value === params().get("review");
+  $("review-hint").textContent = hint();
+  $("review-lines").replaceChildren(...review.lines.slice(0, onScreen().length ? 2 : undefined).map((line) => element("p", {}, line)));
+  $("review-next").hidden = !onScreen().length;
+  $("review-next").firstChild.textContent = `The rest are ${review.answers?.[0] ?? "right"} `;
+  $("review-back").hidden = !start;
+  $("audit-draw").hidden = !isAudit() || onScreen().length > 0;
+  $("empty").hidden = true;
+  for (const index of clips.keys()) grid.children[index].hidden = !isOnScreen(index);
+  playTiles(start, start + 2 * SETTINGS.screen);
+}
+
+// `offer` names the clip whose verdict was overruled, and the other clips of its video that have the same one.
+export function showOffer(offer) {
+  const index = clips.findIndex((each) => each.id === offer?.clip), clip = clips[index];
+  if (!clip) return $("review-offer").replaceChildren();
+  const keepAll = () => send({ body: () => ({ action: "choose", choice: "keep", clips: offer.others }), words: () => `keep ${clipsWord(offer.others.length)}`, canRetry: true });
+  $("review-offer").replaceChildren(
+    `${fileName(clip.uri)} has ${offer.others.length} more ${offer.kept ? "kept" : "dropped for the same reason"}.`,
+    offer.kept ? button("Drop the video", "", () => dropVideo(clip)) : button("Keep them too", "", keepAll),
+    button(offer.kept ? "Box an overlay in all" : "Box a false overlay", "", () => startBox(index, { isPresent: offer.kept, resets: true })),
+  );
+}
+
+// Browse's keys for the grid, as this page changes them.
+export function reviewKeys(key, keys) {
+  if (!view?.review || opened !== null) return keys;
+  const enter = () => !key.repeat && key.timeStamp > shownAt + SEEN_MS && confirmScreen();
+  if (!onScreen().length) return {};
+  if (!isAudit()) return { ...keys, enter };
+  const flaws = view.review.answers.slice(1).map((answer, i) => [i + 1, () => toggleFlaw(current, answer)]);
+  const arrows = Object.entries(keys).filter(([name]) => name.startsWith("arrow"));
+  return { ...Object.fromEntries([...arrows, ...flaws]), enter };
+}
+
+export function startReview() {
+  if (!isReview()) return;
+  $("review-modes").after($("decision"));
+  for (const each of $("review-modes").children) each.onclick = () => { showOffer(null); go({ review: each.value }); };
+  $("review-next").onclick = (event) => { if (event.timeStamp > shownAt + SEEN_MS) inOrder(confirmScreen); };
+  $("review-back").onclick = () => inOrder(() => showScreen(Math.max(0, start - SETTINGS.screen)));
+  $("audit-draw").onsubmit = async (event) => {
+    event.preventDefault();
+    const { size, seed } = event.target.elements;
+    await settled();
+    request("edit", null, { action: "draw", size: size.value, seed: seed.value || null }).then(() => load(), (error) => toast(error.message, { bad: true }));
+  };
+}

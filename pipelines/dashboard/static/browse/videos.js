@@ -1,0 +1,64 @@
+// The Browse page's choices about whole videos: a box around an overlay, a crop and a drop.
+import { $ } from "../dom.js";
+import { correct, drawEditor, footage, onStored } from "./editor.js";
+import { target } from "./edits.js";
+import { closeClip, openClip, opened, openedClip } from "./inspector.js";
+import { inOrder } from "./keys.js";
+import { isReview } from "./review.js";
+import { allowed, send, sendAndShow } from "./saving.js";
+import { selectedCount } from "./selection.js";
+import { toast } from "./toast.js";
+import { view } from "./view.js";
+import { clipsWord, fileName } from "./words.js";
+
+export let boxing = null; // while a drag draws a box and no crop: the options of `startBox`
+
+export const asFractions = ([x, y, width, height]) => [x, y, x + width, y + height].map((side, i) => side / footage.size[i % 2]);
+
+export function stopBox() {
+  boxing = null;
+}
+
+// With `resets`, the box takes the place of the clip's manual keep or drop.
+export async function startBox(index, { isPresent = true, resets = false } = {}) {
+  if (!allowed()) return;
+  await openClip(index);
+  await onStored(() => {
+    boxing = { isPresent, resets };
+    drawEditor();
+    toast("drag a box around the logo or the subtitles");
+  });
+}
+
+export function askBoxScope(box, closed) {
+  const dialog = $("box-dialog"), form = dialog.firstElementChild, clip = openedClip, rectangle = asFractions(box);
+  const { isPresent, resets } = boxing;
+  form.present.value = isPresent ? "yes" : "no";
+  $("box-selected").hidden = !selectedCount();
+  $("box-selected").textContent = `The videos of ${clipsWord(selectedCount())} selected`;
+  form.onsubmit = ({ submitter: { value: scope } }) => {
+    const body = { action: "overlay", rectangle, answer: form.present.value === "yes", whole_videos: scope !== "clip" };
+    Object.assign(body, scope === "selected" ? target() : { clips: [clip.id] });
+    if (resets) send({ body: () => ({ action: "choose", choices: { [clip.id]: "" } }), words: () => "leave to the rules" });
+    inOrder(async () => {
+      await sendAndShow({ body: () => ({ ...body, listing: view?.listing }), words: () => `the box in ${fileName(clip.uri)}`, clips: [clip.id], canRetry: true });
+      if (isReview()) closeClip();
+    });
+  };
+  dialog.onclose = closed;
+  dialog.showModal();
+}
+
+export function dropVideo(clip) {
+  const body = () => ({ action: "choose", choice: "drop", clips: [clip.id], whole_videos: true });
+  if (allowed()) send({ body, words: () => `drop ${fileName(clip.uri)}`, clips: [clip.id], canRetry: true });
+}
+
+export function startVideos() {
+  const clicks = {
+    "draw-box": () => startBox(opened),
+    "drop-video": () => dropVideo(openedClip),
+    "crop-video": () => correct({ action: "crop", rectangle: footage.crop === "manual" ? asFractions(footage.box) : footage.crop, whole_videos: true }),
+  };
+  for (const [id, act] of Object.entries(clicks)) $(id).onclick = () => inOrder(act);
+}

@@ -1,0 +1,75 @@
+"""The box around an overlay, the queue and the audit, in a browser."""
+
+import pytest
+from playwright.sync_api import expect
+
+import clipmill
+from tests.pipelines.catalog.missed_logo import LOGO, RULES, logo_dataset
+from tests.pipelines.export.masked import overlay_pixels
+from tests.pipelines.many_files import in_files
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    return logo_dataset(tmp_path_factory.mktemp("review") / "template", clips=60, sources=2).parent
+
+
+def on_screen(page):
+    """The ids of the tiles, once all their videos play."""
+    page.wait_for_function("""() => {
+        const videos = [...document.querySelectorAll(".tile:not([hidden]) video")];
+        return videos.length && videos.every((video) => video.played.length && video.played.end(0) > 0.4);
+    }""")
+    return page.locator(".tile:visible").evaluate_all("tiles => tiles.map(tile => tile.dataset.clip)")
+
+
+def test_four_actions_take_a_logo_out_of_thirty_clips(laptop, address, out):
+    laptop.goto(f"{address}/d/{out.name}/browse")
+    laptop.locator(".tile .frame").first.click()
+    laptop.keyboard.press("b")
+    expect(laptop.locator("#draw-box")).to_have_attribute("aria-pressed", "true")
+    frame = laptop.locator("#crop rect").bounding_box()
+    for x, y, then in ((*LOGO[:2], laptop.mouse.down), (*LOGO[2:], laptop.mouse.up)):
+        laptop.mouse.move(frame["x"] + x * frame["width"], frame["y"] + y * frame["height"], steps=2)
+        then()
+    expect(laptop.locator("#box-dialog")).to_be_visible()
+    laptop.screenshot(path="/work/r81/box.png")
+    laptop.keyboard.press("Enter")
+    laptop.locator("#toast", has_text="30 cropped").wait_for()
+    assert not overlay_pixels(clipmill.open(out, "default").where(source="film 0.mp4")[29].frames()).any()
+
+
+def test_the_queue_saves_answers_offers_the_video_and_resumes(laptop, address, out):
+    laptop.goto(f"{address}/d/{out.name}/review")
+    first, lines = on_screen(laptop), laptop.locator("#review-lines")
+    laptop.locator(".tile:visible").get_by_role("button", name="Keep").first.click()
+    expect(laptop.locator(".tile[data-state=keep]")).to_contain_text("kept by hand, despite: logo or subtitles")
+    expect(laptop.locator("#review-offer")).to_contain_text("more dropped for the same reason")
+    laptop.screenshot(path="/work/r81/queue.png")
+    laptop.keyboard.press("Enter")
+    expect(lines).to_have_text("8 clips answered, 1 of them overruled. 52 clips left.")
+    assert len({*first, *on_screen(laptop)}) == 16
+
+    laptop.reload()
+    assert len({*first, *on_screen(laptop)}) == 16
+    laptop.locator(".tile[data-state=kept]:visible").first.focus()
+    laptop.keyboard.press("d")
+    laptop.get_by_role("button", name="Drop the video").click()
+    expect(laptop.locator("#toast")).to_contain_text("for the whole video (30 clips)")
+    assert len({clip.source_id for clip in clipmill.open(out, "default")}) == 1
+
+
+def test_an_audit_plays_clips_of_all_files_and_changes_no_verdict(laptop, address, out):
+    clipmill.open(in_files(out, 1)).decide(RULES)  # so many files that the other pages show a sample
+    laptop.goto(f"{address}/d/{out.name}/browse?review=kept")
+    laptop.get_by_label("Clips of each verdict").fill("10")
+    laptop.get_by_role("button", name="Draw new samples").click()
+    assert len(on_screen(laptop)) == 8
+    laptop.screenshot(path="/work/r81/audit.png")
+    for key in ("d", "1", "Enter"):
+        laptop.keyboard.press(key)
+    expect(laptop.locator("#review-lines")).to_contain_text("from 8 clips. Flaws: logo 1.")
+    laptop.reload()
+    assert len(on_screen(laptop)) == 2
+    laptop.keyboard.press("Enter")
+    expect(laptop.locator("#review-lines")).to_contain_text("Kept clips: 90 % clean")
