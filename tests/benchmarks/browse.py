@@ -11,12 +11,15 @@ all Parquet files. Left out: network latency, object stores and a cold disk cach
 
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 import numpy as np
 import psutil
+from playwright.sync_api import Page
 
+import clipmill
 from tests.benchmarks.harness import new_parser, print_table
 from tests.benchmarks.many_clips import MEDIA_ABOVE, write_dataset
 from tests.browser import chromium
@@ -36,6 +39,32 @@ DRAWN = """async () => {
     await new Promise(requestAnimationFrame);
     return visible.length;
 }"""
+NEXT_SCREEN = """async () => {
+    const shown = () => [...document.querySelectorAll(".tile:not([hidden])")], [before] = shown();
+    const began = performance.now();
+    document.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter" }));
+    while (!before.hidden) await new Promise((done) => setTimeout(done, 2));
+    const images = shown().flatMap((tile) => [...tile.querySelectorAll("img")]);
+    await Promise.all(images.map((image) => image.decode()));
+    await new Promise(requestAnimationFrame);
+    return [(performance.now() - began) / 1000, images.length];
+}"""
+SCREENS, LOOKING_S = 7, 4
+
+
+def review_screens(page: Page, link: str) -> Iterator[tuple[float, float, float, int]]:
+    """Yield the time from Enter to the next screenful, and the CPU time of its saves and videos too."""
+    page.goto(f"{link}/review?decision=review")
+    page.wait_for_selector(".tile", timeout=0)
+    time.sleep(LOOKING_S)
+    for _ in range(SCREENS):
+        before = cpu_s()
+        page.keyboard.press("d")
+        time.sleep(LOOKING_S / 2)
+        wall_s, images = page.evaluate(NEXT_SCREEN)
+        time.sleep(LOOKING_S / 2)
+        after = cpu_s()
+        yield wall_s, after[0] - before[0], after[1] - before[1], images
 
 
 def cpu_s() -> tuple[float, float]:
@@ -56,6 +85,8 @@ def main() -> None:
     args = parser.parse_args()
     if not (args.folder / "job.yaml").exists():
         write_dataset(args.folder, args.clips)
+    rules = {"motion.coarse": {"max": MEDIA_ABOVE + 0.1, "on_error": "keep"}}  # the doubtful clips then have media
+    clipmill.open(args.folder).decide(rules, "review")
     found = defaultdict(list)
     for _ in range(args.rounds):
         with chromium() as browser, serving(args.folder, probe="browse/sources") as address:
@@ -71,6 +102,7 @@ def main() -> None:
                 wall_s, after = time.perf_counter() - began, cpu_s()
                 found[name].append((wall_s, after[0] - before[0], after[1] - before[1], images))
                 page.wait_for_selector(".captioned")
+            found["Review: next screenful"] += review_screens(page, f"{address}/d/{args.folder.name}")
     medians = {name: np.median(rounds, axis=0).round(2) for name, rounds in found.items()}
     header = ["median", "wall s", "dashboard CPU s", "Chromium CPU s", "images"]
     print_table(header, ([name, *values] for name, values in medians.items()))

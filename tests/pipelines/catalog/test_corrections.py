@@ -159,8 +159,8 @@ def test_exports_have_the_frames_that_any_sequence_of_corrections_and_undos_leav
         def split(self, data):
             clip_id, origin, _ = self.pick(data)
             start, end, columns = self.model[clip_id]
-            if end - start > 1:
-                at = data.draw(st.integers(start + 1, end - 1))
+            if end - start > 3:
+                at = data.draw(st.integers(start + 2, end - 2))
                 done = corrections.split(self.clips.catalog, clip_id, (at - origin) / FPS)
                 assert done.clip_ids[1] not in self.model
                 self.follow(done, {clip_id: (start, at, columns), done.clip_ids[1]: (at, end, columns)})

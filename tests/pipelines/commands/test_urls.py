@@ -36,6 +36,7 @@ TAKES_URLS = {
     "decide": "dataset",
     "diff": "names",
     **{f"edit {each}": "dataset" for each in ("caption", "drop", "history", "keep", "replace", "reset", "restore")},
+    "edit overlay": "dataset",
     **{f"edit {each}": "dataset" for each in ("tag", "undo", "untag", "trim", "split", "join", "crop", "transcript")},
     "evaluate loss": "shards",
     "evaluate study make": "models",
