@@ -1,4 +1,4 @@
-"""A source's timeline shows its short shots, and its button adds them to the dataset."""
+"""Jobs that Browse starts: a timeline's button adds the short shots, and a new concept computes the embeddings."""
 
 from pathlib import Path
 
@@ -39,3 +39,15 @@ def test_short_shots_become_clips_and_the_other_clip_keeps_its_edit(laptop: Page
     expect(laptop.locator(".lane a")).to_have_count(2)
     expect(laptop.locator(".lane .short, .short-note")).to_have_count(0)
     assert [clip.duration_s for clip in clipmill.open(out).decision("default")] == [pytest.approx(1.2)]
+
+
+@pytest.mark.long
+def test_a_concept_computes_the_embeddings_that_it_lacks(laptop: Page, address: str, out: Path) -> None:
+    (clip,) = clips = clipmill.open(out)
+    clips.set_captions({clip.clip_id: "a rabbit"})
+    laptop.goto(f"{address}/d/{out.name}/browse?q=rabbit")
+    laptop.get_by_role("button", name="Make a concept").click()
+    laptop.get_by_label("Name of the concept").press("Enter")
+    laptop.get_by_role("button", name="Compute embeddings").click()
+    expect(laptop.locator("#concept-counts")).to_contain_text("of 1 clip", timeout=10 * WAIT_MS)
+    assert clips[0]["rabbit"] is not None

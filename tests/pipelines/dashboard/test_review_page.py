@@ -33,7 +33,6 @@ def test_four_actions_take_a_logo_out_of_thirty_clips(laptop, address, out):
         laptop.mouse.move(frame["x"] + x * frame["width"], frame["y"] + y * frame["height"], steps=2)
         then()
     expect(laptop.locator("#box-dialog")).to_be_visible()
-    laptop.screenshot(path="/work/r81/box.png")
     laptop.keyboard.press("Enter")
     laptop.locator("#toast", has_text="30 cropped").wait_for()
     assert not overlay_pixels(clipmill.open(out, "default").where(source="film 0.mp4")[29].frames()).any()
@@ -45,7 +44,6 @@ def test_the_queue_saves_answers_offers_the_video_and_resumes(laptop, address, o
     laptop.locator(".tile:visible").get_by_role("button", name="Keep").first.click()
     expect(laptop.locator(".tile[data-state=keep]")).to_contain_text("kept by hand, despite: logo or subtitles")
     expect(laptop.locator("#review-offer")).to_contain_text("more dropped for the same reason")
-    laptop.screenshot(path="/work/r81/queue.png")
     laptop.keyboard.press("Enter")
     expect(lines).to_have_text("8 clips answered, 1 of them overruled. 52 clips left.")
     assert len({*first, *on_screen(laptop)}) == 16
@@ -65,7 +63,6 @@ def test_an_audit_plays_clips_of_all_files_and_changes_no_verdict(laptop, addres
     laptop.get_by_label("Clips of each verdict").fill("10")
     laptop.get_by_role("button", name="Draw new samples").click()
     assert len(on_screen(laptop)) == 8
-    laptop.screenshot(path="/work/r81/audit.png")
     for key in ("d", "1", "Enter"):
         laptop.keyboard.press(key)
     expect(laptop.locator("#review-lines")).to_contain_text("from 8 clips. Flaws: logo 1.")

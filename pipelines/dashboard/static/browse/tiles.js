@@ -32,6 +32,7 @@ export function makeTile(clip, index) {
   const source = element("a", { href: `?source=${clip.source}`, title: `Timeline of ${clip.uri}`, tabIndex: -1 }, fileName(clip.uri));
   const origin = element("div", { className: "origin" }, source, element("span", {}, span(clip.start, clip.duration)));
   const text = element("div", { className: "text" }, element("div", { className: "caption" }), origin);
+  if (isReview()) text.prepend(frame.lastChild); // the verdict must not hide subtitles
   const tile = element("div", { className: "tile", role: "option", tabIndex: index ? -1 : 0 }, frame, text);
   Object.assign(tile.dataset, { clip: clip.id, index });
   return tile;
