@@ -72,6 +72,7 @@ SMOKE_RUNS = {
     "overlay_networks VIDEOS NETWORK/a.npz": "logos found | 2 |",
     "overlay_regions VIDEOS VIDEOS": "regions are overlays",
     "search VIDEOS conse": "R@10 1.00",
+    "review VIDEOS work": "as the audit draws",
     "speed VIDEOS": "--preset clean",
     "svd_directory work --tiny --size 64x64 --frames 2 --steps 1": "compare:",
     "training loader --repeats 1": "share_of_bare_decode",

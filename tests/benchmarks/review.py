@@ -1,10 +1,11 @@
 """What the review queue corrects, and how often the audit's interval holds, when labels answer in place of a person.
 
-    clipmill curate FOLDER -o DATASET --preset clean
     python -m tests.benchmarks.review FOLDER DATASET [--part tuning]
 
-FOLDER holds the videos of clean_videos.json. DATASET is not changed. A verdict is wrong if a kept clip has a fault, or
-a dropped one is usable. Clips are judged by their planned crop, range and rate, and only where they have labels.
+FOLDER holds the videos of clean_videos.json. They are curated into DATASET with `--preset clean`, unless it exists.
+A verdict is wrong if a kept clip has a fault, or a dropped one is usable. Clips are judged by their planned crop, range
+and rate, and only where they have labels. A keep, a drop or a confirmation is one answer, and a box is three. A usable
+clip that needs another crop stays wrong. Random order is the expected result of the same keeps and drops.
 """
 
 import shutil
@@ -108,7 +109,7 @@ def print_curve(review: Review, *, learns: bool, draws_boxes: bool) -> None:
     print(f"learns: {learns}, boxes: {draws_boxes}. {clips} clips, {kept.sum()} kept. {at_first} wrong verdicts:")
     print(f"{(wrong & kept).sum()} are of kept clips, and a keep or a drop corrects {fixable}")
     budgets, spent, rows = [round(each * clips) for each in BUDGETS], 0, []
-    for cost in review.answers(learns=learns, draws_boxes=draws_boxes):
+    for cost in review.answers(learns=learns, draws_boxes=draws_boxes) if at_first else ():
         spent += cost
         while budgets and spent > budgets[0]:
             answers, (kept, wrong) = budgets.pop(0), review.state()
@@ -125,7 +126,8 @@ def print_coverage(review: Review) -> None:
     (kept, wrong), rows = review.state(), []
     videos = np.array([row["source_uri"] for row in review.rows])
     for verdict, where in (("kept", kept), ("dropped", review.labelled & ~kept)):
-        places = np.flatnonzero(where)
+        if not len(places := np.flatnonzero(where)):
+            continue
         ids, true = pa.chunked_array([[review.rows[place]["clip_id"] for place in places]]), 1 - wrong[where].mean()
         for size in (30, 100):
             samples = {
@@ -147,6 +149,8 @@ def main() -> None:
     parser.add_argument("--part", choices=("tuning", "test"), default="test")
     options = parser.parse_args()
     videos = labels.find_videos(options.folder, options.part)
+    if not options.dataset.exists():
+        clipmill.curate(list(videos), options.dataset, preset="clean", shards={"write": False})
     for learns in (False, True):
         print_curve(Review(options.dataset, videos), learns=learns, draws_boxes=False)
     with tempfile.TemporaryDirectory() as folder:

@@ -1,7 +1,7 @@
 """How likely each verdict is wrong, from the scores alone.
 
-A doubt is a sum of cues on the scale of log odds. The weights are set by judgement and not fitted, so a doubt orders
-clips and is no calibrated probability. tests/benchmarks/review.py measures that order.
+A doubt is a sum of cues on the scale of log odds. The weights were set from the mistakes on tuning videos of
+tests/benchmarks/review.py, which are too few to fit them. So a doubt orders clips, and is no calibrated probability.
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,17 +14,19 @@ from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.score_table import ScoreTable, high_column, low_column
 from pipelines.catalog.words.reasons import reason_words
 
-CROPPED, OVERLAY_ELSEWHERE = "cropped", "an overlay in its video"
-
 # Of a kept clip. Each cue is from 0 to 1.
 _KEPT = -2.5
 _NEAR_THRESHOLD = 1.5
-_CROPPED, _TRIMMED, _TEXT = 1.0, 0.5, 1.0
+_CROPPED, _CROPPED_IN_DOUBT, _TRIMMED = 0.7, 2.0, 0.5
+_TEXT, _CUT = 0.7, 1.0
+_REAL_CROP = 0.05  # of the image; less is the soft edge of a bar
+_UNEVEN = 0.9  # a continuity that few single shots fall below
 _OVERLAY_ELSEWHERE, _VIDEO_DROPPED = 0.7, 1.0
 _MUCH_TEXT = 0.02  # of the frame: a logo's or a subtitle's
 # Of a dropped clip.
 _DROPPED = 1.0
-_EACH_FILTER, _PAST_THRESHOLD, _VIDEO_KEPT = -0.8, -1.5, 1.0
+_EACH_FILTER, _PAST_THRESHOLD, _VIDEO_KEPT = -0.8, -0.8, 1.0
+_SHOWS_OVERLAY = -2.0  # a certain one that no crop removes
 
 
 class Doubts(NamedTuple):
@@ -44,23 +46,28 @@ def doubts(scores: ScoreTable, bounds: Sequence[Bound], marks: Marked, video: np
 
     is_repaired = any(bound.crop for bound in bounds)
     has_overlay = _values(scores, "overlay_area", is_repaired) > 0
-    cues = {
+    continuity = scores.column(judged_score(scores, "continuity", is_repaired).name)
+    cues: dict[str, np.ndarray] = {
         "": np.zeros(scores.clips),
         "some text": _TEXT * np.minimum(_values(scores, "text_area", is_repaired) / _MUCH_TEXT, 1),
-        OVERLAY_ELSEWHERE: _OVERLAY_ELSEWHERE * in_other_clips(has_overlay),
+        "a cut?": _CUT * _between(continuity, 1, _UNEVEN),
+        "an overlay in its video": _OVERLAY_ELSEWHERE * in_other_clips(has_overlay),
         "drops in its video": _VIDEO_DROPPED * in_other_clips(~marks.keeps),
     }
     if is_repaired:
-        cues[CROPPED] = _CROPPED * (has_overlay & (_values(scores, "crop_loss", is_repaired) > 0))
+        is_cropped = _values(scores, "crop_loss", is_repaired) > _REAL_CROP
+        cues["cropped"] = is_cropped * np.where(has_overlay, _CROPPED, _CROPPED_IN_DOUBT)
         cues["trimmed"] = _TRIMMED * (_values(scores, "trim_loss", is_repaired) > 0)
     of_dropped = _DROPPED + _VIDEO_KEPT * in_other_clips(marks.keeps)
     for reason in marks.reasons:
         if reason.drops:
             of_dropped += _EACH_FILTER * marks.has(reason)
+        if reason.filter == "crop_loss":
+            of_dropped += _SHOWS_OVERLAY * (marks.has(reason) & has_overlay)
     for text, values, threshold in _thresholds(scores, bounds):
         inside, beyond = values[values <= threshold], values[values > threshold]
         if len(inside) and (usual := np.median(inside)) < threshold:
-            words = CROPPED if text == "crop_loss above" else f"{reason_words(text, scores.known)}?"
+            words = "cropped" if text == "crop_loss above" else f"{reason_words(text, scores.known)}?"
             cues[words] = cues.get(words, 0) + _NEAR_THRESHOLD * _between(values, usual, threshold) ** 2
         if len(beyond):
             of_dropped += _PAST_THRESHOLD * _between(values, threshold, beyond.max())

@@ -53,6 +53,8 @@ def marked_columns(row: Row, marks: Mapping[str, str], subjects: Sequence[str]) 
     added = [_marked_box(mark_sides(field), row["duration_s"]) for field, value in marks.items() if value == YES]
     may_grow = len(staying) < len(found)
     columns = {OVERLAY_BOXES: staying + added}
+    if row[OVERLAY_BOXES] is None:  # its other overlays are unknown, so no crop is known to be clean
+        return columns | {"crop_area": 0.0, "overlay_left": 1.0} if added else {}
     if may_grow or (added and row["crop_area"] != 0):  # one more overlay must not bring a lost clip back
         columns |= repair_columns({**row, **columns}, [Subject(*json.loads(each)) for each in subjects], may_grow)
     return columns

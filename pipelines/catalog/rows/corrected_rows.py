@@ -181,6 +181,8 @@ def _corrected(
     key = _State.of(parts[0], footage, crop).key
     row = dict(next((each for each in parts if each["clip_id"] == clip_id), parts[0]), clip_id=clip_id)
     states = {name: _State.parsed(name).usable(scores) for name, scores in measured.items()}
+    if not (footage or rectangle):  # with only marks, the stored scores are nearer than those of another state
+        states = {key: states.get(key, {})}
     stored_boxes = row[OVERLAY_BOXES]
     is_judged = overlays.is_crop_judged or bool(overlays.marks)
     for scores in states.values():  # until it is scored again, the latest values are the nearest

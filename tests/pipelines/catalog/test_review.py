@@ -19,6 +19,7 @@ from pipelines.report.page import write_report
 from tests.pipelines.catalog.missed_logo import LOGO, logo_dataset
 from tests.pipelines.export.masked import OVERLAY, RULES, masked_dataset, overlay_pixels
 from tests.pipelines.many_files import in_files
+from tests.synthetic import make_dataset
 
 pytestmark = pytest.mark.xdist_group("review")
 
@@ -120,6 +121,11 @@ def test_a_wrong_choice_is_explained_and_changes_nothing(out, clips, arguments, 
     name, *rest = arguments.format(ids(clips)[0]).split()
     assert said in edit(name, out, *rest).output
     assert not (out / "edits").exists()
+
+
+def test_a_box_is_refused_for_clips_that_were_not_searched_for_overlays(tmp_path):
+    with pytest.raises(DatasetError, match="clipmill score"):
+        clipmill.open(make_dataset(tmp_path, clips=1, media=False)).mark_overlay(LOGO)
 
 
 def test_a_box_warns_where_no_decision_repairs_it(clips):
