@@ -60,7 +60,7 @@ def test_the_queue_saves_answers_offers_the_video_and_resumes(laptop, address, o
 def test_an_audit_plays_clips_of_all_files_and_changes_no_verdict(laptop, address, out):
     clipmill.open(in_files(out, 1)).decide(RULES)  # so many files that the other pages show a sample
     laptop.goto(f"{address}/d/{out.name}/browse?review=kept")
-    laptop.get_by_label("Clips of each verdict").fill("10")
+    laptop.get_by_label("Sample size").fill("10")
     laptop.get_by_role("button", name="Draw new samples").click()
     assert len(on_screen(laptop)) == 8
     for key in ("d", "1", "Enter"):
