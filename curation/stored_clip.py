@@ -58,7 +58,7 @@ class StoredClipStage:
                 pictures = dict(frames.full(keys, short_side_px=KEY_SHORT_SIDE_PX)) if keys else {}
                 if all(pts in pictures for pts in keys):
                     clip.frames = [pictures[pts] for pts in keys]
-                clip.luma, clip.source = LumaFrames(*luma.frames()), {"timing": luma.timing()}
+                clip.luma, clip.source = LumaFrames(*luma.frames()), {"timing": luma.timing(), "lines": luma.lines()}
                 if self._trims_cuts(clip.row):
                     cuts = possible_cuts(info)
                     clip.source |= {"candidates": cuts, "continuity": continuity(cuts, 0, info.frames)}

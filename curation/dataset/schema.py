@@ -38,6 +38,7 @@ _COLUMNS = (
         "low",
         beside=(
             _field("nearest_clip", pa.string(), "clip_id of the clip that near_duplicate is the similarity to"),
+            _field("nearest_match", pa.string(), "what the signatures say of nearest_clip: copy, partial or null"),
             _field("nearest_by", pa.string(), "the models that were compared, and the embedding's crop"),
         ),
         words=Words("similarity to another clip", high="near-duplicate"),

@@ -77,6 +77,11 @@ def _bits_per_pixel(size: np.ndarray, width: np.ndarray, height: np.ndarray, fra
     return np.asarray(8 * size / (width * height * frames))
 
 
+def _real_short_side(scale: np.ndarray, width: np.ndarray, height: np.ndarray, *box: np.ndarray) -> np.ndarray:
+    left, top, right, bottom = box
+    return np.asarray(scale * np.minimum(width * (right - left), height * (bottom - top)))
+
+
 def _automatic_loss(crop_area: np.ndarray, picture_area: np.ndarray, manual_left: np.ndarray) -> np.ndarray:
     return np.where(np.isnan(manual_left), crop_loss(crop_area, picture_area), 0)
 
@@ -105,6 +110,9 @@ DERIVED = (
     Column("aspect_ratio", "number", "", "width / height", inputs=("width", "height"), formula=np.divide),
     Column("short_side", "number", "px", "the smaller of width and height", inputs=("width", "height"),
            formula=np.minimum, words=Words("resolution", low="low resolution")),
+    Column("real_short_side", "number", "px", "short side inside the bars, times real_scale", "high",
+           inputs=("real_scale", "width", "height", "crop_left", "crop_top", "crop_right", "crop_bottom"),
+           formula=_real_short_side, words=Words("real resolution", low="low real resolution")),
     Column("bits_per_pixel", "number", "bit", "file size, audio included, per pixel and frame",
            inputs=("media_size", "width", "height", "frames"), formula=_bits_per_pixel),
     Column("crop_loss", "number", "fraction", "part of the image inside the bars that the crop removes", "low",
@@ -200,7 +208,7 @@ WITHOUT_COLUMN = {
     for each in (
         schema.FOUND,
         schema.BY_HAND,
-        schema.Score(COPIES, "label", "", "of the same footage in several videos, only the best clip is kept"),
+        schema.Score(COPIES, "label", "", "of several copies of the same footage, only the best clip is kept"),
         schema.Score(masking.OVERLAYS, "label", "", "overlays that no crop or trim removes are masked"),
         schema.Score(BALANCE, "label", "", "a budget, and a limit per source, for the clips that pass the other rules"),
         schema.Score(SPLIT, "label", "", "the fraction of the source videos that is held out for validation"),

@@ -1,21 +1,25 @@
 """The rule `copies`: of clips that are certainly the same footage, keep the best one that passes the other rules.
 
-`near_duplicate` is also high for clips that only look alike, such as two takes from one fixed camera. So a clip and its
-`nearest_clip` count as copies only if they are from different videos, are equally long, and their fingerprints agree
-both in the image and in how it changes.
+`near_duplicate` is also high for clips that only look alike, so a clip and its `nearest_clip` count as copies only if
+`nearest_match` says so. Where one is from a release without signatures, they must be from different videos and equally
+long, and their fingerprints must agree both in the image and in how it changes.
 """
 
 import json
 import tempfile
+from collections.abc import Callable
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.decisions.by_part import ClipSet, Scores, clips_where, stored_rows, with_ids
-from curation.decisions.links import links
+from curation.decisions.copy_merits import CORRECTED, ORDER, Merits, advantage, merits_of
+from curation.decisions.copy_merits import is_mute as is_mute
+from curation.decisions.links import chains, links
 from curation.decisions.part_scores import PartScores
-from curation.scorers.duplicates.fingerprint_format import COPY, SIZE, STILL
+from curation.scorers.duplicates.fingerprint_format import COPY, COPY_MATCH, SAME, SIZE, STILL
 
 _SAME_IMAGE = 0.98
 _SAME_CHANGE = 0.9
@@ -25,6 +29,14 @@ _SAME_LENGTH_S = 0.2  # a copy at another frame rate is cut a frame or two apart
 _PAIRS_AT_ONCE = 1 << 16
 
 
+class Contest(NamedTuple):
+    """The places of two copies, and the words for what the winner has, such as "more detail"."""
+
+    winner: int
+    loser: int
+    advantage: str
+
+
 def was_compared(scores: Scores) -> bool:
     """Whether deduplication has looked at any clip."""
     measured = scores.measured[scores.score("near_duplicate").name]
@@ -32,41 +44,58 @@ def was_compared(scores: Scores) -> bool:
 
 
 def worse_copies(scores: Scores, competing: ClipSet, crop: bool) -> ClipSet:
-    """Which of the competing clips have a better copy among these: audible audio, more pixels, then more bytes.
+    """Which of the competing clips have a better copy among these, by `copy_merits.ORDER`.
 
     A clip that a person has corrected is better than any other, and stays.
     """
     places, groups = scores.once("copies", lambda: _groups(scores))
     worse = []
     if (competes := competing.has(places)).any():
-        quality = scores.once(("quality of copies", crop), lambda: _quality(scores, places, crop))
-        pixels, size, is_plain, lacks_audio = quality
-        order = np.lexsort((places, -size, -pixels, lacks_audio, is_plain, groups))
+        order, merits = _best_first(scores, crop)
         order = order[competes[order]]
         is_best = np.append(True, np.diff(groups[order]) != 0)
-        worse.append(places[order[~is_best & (is_plain[order] != 0)]])
+        worse.append(places[order[~is_best & (merits[CORRECTED][order] == 0)]])
     copy, joined = scores.once("copies of joined parts", lambda: _copies_of_joined_parts(scores))
     return ClipSet.at(scores.clips, [*worse, copy[competing.has(copy) & competing.has(joined)]])
 
 
-def _quality(scores: Scores, places: np.ndarray, crop: bool) -> np.ndarray:
-    """(4, N): pixels, bytes, 1 for a clip without a correction, and 1 for one without audible audio."""
-    wanted = ClipSet.at(scores.clips, [places])
-    return np.concatenate(list(scores.map(_quality_in, wanted, crop, step="comparing copies", only=wanted)), axis=1)
+def contest_of(scores: Scores, competing: ClipSet, crop: bool, place: int) -> Contest | None:
+    """Compare a clip with its best competing copy. Return None if it has none, or if neither drops the other."""
+    places, groups = scores.once("copies", lambda: _groups(scores))
+    competes = competing.has(places)
+    is_rival = competes & np.isin(groups, groups[competes & (places == place)])
+    if is_rival.sum() < 2:
+        return None
+    order, merits = _best_first(scores, crop)
+    winner, second = order[is_rival[order]][:2]
+    loser = second if places[winner] == place else int(np.searchsorted(places, place))
+    if merits[CORRECTED][loser]:
+        return None
+    return Contest(int(places[winner]), int(places[loser]), advantage(merits, winner, loser))
 
 
-def _quality_in(part: PartScores, wanted: ClipSet, crop: bool) -> np.ndarray:
-    sides = ("width.cropped", "height.cropped") if crop else ("width", "height")
-    width, height, size = (part.column(part.score(name).name)[wanted.where] for name in (*sides, "media_size"))
-    is_plain = part.once("uncorrected", lambda: np.asarray(part.stored(["correction"])["correction"].is_null(), bool))
-    lacks_audio = is_mute(part.stored(["has_audio", "silence"]))
-    return np.array([width * height, size, is_plain[wanted.where], lacks_audio[wanted.where]], np.float64)
+def _best_first(scores: Scores, crop: bool) -> tuple[np.ndarray, Merits]:
+    """Return the rows of `_groups` by group and with the best of each first, and their merits."""
+    places, groups = scores.once("copies", lambda: _groups(scores))
+    merits = scores.once(("merits of copies", crop), lambda: merits_of(scores, places, groups, crop))
+    return np.lexsort((places, *(-merits[name] for name in reversed(ORDER)), groups)), merits
 
 
-def is_mute(clips: pa.Table) -> np.ndarray:
-    """Whether each has no audio track, or a silent one. A track whose `silence` was not measured counts as audible."""
-    has_audio = np.asarray(clips["has_audio"].fill_null(False), bool)
-    return np.asarray(~has_audio | (np.asarray(clips["silence"].fill_null(0)) >= 1))
+def without_takes(scores: Scores, pairs: np.ndarray) -> np.ndarray:
+    """Of the places (2, N) of similar clips that no signature has matched, leave out takes from one fixed camera."""
+    is_take = _have_signatures(scores, pairs)
+    is_take[is_take] = _judged(scores, pairs[:, is_take], lambda *given: _cosines(*given) >= SAME)
+    return pairs[:, ~is_take]
+
+
+def _have_signatures(scores: Scores, pairs: np.ndarray) -> np.ndarray:
+    signed = clips_where(scores, _has_signature, step="finding copies")
+    return np.asarray(signed.has(pairs[0]) & signed.has(pairs[1]))
+
+
+def _has_signature(part: PartScores) -> np.ndarray:
+    clips = part.stored(["copy_signature_model", "copy_signature_error"])
+    return np.asarray(pc.and_(clips["copy_signature_model"].is_valid(), clips["copy_signature_error"].is_null()), bool)
 
 
 def copies_of(scores: Scores, clip_ids: list[str]) -> list[str]:
@@ -86,6 +115,7 @@ def _copies_of_joined_parts(scores: Scores) -> np.ndarray:
     near = with_ids(scores, [each for clip_id, part in parts for each in (clip_id, part["nearest_clip"]) if each])
     near |= clips_where(scores, _is_nearest_to, [part["clip_id"] for _, part in parts], step="comparing copies")
     names = ["clip_id", "source_id", "nearest_clip", "correction", "fingerprint", "fingerprint_model"]
+    names += ["nearest_match", "copy_signature_model"]
     rows = {row["clip_id"]: row for table in stored_rows(scores, near, names) for row in table.to_pylist()}
     plain = [row for row in rows.values() if row["correction"] is None and row["fingerprint"] is not None]
     pairs: list[tuple[int, int]] = []
@@ -93,7 +123,11 @@ def _copies_of_joined_parts(scores: Scores) -> np.ndarray:
         for row in plain:
             is_near = row["nearest_clip"] == part["clip_id"] or row["clip_id"] == part["nearest_clip"]
             is_comparable = row["fingerprint_model"] == part["fingerprint_model"] is not None
-            if is_near and is_comparable and row["source_id"] != joined["source_id"]:
+            if is_near and row["copy_signature_model"] and part["copy_signature_model"]:
+                naming = row if row["nearest_clip"] == part["clip_id"] else part
+                if naming["nearest_match"] == COPY_MATCH:
+                    pairs.append((row["place"], joined["place"]))
+            elif is_near and is_comparable and row["source_id"] != joined["source_id"]:
                 both = np.array([row["fingerprint"], part["fingerprint"]], np.float32)
                 if _are_certain(both, np.array([0]), np.array([1])).all():
                     pairs.append((row["place"], joined["place"]))
@@ -106,27 +140,34 @@ def _is_nearest_to(part: PartScores, clip_ids: list[str]) -> np.ndarray:
 
 def _groups(scores: Scores) -> tuple[np.ndarray, np.ndarray]:
     """The places of the clips that have a copy, and for each a number that its copies have too."""
+    matched = links(scores, clips_where(scores, _is_copy, step="finding copies"), "nearest_clip")
     pairs = _candidates(scores)
-    places = np.unique(pairs)
-    groups = np.arange(len(places))
+    return chains(np.hstack([matched, pairs[:, _judged(scores, pairs, _are_certain)]]))
+
+
+def _is_copy(part: PartScores) -> np.ndarray:
+    return np.asarray(pc.equal(part.stored(["nearest_match"])["nearest_match"], COPY_MATCH).fill_null(False), bool)
+
+
+def _judged(scores: Scores, pairs: np.ndarray, test: Callable[..., np.ndarray]) -> np.ndarray:
+    """Return what a test like `_are_certain` says of the fingerprints of the clips in these places (2, N)."""
+    places, passed = np.unique(pairs), np.zeros(pairs.shape[1], bool)
     if not len(places):
-        return places, groups
+        return passed
     fingerprints = _fingerprints(scores, places)
     for start in range(0, pairs.shape[1], _PAIRS_AT_ONCE):
-        first, second = some = np.searchsorted(places, pairs[:, start : start + _PAIRS_AT_ONCE])
-        certain = _are_certain(fingerprints[some.ravel()], *np.arange(some.size).reshape(2, -1))
-        groups[first[certain]] = second[certain]
-    for _ in range(len(places).bit_length()):  # the nearest clip may have a nearest one itself
-        groups = groups[groups]
-    return places, groups
+        some = np.searchsorted(places, pairs[:, start : start + _PAIRS_AT_ONCE])
+        passed[start : start + _PAIRS_AT_ONCE] = test(fingerprints[some.ravel()], *np.arange(some.size).reshape(2, -1))
+    return passed
 
 
 def _candidates(scores: Scores) -> np.ndarray:
-    """Places (2, N) of clips and of their nearest ones, which are as long as they are stored.
+    """Places (2, N) of clips and of their nearest ones, which are as long as they are stored and lack a signature.
 
     A joined clip has the fingerprint of its first part, so its length says nothing.
     """
     pairs = links(scores, clips_where(scores, _may_be_copy, step="finding copies"), "nearest_clip")
+    pairs = pairs[:, ~_have_signatures(scores, pairs)]
     if not pairs.size:
         return pairs
     names = ["source_id", "fingerprint_model", "duration_s", "correction"]

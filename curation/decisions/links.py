@@ -26,6 +26,17 @@ def links(scores: Scores, naming: ClipSet, column: str) -> np.ndarray:
     return np.array([named["place"].filter(targets.is_valid()), targets.drop_null()], np.int64)
 
 
+def chains(pairs: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return the ascending places in some `links`, and for each a number that all clips of its chain have."""
+    places = np.unique(pairs)
+    groups = np.arange(len(places))
+    naming, named = np.searchsorted(places, pairs)
+    groups[naming] = named
+    for _ in range(len(places).bit_length()):
+        groups = groups[groups]
+    return places, groups
+
+
 def _matching_places(scores: Scores, wanted: np.ndarray) -> Iterator[np.ndarray]:
     """Yield, for each part, the places in the dataset of the clips whose id number is in the sorted `wanted`."""
     numbers_by_part = scores.map(clip_numbers, step="finding duplicates")

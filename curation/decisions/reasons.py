@@ -25,7 +25,7 @@ from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.by_part import ClipSet, Scores, clips_where, with_ids
 from curation.decisions.columns import OTHER, UNCROPPED, WITHOUT_COLUMN, Column, precision
-from curation.decisions.copies import worse_copies
+from curation.decisions.copies import Contest, contest_of, worse_copies
 from curation.decisions.masking import MAX_OF_FACE, OVERLAYS
 from curation.decisions.matching import refused
 from curation.decisions.part_scores import PartScores
@@ -301,6 +301,15 @@ def pruned_clips(scores: Scores) -> ClipSet:
     """Return the clips whose media `prune` has deleted."""
     found: ClipSet = scores.once(PRUNED, lambda: clips_where(scores, _is_pruned, step="finding pruned clips"))
     return found
+
+
+def copy_contest(scores: Scores, bounds: Sequence[Bound], place: int) -> Contest | None:
+    """Say why the rule `copies` prefers a clip to its copy, or the copy to it. Return None if it does neither."""
+    bound = next((each for each in bounds if each.rule.score == COPIES), None)
+    if bound is None:
+        return None
+    earlier = [each for each in reasons(scores, bounds) if each.filter not in (BY_HAND.name, COPIES, SPLIT, BALANCE)]
+    return contest_of(scores, _passing(scores, earlier), bound.crop, place)
 
 
 def _is_pruned(part: PartScores) -> np.ndarray:

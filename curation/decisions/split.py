@@ -12,7 +12,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.decisions.by_part import ClipSet, Scores, clips_where
-from curation.decisions.links import links
+from curation.decisions.copies import without_takes
+from curation.decisions.links import chains, links
 from curation.decisions.part_scores import PartScores
 from curation.decisions.videos import counted_runs, draws_of, run_draws, runs_of
 
@@ -65,20 +66,23 @@ def leaking(scores: Scores, fraction: Fraction) -> ClipSet:
 
 
 def _leaks(scores: Scores, fraction: Fraction) -> ClipSet:
-    def originals() -> np.ndarray:
-        return links(scores, clips_where(scores, _is_duplicate, step="finding duplicates"), "duplicate_of")
-
-    copies, their_originals = scores.once("originals", originals)
-    if not len(copies):
+    places, groups = scores.once("near-duplicates", lambda: _near_duplicates(scores))
+    if not len(places):
         return ClipSet(scores.clips)
-    firsts = np.setdiff1d(their_originals, copies)
-    places, groups = np.concatenate([copies, firsts]), np.concatenate([their_originals, firsts])
     is_validation = _validation(scores, fraction).has(places)
     return ClipSet.at(scores.clips, [places[is_validation & np.isin(groups, groups[~is_validation])]])
 
 
-def _is_duplicate(part: PartScores) -> np.ndarray:
-    return np.asarray(part.stored(["duplicate_of"])["duplicate_of"].is_valid(), bool)
+def _near_duplicates(scores: Scores) -> tuple[np.ndarray, np.ndarray]:
+    """Return their `chains`. Takes from one fixed camera have nearly the same embedding, but leak nothing."""
+    matched = clips_where(scores, _has_value, "nearest_match", step="finding duplicates")
+    similar = clips_where(scores, _has_value, "duplicate_of", step="finding duplicates") - matched
+    pairs = without_takes(scores, links(scores, similar, "duplicate_of"))
+    return chains(np.hstack([links(scores, matched, "nearest_clip"), pairs]))
+
+
+def _has_value(part: PartScores, column: str) -> np.ndarray:
+    return np.asarray(part.stored([column])[column].is_valid(), bool)
 
 
 def _with_mostly_copied(scores: Scores, leaks: ClipSet) -> ClipSet:

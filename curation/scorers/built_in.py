@@ -4,7 +4,8 @@ from curation.scorers.aesthetic.scorer import Aesthetic
 from curation.scorers.audio.scorer import Levels
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.continuity import Continuity
-from curation.scorers.duplicates.scorer import Fingerprint
+from curation.scorers.damage.scorer import Damage
+from curation.scorers.duplicates.scorer import Fingerprint, Signature
 from curation.scorers.embedding.scorer import Embedding
 from curation.scorers.faces import Faces
 from curation.scorers.flaws.scorer import Flaws
@@ -26,8 +27,10 @@ SCORERS = recording_crops(
     Flaws(),
     Bars(),
     Fingerprint(),
+    Signature(),
     Overlays(),
     Quality(),
+    Damage(),
     Levels(),
     Text(),
     Speech(),

@@ -1,5 +1,6 @@
 """A clip's luma frames with what is known of its bars and logos, for the scorers that set `needs_luma`."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -26,6 +27,12 @@ class Evidence:
     run: Luma
     source: SourceLayout | None
     picture: Box
+
+    def inside_bars(self, images: Luma) -> Luma:
+        """Return `picture` of (..., H, W) images of the whole frame at any size, rounded inward."""
+        y, x = (ours / theirs for ours, theirs in zip(images.shape[-2:], self.frames.shape[1:], strict=True))
+        left, top, right, bottom = (round(edge * scale, 6) for edge, scale in zip(self.picture, (x, y) * 2, strict=True))
+        return Box(math.ceil(left), math.ceil(top), int(right), int(bottom)).of(images)
 
     def columns(self, box: Box, area: str, prefix: str) -> dict[str, float]:
         """A box's area and edges as fractions of the frame."""

@@ -168,6 +168,7 @@ class _ClipMaker:
             thumbnail = preview or (b"" if middle is None else _thumbnail(middle))
             scored = FinishedClip(row, clip.data, thumbnail, shown if len(shown) >= len(keys) else [])
             scored.luma, scored.source = LumaFrames(*luma.frames()), {"layout": layout, "timing": luma.timing()}
+            scored.source["lines"] = luma.lines()
             scored.rough = luma.key_frames() if chosen.rough_key_frames else []
             if candidates is not None:
                 scored.source["continuity"] = continuity(candidates, clip.span.start_frame, clip.span.end_frame)

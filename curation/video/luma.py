@@ -21,6 +21,7 @@ _DETAIL_FRAMES = 120  # bounds the memory of clips longer than a minute
 _KEPT_BYTES = 352 << 20  # ten minutes at 30 fps; the rest of a longer video is decoded again
 KEPT_UP_TO_S = 900  # a longer video would be decoded again for the most part, so nothing of it is kept
 MAX_RUN_FRAMES = 2400  # 22 MB
+_LINES = 24  # rows and columns of a 2 fps frame; at 1080p they add a sixth to `_KEPT_BYTES`
 _FULL_RANGE = np.clip((np.arange(256) - 16) * 255 / 219, 0, 255).round().astype(np.uint8)
 
 
@@ -36,7 +37,7 @@ class SourceLuma:
 
     Attributes:
         spread: the first frame that was decoded of each stretch, by the stretch's number.
-        detail, run: as in `ClipLuma`, by frame number, from the start of the source until `_KEPT_BYTES` are held.
+        detail, run, lines: as in `ClipLuma`, by frame number, from the source's start until `_KEPT_BYTES` are held.
     """
 
     def __init__(self, info: VideoInfo, grid_pts: np.ndarray | None = None) -> None:
@@ -48,6 +49,7 @@ class SourceLuma:
         self.spread: dict[int, NDArray[np.uint8]] = {}
         self.detail: dict[int, NDArray[np.uint8]] = {}
         self.run: dict[int, NDArray[np.uint8]] = {}
+        self.lines: dict[int, NDArray[np.uint8]] = {}
 
     def see(self, number: int, frame: VideoFrame) -> None:
         """Call it with every decoded frame."""
@@ -61,6 +63,7 @@ class SourceLuma:
             if number in self._on_grid:
                 self.detail[number] = self.spread[stretch] if is_first else _luma(frame, self._info, self._size)
                 self._room -= self.detail[number].nbytes
+                self.lines[number] = _lines(frame, self._info)
 
     def frames(self) -> NDArray[np.uint8]:
         """(N, H, W) those of `spread`, in order."""
@@ -69,7 +72,7 @@ class SourceLuma:
     @property
     def kept(self) -> dict[str, dict[int, NDArray[np.uint8]]]:
         """As `FilmFrames.kept`."""
-        return {"detail": self.detail, "run": self.run}
+        return {"detail": self.detail, "run": self.run, "lines": self.lines}
 
 
 def frames_kept(info: VideoInfo, grid_fps: float) -> int:
@@ -99,6 +102,7 @@ class ClipLuma:
         self._on_grid = set(grid[:: math.ceil(len(grid) / _DETAIL_FRAMES)].tolist())
         self._in_run = set(shown[max(0, (len(shown) - MAX_RUN_FRAMES) // 2) :][:MAX_RUN_FRAMES].tolist())
         self._detail = _taken(source.detail, self._on_grid) if source else {}
+        self._lines = _taken(source.lines, self._on_grid) if source else {}
         self._run = _taken(source.run, self._in_run) if source else {}
         self.wanted = (self._on_grid - self._detail.keys()) | (self._in_run - self._run.keys())
 
@@ -108,12 +112,19 @@ class ClipLuma:
             return
         if number in self._on_grid:
             self._detail[number] = _luma(frame, self._info, self._size)
+            self._lines[number] = _lines(frame, self._info)
         if number in self._in_run:
             self._run[number] = _luma(frame, self._info, _run_size(self._size))
 
     def frames(self) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
         """The 2 fps frames and the run, each (N, H, W)."""
         return _stacked(self._detail), _stacked(self._run)
+
+    def lines(self) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
+        """Return evenly spaced rows (N, few, W) and columns (N, H, few) of the 2 fps frames, at full resolution."""
+        width = self._info.height if self._info.rotation in (90, 270) else self._info.width
+        both = _stacked(self._lines)
+        return both[..., :width], both[..., width:].mT
 
     def timing(self) -> Timing:
         """When the frames of `frames` are shown."""
@@ -153,6 +164,17 @@ def _detail_size(info: VideoInfo) -> tuple[int, int]:
     aspect = min(max(info.display_size[0] / info.display_size[1], 1 / 6), 6)
     height = math.sqrt(_DETAIL_PX / aspect)
     return 32 * round(height * aspect / 32), 32 * round(height / 32)
+
+
+def _lines(frame: VideoFrame, info: VideoInfo) -> NDArray[np.uint8]:
+    """Return some rows of the upright frame, each followed by a column."""
+    stored = stored_planes(frame)
+    if stored is None or (frame.width, frame.height) != (info.width, info.height):
+        stored = [frame.to_ndarray(format="gray", width=info.width, height=info.height)], 0
+    (plane, *_), extra_bits = stored
+    upright = np.rot90(plane[::-1] if info.flipped else plane, -info.rotation // 90)  # `_turned` would copy it all
+    rows, columns = ((2 * np.arange(_LINES) + 1) * side // (2 * _LINES) for side in upright.shape)
+    return eight_bits(np.hstack([upright[rows], upright[:, columns].T]), extra_bits)
 
 
 def _luma(frame: VideoFrame, info: VideoInfo, size: tuple[int, int]) -> NDArray[np.uint8]:

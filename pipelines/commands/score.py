@@ -23,8 +23,9 @@ from pipelines.job.spec.changes import named_scorers, resolve
 @click.option("--decision", metavar="NAME", help="Score only the clips that this decision keeps, and corrected ones.")
 @click.option(
     "--only",
-    type=click.Choice(["uncaptioned", "corrected"]),
-    help="Score only the clips that have no caption (a typed one counts), or only the corrected ones.",
+    type=click.Choice(["uncaptioned", "corrected", "old-fingerprints"]),
+    help="Score only the clips that have no caption (a typed one counts), or only the corrected ones. "
+    "old-fingerprints: give the clips of earlier releases signatures, which changes which copies are kept.",
 )
 @click.option("--address", metavar="ADDRESS", help="Run on this Ray cluster (default: RAY_ADDRESS, else this machine).")
 @_scorer_option
@@ -34,7 +35,7 @@ def command(
     decision: str | None,
     address: str | None,
     scorers: tuple[str, ...] = (),
-    only: Literal["uncaptioned", "corrected"] | None = None,
+    only: Literal["uncaptioned", "corrected", "old-fingerprints"] | None = None,
 ) -> None:
     """Add scores to the clips of DATASET that its job did not ask for. Sources are not read again.
 

@@ -62,6 +62,9 @@ _OPTIONS = {
         metavar="N",
         help="With --for: at most N sizes, for fuller buckets. A clip may then lose 45 % of its image, not 10 %.",
     ),
+    "real_size": click.option(
+        "--real-size", is_flag=True, help="With --for: size enlarged and soft clips by their real resolution."
+    ),
     "even_motion": click.option(
         "--even-motion", is_flag=True, help="Interpolate frames where the new frame rate would cause judder."
     ),
@@ -126,6 +129,7 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         piece_captions=chosen.get("piece_captions"),
         job_models=job_models,
         max_sizes=chosen.get("max_sizes"),
+        real_size=chosen.get("real_size", False),
         restore_deleted=chosen.get("restore_deleted", False),
     )
     folder = chosen["output"] or None

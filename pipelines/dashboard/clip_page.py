@@ -9,11 +9,11 @@ from nicegui import ui
 from curation.dataset.segment import PRUNED
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
-from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit, judged_score, masked_clips, masked_score
+from curation.decisions.reasons import KEPT_BY_HAND, Bound, copy_contest, crop_limit, judged_score, masked_clips, masked_score
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, stored_media
-from pipelines.catalog.words.reasons import reasons_words
+from pipelines.catalog.words.reasons import file_name, reasons_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, figure, html, look, notice, part
 from pipelines.dashboard.view import View
@@ -50,6 +50,7 @@ class Found:
     length_s: float  # of the source
     scores: list[tuple[str, str, str, bool]]  # name, value, what its rule makes of it, whether that drops the clip
     captions: list[tuple[str, str]]
+    copy: tuple[str, str] | None = None  # why it or its copy is preferred, and the id of that copy
 
 
 def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View) -> Found | None:
@@ -65,7 +66,20 @@ def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View)
     reasons = dataset.reasons_of(bounds, [row])[0]
     row = dressed(dataset, bounds, [row], view.query())[0] | dataset.snapshot.edits.refresh().overlay([row])[0]
     row["_media"] = shown_as_delivered(row, crop_limit(bounds))["_media"]
-    return Found(row, reasons, around, max(length or 0.0, end), _scores(dataset, row, bounds, reasons), _captions(row))
+    scores, copy = _scores(dataset, row, bounds, reasons), _copy(dataset, bounds, row["place"])
+    return Found(row, reasons, around, max(length or 0.0, end), scores, _captions(row), copy)
+
+
+def _copy(dataset: OpenDataset, bounds: Sequence[Bound], place: int) -> tuple[str, str] | None:
+    with dataset.lock:
+        contest = copy_contest(dataset.scores, bounds, place)
+    if contest is None:
+        return None
+    has_won = contest.winner == place
+    (other,) = dataset.rows([contest.loser if has_won else contest.winner])
+    copy = f"copy in {file_name(other['source_uri'])} at {formatting.clock(other['start_s'])}"
+    verdict = f"This clip is preferred to its {copy}" if has_won else f"The {copy} is preferred"
+    return f"{verdict}, because it has {contest.advantage}.", other["clip_id"]
 
 
 def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: View, base: str) -> None:
@@ -86,6 +100,9 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
             verdict.classes(look(found.reasons)).style("margin-top: 12px; width: fit-content")
             by = f"by decision {view.saved}" if view.saved else "by the rules in this link"
             ui.label(by).classes("hint").style("display: inline-block; margin: 0 10px")
+            if found.copy:
+                words, copy_id = found.copy
+                ui.link(words, f"/d/{dataset.name}/clip/{copy_id}?{view.query()}").style("display: block")
             with ui.element("div").classes("chips").style("gap: 6px 18px"):
                 browse = f"/d/{dataset.name}/browse?{view.query()}"
                 ui.link("Keep, drop or edit in Browse", f"{browse}&source={row['source_id']}&clip={clip_id}")

@@ -1,7 +1,8 @@
 """A perceptual fingerprint of a clip: the low frequencies of its luma in space and time, as a unit vector.
 
 Compression, size, frame rate and brightness hardly change it. It is no embedding: two takes of one scene differ, and so
-does a copy that is cropped, mirrored or trimmed by more than a few frames.
+does a copy that is cropped, mirrored or trimmed by more than a few frames. `signature.py` finds those; fingerprints
+compare the clips of releases that had no signatures, and show whether two clips have the same view.
 """
 
 import cv2
@@ -9,13 +10,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.scorers.duplicates.fingerprint_format import COPY as COPY
+from curation.scorers.duplicates.fingerprint_format import SAME as SAME
 from curation.scorers.duplicates.fingerprint_format import SIZE as SIZE
 from curation.scorers.duplicates.fingerprint_format import STILL
 from curation.scorers.overlays.bars import Luma
 
-SAME = 0.8
-"""Cosine above which two clips are copies. Among 104 clips of the tuning videos, different videos stay below 0.5;
-the margin is for datasets of millions."""
 _SIDE = 32
 _MARGIN = 0.03  # left out on every side, where a remainder of a bar would be the strongest edge
 _FLAT = 1.0  # levels of contrast below which a frame has nothing to recognise

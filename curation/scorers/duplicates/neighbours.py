@@ -6,10 +6,12 @@ of a pair can find the other.
 
 import math
 from collections.abc import Iterator
+from operator import itemgetter
 
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scorers.duplicates import signature
 from curation.scorers.duplicates.clusters import Vectors, assign, nearest, train
 
 Records = NDArray[np.void]
@@ -22,6 +24,8 @@ PROBES = 10  # chosen by tests/benchmarks/duplicates.py
 PER_CLUSTER = 24  # training vectors; the clusters only have to be of similar size
 _MOST_CLUSTERS = 32_768
 _BLOCK = 2048
+_CANDIDATES = 3  # signatures that a clip is aligned with, however many takes of its scene there are
+_PAIR = np.dtype([("clip", np.int32), ("home", np.int32), ("cosine", np.float32)])
 
 
 def cluster_count(homes: int) -> int:
@@ -44,10 +48,15 @@ def record_type(dimensions: int) -> np.dtype[np.void]:
 def records(
     vectors: Vectors, rank: np.ndarray, source: np.ndarray, home: np.ndarray, centroids: Vectors | None
 ) -> Records:
-    """Unit vectors with their clusters. Without centroids there is one cluster."""
+    """Unit vectors with their clusters. Without centroids there is one cluster.
+
+    Of signatures, only the keys are clustered, which are as long as the centroids.
+    """
     found = np.zeros(len(vectors), record_type(vectors.shape[1]))
     found["vector"], found["rank"], found["source"], found["home"] = vectors, rank, source, home
-    probes = np.zeros((len(vectors), 1), np.int32) if centroids is None else nearest(vectors, centroids, PROBES)
+    probes = np.zeros((len(vectors), 1), np.int32)
+    if centroids is not None:
+        probes = nearest(vectors[:, : centroids.shape[1]], centroids, PROBES)
     found["probes"] = -1
     found["probes"][:, : probes.shape[1]] = probes
     return found
@@ -55,6 +64,8 @@ def records(
 
 class Homes:
     """The clips at home in some clusters, and the best match of each so far."""
+
+    _key = slice(None)  # of a vector
 
     def __init__(self, homes: Records, floor: float) -> None:
         """`floor`: a match needs a cosine above it."""
@@ -64,10 +75,10 @@ class Homes:
 
     def compare(self, clips: Records) -> np.ndarray:
         """Compare these clips with the homes of their probes. Returns their matches, and updates `best`."""
-        best, vectors = _unmatched(clips), clips["vector"].astype(np.float32)  # once, and not for each probe
+        best, vectors = _unmatched(clips), clips["vector"][:, self._key].astype(np.float32)  # once for all probes
         for cluster, visitors in _by_cluster(clips["probes"], clips["rank"]):
             for there in _blocks(self._members.get(cluster, visitors[:0])):
-                theirs = self._homes["vector"][there].astype(np.float32)
+                theirs = self._homes["vector"][there, self._key].astype(np.float32)
                 for here in _blocks(visitors):
                     cosines = vectors[here] @ theirs.T
                     self._note(cosines, clips, here, there, best)
@@ -80,6 +91,9 @@ class Homes:
             return
         if (sources := clips["source"][here])[0] >= 0:
             cosines[sources[:, None] == self._homes["source"][there]] = -1
+        self._take(cosines, clips, here, there, best)
+
+    def _take(self, cosines: np.ndarray, clips: Records, here: np.ndarray, there: np.ndarray, best: np.ndarray) -> None:
         ours, theirs = clips["rank"][here], self._homes["rank"][there]
         self._improve(best, here, np.where(theirs < ours[:, None], cosines, -1), theirs)
         self._improve(self.best, there, np.where(ours[:, None] < theirs, cosines, -1).T, ours)
@@ -88,6 +102,44 @@ class Homes:
         better = np.flatnonzero(cosines.max(axis=1) > np.maximum(best["cosine"][rows], self._floor))
         places = cosines[better].argmax(axis=1)
         best["other"][rows[better]], best["cosine"][rows[better]] = ranks[places], cosines[better, places]
+
+
+class SignatureHomes(Homes):
+    """The same for signatures: their keys give each clip a few candidates, and `signature.similarity` decides."""
+
+    _key = slice(signature.KEY_SIZE)
+
+    def compare(self, clips: Records) -> np.ndarray:
+        """Return the matches between these clips and the homes, of which a clip may have several."""
+        self._pairs = [np.zeros(0, _PAIR)]
+        super().compare(clips)
+        pairs = np.concatenate(self._pairs)
+        found = np.zeros(len(pairs), MATCH)
+        found["other"], found["rank"] = np.sort([clips["rank"][pairs["clip"]], self._homes["rank"][pairs["home"]]], 0)
+        rows = np.unique(found, return_index=True)[1]  # both clips of a pair may have found it
+        rows = rows[np.lexsort((-pairs["cosine"][rows], found["rank"][rows]))]
+        ranks = found["rank"][rows]
+        closer_pairs = np.arange(len(rows)) - np.searchsorted(ranks, ranks)
+        for row in rows[closer_pairs < _CANDIDATES]:
+            both = clips[pairs["clip"][row]], self._homes[pairs["home"][row]]
+            first, second = sorted(both, key=itemgetter("rank"))  # the result must not depend on which was at home
+            found["cosine"][row] = signature.similarity(first["vector"], second["vector"])
+        return found[found["cosine"] > 0]
+
+    def _take(self, cosines: np.ndarray, clips: Records, here: np.ndarray, there: np.ndarray, best: np.ndarray) -> None:
+        behind = clips["rank"][here, None] - self._homes["rank"][there]
+        ours = self._closest(np.where(behind > 0, cosines, -1))
+        theirs = self._closest(np.where(behind < 0, cosines, -1).T)[::-1]
+        for rows, columns in (ours, theirs):
+            self._pairs.append(np.rec.fromarrays([here[rows], there[columns], cosines[rows, columns]], _PAIR))
+
+    def _closest(self, cosines: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+        """Return the rows and columns of each row's highest cosines above the floor."""
+        rows, count = np.flatnonzero(cosines.max(axis=1) > self._floor), min(_CANDIDATES, cosines.shape[1])
+        columns = np.argpartition(cosines[rows], -count)[:, -count:].ravel()
+        rows = rows.repeat(count)
+        is_close = cosines[rows, columns] > self._floor
+        return rows[is_close], columns[is_close]
 
 
 def _unmatched(clips: Records) -> np.ndarray:

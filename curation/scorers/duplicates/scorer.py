@@ -1,4 +1,4 @@
-"""A fingerprint of the frames, by which deduplication finds re-encoded, rescaled and letterboxed copies."""
+"""The fingerprint and the signature of the frames, by which deduplication finds copies."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -18,3 +18,20 @@ class Fingerprint(BuiltIn):
         from curation.scorers.evidence import evidence_of
 
         return [fingerprint(seen.picture.of(seen.frames)) for seen in map(evidence_of, clips)]
+
+
+class Signature(BuiltIn):
+    stage = SOURCE
+    needs_luma = True
+    columns = (Column("copy_signature", "vector", doc="finds mirrored, cropped and trimmed copies too"),)
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        return [self._score(clip) for clip in clips]
+
+    def _score(self, clip: ClipInput) -> Any:
+        from curation.scorers.duplicates.signature import signature
+        from curation.scorers.evidence import evidence_of
+
+        seen, edges_s = evidence_of(clip), clip.source["timing"].edges_s
+        start = (len(edges_s) - 1 - len(seen.run)) // 2  # the run of a very long clip is its middle
+        return signature(seen.inside_bars(seen.run), edges_s[start : start + len(seen.run) + 1])

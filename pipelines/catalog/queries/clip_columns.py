@@ -14,7 +14,7 @@ from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import TAGS
 
 _MANUAL = pa.schema([(EDITED, pa.string()), (words.EDITED, pa.string()), (TAGS, pa.list_(pa.string()))])
-_LARGE = ("embedding", "fingerprint")
+_LARGE = ("embedding", "fingerprint", "copy_signature")
 _PART_ROWS = 65_536
 
 

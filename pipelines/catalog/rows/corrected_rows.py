@@ -32,7 +32,7 @@ from pipelines.catalog.rows.journal import CROP, FOOTAGE, JUDGED_CROP, OVERLAY, 
 from pipelines.catalog.tables.lookup import rows_of_clips
 
 JOINED = "joined"
-_OF_STORED_CLIP = {"fingerprint", "near_duplicate", "scan", "caption_source"}
+_OF_STORED_CLIP = {"fingerprint", "copy_signature", "near_duplicate", "scan", "caption_source"}
 """Scores that no correction makes stale: a trimmed copy is still a copy."""
 _RECTANGLES = {"picture_area": "crop", "crop_area": "clean"}
 _IN_STORED_FRAME = {*_RECTANGLES, *(each.name for area in _RECTANGLES for each in columns_of(SCORERS)[area].beside)}

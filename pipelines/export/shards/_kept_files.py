@@ -30,7 +30,7 @@ from workers.tasks import threads
 
 _ROWS_IN_MEMORY = 100_000
 _FULL_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
-_UNREAD = ("embedding", "fingerprint")
+_UNREAD = ("embedding", "fingerprint", "copy_signature")
 _NOT_IN_SAMPLES = (*_UNREAD, *RELATIVE, "place", "media_file", "media_offset", "thumbnail_offset", "thumbnail_size")
 
 

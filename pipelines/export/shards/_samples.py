@@ -20,8 +20,8 @@ from pipelines.catalog.tables.media import BLOCK
 from pipelines.export.shards.video_format import as_json
 
 POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
-NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint", CORRECTION, *MANUAL_CROP)
-RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip")
+NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint", "copy_signature", CORRECTION, *MANUAL_CROP)
+RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip", "nearest_match")
 """Columns that change when other clips are added. In appended shards they are null, or no shard would stay."""
 ADDED = (
     pa.field("decision", pa.string()),
@@ -76,7 +76,7 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
     texts, blank = set(format.texts), RELATIVE if format.append else ()
     con.execute("SET threads = 1")  # with more, sorting a million of these wide rows exceeds the memory limit
     reader = con.sql(
-        "SELECT c.* EXCLUDE (place, embedding, fingerprint), p.shard AS _shard "
+        "SELECT c.* EXCLUDE (place, embedding, fingerprint, copy_signature), p.shard AS _shard "
         "FROM clips c LEFT JOIN placed p USING (clip_id) ORDER BY p.shard NULLS LAST, c.clip_id"
     ).to_arrow_reader(4096)
     for batch in reader:

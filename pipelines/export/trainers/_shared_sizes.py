@@ -63,6 +63,7 @@ class Sizing:
         most: the number of sizes, whatever is cropped for that; None for as many as the clips need.
         full_buckets: the trainer drops or repeats the clips of a small bucket.
         placed: by the stem of its files' names, the size that a clip has in the folder already.
+        real: clips count as only as large as their real resolution.
     """
 
     size: Size
@@ -70,18 +71,20 @@ class Sizing:
     most: int | None = None
     full_buckets: bool = False
     placed: Mapping[str, Size] = field(default_factory=dict)
+    real: bool = False
 
     def __str__(self) -> str:
         limit = f" in {self.most} sizes" if self.most else ""
-        return f"{'exactly ' if self.exact else ''}{self.size[0]}x{self.size[1]}{limit}"
+        return f"{'exactly ' if self.exact else ''}{self.size[0]}x{self.size[1]}{limit}{' real' if self.real else ''}"
 
     @classmethod
     def parse(cls, text: str) -> "Sizing":
         """From its `str`. Raises ValueError."""
-        found = re.fullmatch(r"(exactly )?(\d+)x(\d+)(?: in (\d+) sizes)?", text)
+        found = re.fullmatch(r"(exactly )?(\d+)x(\d+)(?: in (\d+) sizes)?( real)?", text)
         if found is None:
             raise ValueError(f"{text!r} is no sizing")
-        return cls((int(found[2]), int(found[3])), bool(found[1]), int(found[4]) if found[4] else None)
+        most = int(found[4]) if found[4] else None
+        return cls((int(found[2]), int(found[3])), bool(found[1]), most, real=bool(found[5]))
 
     def assign(self, clips: Clips, step: int, staying: Mapping[str, Size] | None = None) -> dict[str, Size | str]:
         """For each clip, the size that it gets or the reason why it gets none. Those `staying` keep theirs."""

@@ -38,7 +38,7 @@ _COLUMNS = (
     *COLUMNS,
     *(f"caption_{kind}" for kind in (*CAPTIONS, "edited")),
 )
-_OPTIONAL_COLUMNS = (*_framing.COLUMNS, "loudness", *(f"caption_{kind}_model" for kind in CAPTIONS))
+_OPTIONAL_COLUMNS = (*_framing.COLUMNS, "loudness", "real_scale", *(f"caption_{kind}_model" for kind in CAPTIONS))
 NO_CAPTION = "no caption"
 MASKED = "masked, and this trainer does not read loss masks"
 DELETED = "deleted from this folder; --restore-deleted writes them again"
@@ -335,7 +335,7 @@ def _cut(
     found.lengths = tuple(length for length in lengths if length <= longest)
     if not found.lengths or all(min(row["width"], row["height"]) < model.size_step_px for row, _ in clips):
         raise DatasetError(_too_small(len(clips), longest, lengths[0], model))
-    shapes = {row["clip_id"]: (_shape(row), frames[row["clip_id"]]) for row, _ in clips}
+    shapes = {row["clip_id"]: (_shape(row, found.sizing), frames[row["clip_id"]]) for row, _ in clips}
     if found.sizing is None:
         chosen = _own_sizes(shapes, size, model, known)
     else:
@@ -361,8 +361,15 @@ def _cut(
         found.others[other] = kept(counts, other) / model.rate_fps
 
 
-def _shape(row: Mapping[str, Any]) -> Shape:
-    return Shape((row["width"], row["height"]), is_manual=row.get(MANUAL_CROP[0]) is not None)
+def _shape(row: Mapping[str, Any], sizing: Sizing | None) -> Shape:
+    scale = row.get("real_scale") if sizing and sizing.real else 1
+    if scale is None:
+        raise DatasetError(
+            f"--real-size: clip {row['clip_id']} has no real_scale; measure it with `clipmill score DATASET`, "
+            "or drop such clips with a rule on real_scale"
+        )
+    size = math.ceil(row["width"] * scale), math.ceil(row["height"] * scale)
+    return Shape(size, is_manual=row.get(MANUAL_CROP[0]) is not None)
 
 
 def _staying(sizing: Sizing, clips: list[tuple[dict[str, Any], str]]) -> dict[str, Size]:

@@ -59,6 +59,8 @@ class Order:
     """The number of sizes, for fuller buckets. Clips may then lose up to 45 % of their image in place of 10 %."""
     restore_deleted: bool = False
     """Write the videos again that a person has deleted from the folder."""
+    real_size: bool = False
+    """Take each clip for as small as its `real_scale` says. A folder keeps this until another size is asked for."""
 
 
 def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> ExportPlan:
@@ -202,12 +204,13 @@ def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Siz
         if any(side < step or side % step for side in order.exact_size):
             near = "x".join(str(max(step, side // step * step)) for side in order.exact_size)
             raise DatasetError(f"--exact-size: {order.trainer} takes multiples of {step} for {model.name}: try {near}")
-        return Sizing(order.exact_size, exact=True, full_buckets=trainer.full_buckets)
-    if record.files and not record.sizing and order.max_sizes is None:
+        return Sizing(order.exact_size, exact=True, full_buckets=trainer.full_buckets, real=order.real_size)
+    if record.files and not record.sizing and order.max_sizes is None and not order.real_size:
         return None
     earlier = Sizing.parse(record.sizing) if record.files and record.sizing else Sizing(model.size)
     stays_exact = earlier.exact and order.size is None and order.max_sizes is None
-    asked = Sizing(order.size or earlier.size, stays_exact, order.max_sizes, trainer.full_buckets)
+    is_real = order.real_size or (earlier.real and order.size is None)
+    asked = Sizing(order.size or earlier.size, stays_exact, order.max_sizes, trainer.full_buckets, real=is_real)
     return replace(asked, placed=_placed(record)) if str(asked) == record.sizing else asked
 
 
@@ -220,7 +223,7 @@ def _placed(record: Record) -> dict[str, Size]:
 def _lengths(order: Order, model: Model | None) -> Lengths | None:
     """The lengths that are asked for, if the model takes them."""
     conversions = (order.lengths, order.size, order.exact_size, order.max_sizes)
-    if all(each is None for each in conversions) and not order.even_motion:
+    if all(each is None for each in conversions) and not (order.even_motion or order.real_size):
         return None
     if model is None:
         raise DatasetError(f"{order.trainer} copies clips as they were cut; name a model (--model) to convert them")

@@ -10,18 +10,18 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
-from curation.decisions.copies import is_mute
+from curation.decisions.copy_merits import is_mute
 from curation.scorers.duplicates.fingerprint import COPY, SAME
 from curation.scorers.duplicates.groups import threshold_of
-from pipelines.job.store._similar import Space
+from pipelines.job.store._similar import SIGNATURES, Space
 from pipelines.job.store.files import read_columns
 
-SPACES = (Space("embedding", 3, 0.0), Space("fingerprint", 1, SAME))
-_FOUND = {"near_duplicate": "similarity", "duplicate_of": "kept_id", "nearest_clip": "nearest_id"}
+SPACES = (Space("embedding", 3, 0.0), Space("fingerprint", 1, SAME), SIGNATURES)
+_FOUND = {"near_duplicate": "similarity", "duplicate_of": "kept_id", "nearest_clip": "nearest_id", "nearest_match": "kind"}
 """The columns that depend on other clips, and what the driver calls their new values."""
 _READ = (
     *("clip_id", "source_id", "duration_s", "width", "height", "picture_area", "gate", "embedding_scored_on"),
-    *("has_audio", "silence", *_FOUND, "near_duplicate_error", "near_duplicate_model", "nearest_by"),
+    *("shot", "has_audio", "silence", *_FOUND, "near_duplicate_error", "near_duplicate_model", "nearest_by"),
     *(f"{space.column}_{what}" for space in SPACES for what in ("model", "error")),
 )
 _NONE = pa.scalar(None, pa.string())
@@ -31,7 +31,7 @@ def facts(root: str, files: Sequence[str]) -> pa.Table:
     """A row for each of these files' rows, without vectors.
 
     `is_changed`: its vectors are not those that were compared. `is_stale`: its columns do not follow from its vectors.
-    `embedding`, `fingerprint`: a number for the model, where the clip has such a vector.
+    `embedding`, `fingerprint`, `copy_signature`: a number for the model, where the clip has such a vector.
     """
     storage = Storage(root)
     tables = chain.from_iterable(storage.each(lambda name: list(read_columns(storage, name, _READ)), files))
@@ -40,7 +40,7 @@ def facts(root: str, files: Sequence[str]) -> pa.Table:
     differs = {name: np.asarray(pc.not_equal(own[name].fill_null(""), clips[name].fill_null(""))) for name in own}
     has_fingerprint = np.asarray(pc.is_valid(clips["fingerprint_model"]))  # without one, releases wrote no `nearest_by`
     is_stale = differs["near_duplicate_model"] | differs["near_duplicate_error"]
-    columns = {name: clips[name] for name in ("clip_id", "source_id", *_FOUND)} | {
+    columns = {name: clips[name] for name in ("clip_id", "source_id", "shot", *_FOUND)} | {
         "place": np.arange(len(clips), dtype=np.int32),
         "is_compared": pc.is_valid(own["near_duplicate_model"]),
         "is_changed": differs["nearest_by"] | differs["near_duplicate_error"],
@@ -76,9 +76,9 @@ def _own_columns(clips: pa.Table) -> dict[str, pa.ChunkedArray]:
     ungated = pc.if_else(pc.is_valid(clips["gate"]), _NONE, clips["fingerprint_model"])
     model = pc.coalesce(clips["embedding_model"], ungated)
     error = pc.if_else(pc.is_valid(clips["embedding_model"]), clips["embedding_error"], clips["fingerprint_error"])
-    models = [pc.fill_null(clips[f"{space.column}_model"], "") for space in SPACES]
+    *models, signature = (pc.fill_null(clips[f"{space.column}_model"], "") for space in SPACES)
     crop = pc.fill_null(clips["embedding_scored_on"], "")  # with another one, the same model gives another vector
-    by = pc.utf8_trim_whitespace(pc.binary_join_element_wise(*models, crop, " "))
+    by = pc.utf8_trim_whitespace(pc.binary_join_element_wise(*models, crop, signature, " "))
     columns = {"near_duplicate_model": model, "near_duplicate_error": error, "nearest_by": by}
     return {name: pc.if_else(pc.is_valid(model), column, _NONE) for name, column in columns.items()}
 

@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
-from curation.scorers.duplicates import neighbours
+from curation.scorers.duplicates import neighbours, signature
 from curation.scorers.duplicates.groups import clip_vectors
 from pipelines.job.store.files import read_columns
 from workers.tasks import each
@@ -36,6 +36,9 @@ class Space:
     column: str
     frames: int
     floor: float
+
+
+SIGNATURES = Space("copy_signature", 1, signature.SIMILAR_KEY)
 
 
 class Batch(NamedTuple):
@@ -61,7 +64,8 @@ def matches(
         count = neighbours.cluster_count(homes)
         buckets = min(count, max(-(-homes // _HOMES), -(-clips // _VISITORS)))
         sample = _sample(storage, space, batches, count * neighbours.PER_CLUSTER)
-        centroids = neighbours.centroids_in_groups(sample, count, buckets)
+        keys = sample[:, : signature.KEY_SIZE] if space == SIGNATURES else sample
+        centroids = neighbours.centroids_in_groups(keys, count, buckets)
     root, names = storage.uri, [_file(number) for number in range(len(batches))]
     try:
         pieces, dimensions = np.zeros((buckets, len(batches)), _PIECE), 0
@@ -82,15 +86,15 @@ def _file(batch: int) -> str:
 
 
 def _vectors(storage: Storage, space: Space, files: Sequence[str], wanted: np.ndarray) -> Iterator[np.ndarray]:
-    """Unit vectors of the wanted rows."""
+    """Unit vectors of the wanted rows, or their signatures."""
     start = 0
     for name in files if wanted.any() else ():
         for table in read_columns(storage, name, ["clip_id", space.column]):
             some, start = wanted[start : start + len(table)], start + len(table)
             if some.any():
                 lists = table[space.column] if some.all() else table[space.column].filter(some)
-                values = pc.list_flatten(lists).to_numpy()
-                yield clip_vectors(values.reshape(int(some.sum()), space.frames, -1)).astype(np.float16)
+                values = pc.list_flatten(lists).to_numpy().reshape(len(lists), space.frames, -1)
+                yield (values[:, 0] if space == SIGNATURES else clip_vectors(values)).astype(np.float16)
 
 
 def _sample(storage: Storage, space: Space, batches: Sequence[Batch], size: int) -> np.ndarray:
@@ -144,7 +148,7 @@ def _search(root: str, space: Space, pieces: np.ndarray, dimensions: int) -> np.
         return found
 
     at_home = read([(batch, start, homes) for batch, (start, homes, _) in enumerate(pieces.tolist())])
-    search = neighbours.Homes(at_home, space.floor)
+    search = (neighbours.SignatureHomes if space == SIGNATURES else neighbours.Homes)(at_home, space.floor)
     found = [search.compare(at_home)]
     held: list[tuple[int, int, int]] = []
     count = 0

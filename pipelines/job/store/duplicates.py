@@ -2,10 +2,11 @@
 
     near_duplicate        similarity to the most similar clip that ranks before this one (audible, longer, larger)
     nearest_clip          that clip
+    nearest_match         what the signatures say of it; a copy comes before any clip that is only similar
     duplicate_of          where the similarity reaches the threshold: the clip that is kept instead
     near_duplicate_error  for a clip whose embedding or fingerprint failed
 
-The similarity is the cosine of the image embeddings, or at least `COPY` for a copy that the fingerprints show. It
+The similarity is the cosine of the image embeddings, or at least `COPY` for a copy that the signatures show. It
 depends on every clip of the dataset, so it is filled in when all sources are committed. The columns are the only state:
 in a large dataset, only new clips and those whose nearest clip has gone are searched for again. Tasks read the files
 and compare the vectors. The driver ranks the clips and joins the matches in DuckDB, whose memory is bounded.
@@ -22,12 +23,14 @@ import pyarrow as pa
 
 from curation.scorers.duplicates import neighbours
 from curation.scorers.duplicates.fingerprint import as_similarity
+from curation.scorers.duplicates.fingerprint_format import COPY_MATCH, PARTIAL_MATCH
+from curation.scorers.duplicates.signature import CERTAIN
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.spec import Spec
 from pipelines.job.spill import enough_room, insert, number
 from pipelines.job.store._clip_files import Complete, NewValues, unchanged
 from pipelines.job.store._duplicate_columns import SPACES, facts, with_values
-from pipelines.job.store._similar import Batch, Show, Space, matches
+from pipelines.job.store._similar import SIGNATURES, Batch, Show, Space, matches
 from pipelines.job.store._source_files import SourceFiles
 from pipelines.job.store.files import is_compacted
 from workers.tasks import each
@@ -56,17 +59,18 @@ _RANKED = """
 _KNOWN = """
     CREATE TABLE known AS
     SELECT own.batch, own.place, own.rank, (hash(own.source_id) >> 1)::BIGINT AS source, own.embedding, own.fingerprint,
+        own.copy_signature, (hash(own.source_id, own.shot) >> 1)::BIGINT AS shot, own.nearest_match AS kind,
         nearest.rank AS other, own.near_duplicate AS cosine,
         own.nearest_clip IS NOT NULL AND coalesce(nearest.is_changed OR nearest.rank >= own.rank, true) AS is_lost,
         own.is_changed OR is_lost OR {is_small} AS is_new
     FROM ranked own LEFT JOIN ranks nearest ON own.nearest_clip = nearest.clip_id
     ORDER BY own.batch, own.place;
-    CREATE TABLE found AS SELECT rank, other, cosine, cosine AS rounded, 0 AS step FROM known
+    CREATE TABLE found AS SELECT rank, other, cosine, cosine AS rounded, kind, 0 AS step FROM known
     WHERE NOT is_new AND other IS NOT NULL
 """
-_BEST = """
-    CREATE TABLE best AS SELECT rank, other, rounded FROM found
-    QUALIFY row_number() OVER (PARTITION BY rank ORDER BY cosine DESC, step) = 1;
+_BEST = f"""
+    CREATE TABLE best AS SELECT rank, other, kind, max(rounded) OVER (PARTITION BY rank) AS rounded FROM found
+    QUALIFY row_number() OVER (PARTITION BY rank ORDER BY kind = '{COPY_MATCH}' DESC NULLS LAST, cosine DESC, step) = 1;
     CREATE TABLE copies AS SELECT rank, other AS kept FROM best JOIN ranks USING (rank) WHERE rounded >= threshold;
     DROP TABLE found;
     DROP TABLE known
@@ -79,14 +83,19 @@ _FOLLOW_COPIES = """
 _NEW_VALUES = """
     CREATE TABLE new_values AS
     SELECT own.source_id, own.clip_id, if(own.has_error, NULL, coalesce(best.rounded, 0)) AS similarity,
-        kept.clip_id AS kept_id, nearest.clip_id AS nearest_id
+        kept.clip_id AS kept_id, nearest.clip_id AS nearest_id, best.kind
     FROM ranked own LEFT JOIN best USING (rank) LEFT JOIN copies USING (rank)
     LEFT JOIN ranks nearest ON best.other = nearest.rank LEFT JOIN ranks kept ON copies.kept = kept.rank
     WHERE own.is_changed OR own.is_stale OR own.near_duplicate IS DISTINCT FROM similarity
         OR own.duplicate_of IS DISTINCT FROM kept_id OR own.nearest_clip IS DISTINCT FROM nearest_id
-    UNION ALL SELECT source_id, clip_id, NULL, NULL, NULL FROM clips WHERE is_stale AND NOT is_compared
+        OR own.nearest_match IS DISTINCT FROM best.kind
+    UNION ALL SELECT source_id, clip_id, NULL, NULL, NULL, NULL FROM clips WHERE is_stale AND NOT is_compared
     ORDER BY source_id
 """
+_APART = {"embedding": "-1", "copy_signature": "shot", "fingerprint": "if(copy_signature IS NULL, source, 0)"}
+"""Clips with the same such number, unless it is -1, are not compared. The parts of a shot are different footage, and
+fingerprints only stand in where a clip has no signature."""
+_WITHOUT_SIGNATURE = "SELECT count(fingerprint) FROM known WHERE copy_signature IS NULL"
 
 
 def near_duplicates_of(spec: Spec, dataset: Dataset, *, show: Show = lambda *_: None) -> Complete:
@@ -111,12 +120,12 @@ class _Batches(Sequence[Batch]):
 
     def __getitem__(self, batch: int) -> Batch:  # type: ignore[override]
         files, rows = self.files[batch], self.rows[batch]
-        sql = f"SELECT place, rank, source, is_new FROM known WHERE batch = ? AND {self.space.column} = ?"
+        column = self.space.column
+        sql = f"SELECT place, rank, {_APART[column]} AS apart, is_new FROM known WHERE batch = ? AND {column} = ?"
         known = self.con.execute(sql, [batch, self.model]).fetchnumpy()
         rank, source, home = np.full(rows, -1), np.full(rows, -1), np.zeros(rows, bool)
         rank[known["place"]], home[known["place"]] = known["rank"], known["is_new"]
-        if self.space.column == "fingerprint":  # two clips of one source are different footage
-            source[known["place"]] = known["source"]
+        source[known["place"]] = known["apart"]
         return Batch(files, rank, source, home)
 
 
@@ -137,6 +146,8 @@ def _find(dataset: Dataset, embeds: bool, show: Show) -> Complete:
     con.execute(_KNOWN.format(is_small=number(con, "SELECT count(*) FROM ranks") <= neighbours.EXACT_UP_TO))
     step = 0
     for space in SPACES:  # only vectors of one model are comparable
+        if space.column == "fingerprint" and not number(con, _WITHOUT_SIGNATURE):
+            continue
         sql = f"SELECT {space.column} AS model, count(*), count_if(is_new) FROM known GROUP BY model ORDER BY model"
         for model, clips, homes in (row for row in con.execute(sql).fetchall() if row[0] is not None):
             for found in matches(dataset.storage, space, _Batches(con, files, rows, space, model), clips, homes, show):
@@ -160,4 +171,7 @@ def _as_table(found: np.ndarray, space: Space) -> pa.Table:
     cosine = as_similarity(found["cosine"]) if space.column == "fingerprint" else found["cosine"]
     cosine = np.minimum(1, cosine).astype(np.float32)
     columns = {"rank": found["rank"], "other": found["other"], "cosine": cosine, "rounded": np.round(cosine, _DIGITS)}
-    return pa.table({name: np.ascontiguousarray(values) for name, values in columns.items()})
+    kinds = pa.nulls(len(found), pa.string())
+    if space == SIGNATURES:
+        kinds = pa.array(np.where(cosine >= CERTAIN, COPY_MATCH, PARTIAL_MATCH), pa.string())
+    return pa.table({name: np.ascontiguousarray(values) for name, values in columns.items()} | {"kind": kinds})

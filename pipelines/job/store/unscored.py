@@ -31,11 +31,12 @@ _CLIPS_AT_ONCE = 64
 _PROGRESS_STEPS = 20
 _FEWEST_AT_ONCE = 4
 _FRAMES_BYTES = 3 * 3 * 854 * 480  # of the three frames of a 16:9 clip, as they travel with it
-_LOOKED_AT = ("clip_id", "source_id", "gate", "media_file", "media_size")
+_LOOKED_AT = ("clip_id", "source_id", "gate", "media_file", "media_size", "fingerprint_model", "copy_signature_model")
 _CAPTIONS = tuple(f"caption_{kind}" for kind in CAPTIONS)
 
-Only = Literal["uncaptioned", "corrected"] | None
-"""Limits scoring to the clips without a caption, be it generated, given or typed; or to the corrected ones."""
+Only = Literal["uncaptioned", "corrected", "old-fingerprints"] | None
+"""Limits scoring to the clips without a caption, be it generated, given or typed; to the corrected ones; or to
+those that have a fingerprint and no signature. Only then do these get one, because it changes which copies are kept."""
 
 
 @dataclass
@@ -133,7 +134,7 @@ class Unscored:
         most_clips = min(few, _CLIPS_AT_ONCE) if across_sources else _CLIPS_AT_ONCE
         same = ("media_file",) if across_sources else ("media_file", "source_id")
         code = sum(1 << place for place, column in enumerate(self._wanted) if column in part.columns)
-        left_out = {"gate", *written_columns(part.columns)}  # no old value stays
+        left_out = {"gate", "copy_signature", *written_columns(part.columns)}  # no old value stays
         if not any("embedding" in self._wanted[column].inputs for column in part.columns):
             left_out.add("embedding")  # most of a row's bytes
         if self._again is not None:
@@ -195,6 +196,8 @@ class Unscored:
             gates, stopped = pc.replace_substring(table["gate"], ".", "_"), np.array(pc.is_valid(table["gate"]))
             stale = self._stale_scores(table)
             for place, (column, missing) in enumerate(lacking(table, self._wanted, stale).items()):
+                if column == "copy_signature" and self._only != "old-fingerprints":
+                    missing &= ~_has_old_fingerprint(table)
                 lacks |= (missing & (~dropped | stale.get(column, False))).astype(lacks.dtype) << place
                 stopped &= ~(missing & np.asarray(pc.fill_null(pc.equal(gates, column), False)))  # by an outdated value
             there = pa.array([name for name in pc.unique(table["media_file"]).to_pylist() if name in self._media])
@@ -210,6 +213,8 @@ class Unscored:
     def _asked_for(self, table: pa.Table) -> pa.Table:
         if self._only == "corrected":
             return table.filter(table[CORRECTION].is_valid())
+        if self._only == "old-fingerprints":
+            return table.filter(_has_old_fingerprint(table))
         if self._with_typed_caption is None:
             return table
         has_caption = pc.is_in(table["clip_id"], value_set=self._with_typed_caption.cast(pa.string()))
@@ -239,6 +244,10 @@ class Unscored:
 
     def _columns(self, code: int) -> tuple[str, ...]:
         return tuple(column for place, column in enumerate(self._wanted) if code >> place & 1)
+
+
+def _has_old_fingerprint(clips: pa.Table) -> np.ndarray:
+    return np.asarray(pc.and_(clips["fingerprint_model"].is_valid(), clips["copy_signature_model"].is_null()), bool)
 
 
 def _segment(rows: list[dict[str, Any]], schema: pa.Schema) -> StoredSegment:

@@ -1,0 +1,1 @@
+"""Damage from enlarging, compressing and converting a video."""

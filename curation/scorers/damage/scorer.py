@@ -1,0 +1,85 @@
+"""Real resolution, blocking, blended frames and flat color, measured inside the bars."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from statistics import fmean
+from typing import Any
+
+import numpy as np
+
+from curation.errors import CannotScore
+from curation.scorers.base import BuiltIn
+from curation.scoring.column import Column, Words
+from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
+
+_FRAMES = 8
+_COLOR_STEP_PX = 4
+_MARGIN = 0.01  # of a line, where the edge of a bar may remain
+
+
+class Damage(BuiltIn):
+    stage = SOURCE
+    frames = replace(SMALL_FRAMES, whole=True)
+    needs_luma = True
+    columns = (
+        Column(
+            "fine_detail",
+            doc="variation along a line of the image, whatever its size; compares copies",
+            better="high",
+            words=Words("detail", low="little detail"),
+        ),
+        Column(
+            "real_scale",
+            unit="fraction of the side",
+            doc="resolution that the image really has",
+            better="high",
+            words=Words("real scale", low="enlarged or soft"),
+        ),
+        Column(
+            "block_damage",
+            doc="excess of steps on the codec's grid; obvious above 1.2",
+            better="low",
+            words=Words("blocking", high="compression blocks"),
+        ),
+        Column(
+            "blended_frames",
+            doc="regular double images, 0 to 1",
+            better="low",
+            words=Words("blended frames", high="blended frames"),
+        ),
+        Column(
+            "flat_color",
+            doc="lack of contrast and color, 0 to 1",
+            better="low",
+            words=Words("flat color", high="flat color"),
+        ),
+    )
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        return [self._score(clip) for clip in clips]
+
+    def _score(self, clip: ClipInput) -> dict[str, float]:
+        from curation.scorers.damage import _measures as measures
+        from curation.scorers.evidence import evidence_of
+        from curation.scorers.overlays.bars import evenly
+
+        seen = evidence_of(clip)
+        rows, columns = (evenly(each, _FRAMES) for each in clip.source["lines"])
+        both = _as_lines(seen.inside_bars(rows)), _as_lines(seen.inside_bars(columns).mT)
+        if any(not len(lines) or lines.shape[1] < 1.5 * measures.BLOCK_PX for lines in both):
+            raise CannotScore("too_small", "the image is hardly larger than a codec's block")
+        planes = seen.inside_bars(np.moveaxis(evenly(clip.frames, _FRAMES), -1, 0))
+        values = {
+            "fine_detail": fmean(map(measures.fine_detail, both)),
+            "real_scale": fmean(map(measures.real_scale, both)),
+            "block_damage": min(map(measures.block_damage, both)),  # a fence has regular steps in one direction
+            "blended_frames": measures.blended_frames(seen.inside_bars(seen.run)),
+            "flat_color": measures.flat_color(planes[..., ::_COLOR_STEP_PX, ::_COLOR_STEP_PX].copy()),
+        }
+        return {name: round(value, 3) for name, value in values.items()}
+
+
+def _as_lines(frames: np.ndarray) -> np.ndarray:
+    length = frames.shape[-1]
+    margin = round(_MARGIN * length)
+    return np.concatenate(frames[..., margin : length - margin], dtype=np.float32)

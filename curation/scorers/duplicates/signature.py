@@ -1,0 +1,169 @@
+"""A clip's signature: the lowest DCT coefficients of its luma in space and time, and a key to search for it by.
+
+The coefficients are a tiny, smooth video. Mirroring, cropping and trimming are linear maps of them, so two signatures
+can be aligned without their frames. Copies then agree in how the image changes, and two takes of one scene do not.
+The constants were chosen on the tuning part of tests/benchmarks/copies.py.
+"""
+
+from functools import cache, lru_cache
+from itertools import product
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.scorers.duplicates.fingerprint_format import COPY
+
+_TIMES, _SIDE = 12, 8  # coefficients along time, and along each side
+_KEY_SIDE = 5  # a crop by a tenth leaves little of the higher frequencies in place
+KEY_SIZE = 4 * _KEY_SIDE**2
+"""A signature begins with its key, a unit vector. The duration and the coefficients follow."""
+SIMILAR_KEY = 0.6
+"""The cosine of two keys above which their signatures are worth aligning."""
+CERTAIN = 0.96
+"""The lowest `similarity` of clips that are certainly copies."""
+
+_KEY_WEIGHTS = np.array([[1], [1], [0.7], [0.5]])  # of its four images; trimming alters the last two
+_MARGIN = 0.02  # left out on every side, where a remainder of a bar would be the strongest edge
+_BLANK = 1.0  # levels of contrast below which a clip has nothing to recognize
+_CROPS = (0.0, 0.05, 0.1, 0.15)  # of a side, from each of its ends
+_ALIGNED_TIMES, _ALIGNED_SIDE = 9, 6  # a part of a clip has fewer coefficients than the whole
+_OFFSETS = 41
+_SAMPLES = 24
+_MIN_OVERLAP = 0.7  # of the shorter clip to be compared, and of the longer one to be a copy
+_SAME_IMAGE, _SAME_CHANGE = 0.85, 0.93
+_STILL = 0.5  # levels of change, below which much of it is coding noise
+_SAME_STILL_IMAGE = 0.99
+_MIRROR = np.resize(np.float32([1, -1]), _SIDE)
+
+
+class _Agreement(NamedTuple):
+    """Two aligned clips' cosines, of how they change and of their mean frames, and the longer one's common fraction."""
+
+    change: float
+    image: float
+    overlap: float
+
+
+def signature(frames: NDArray[np.uint8], edges_s: NDArray[np.float64]) -> NDArray[np.float32]:
+    """Return the signature of (N, H, W) frames without bars, which start and end at the N + 1 times `edges_s`.
+
+    A blank clip gets zeros, which match nothing.
+    """
+    rows, columns = (_transform(_pixel_edges(side), _SIDE) for side in frames.shape[1:])
+    duration_s = edges_s[-1] - edges_s[0]
+    spectra = np.stack([rows @ frame @ columns.T for frame in frames])
+    video = np.tensordot(_transform((edges_s - edges_s[0]) / duration_s, _TIMES), spectra, 1)
+    values = np.concatenate([_key(video), [duration_s], video.ravel()]).astype(np.float32)
+    return values if np.linalg.norm(video[0].ravel()[1:]) >= _BLANK else np.zeros_like(values)
+
+
+def similarity(first: np.ndarray, second: np.ndarray) -> float:
+    """Return `CERTAIN` to 1 for the signatures of copies, and 0 for those of different footage.
+
+    It is `COPY` if one clip is only a part of the other, or if too little moves to tell a copy from another take.
+    """
+    found = _agreement(first, second)
+    is_still = all(np.linalg.norm(_video(each)[1:]) < _STILL for each in (first, second))
+    if found.change < _SAME_CHANGE:
+        return COPY if is_still and found.image >= _SAME_STILL_IMAGE else 0.0
+    return float(np.interp(found.change, (_SAME_CHANGE, 1), (CERTAIN, 1))) if found.overlap >= _MIN_OVERLAP else COPY
+
+
+def _video(values: np.ndarray) -> np.ndarray:
+    """Return a signature's coefficients without the frames' brightness, in which any two fades agree."""
+    video = values[KEY_SIZE + 1 :].astype(np.float32).reshape(_TIMES, _SIDE, _SIDE)
+    video[:, 0, 0] = 0
+    return video
+
+
+def _agreement(first: np.ndarray, second: np.ndarray) -> _Agreement:
+    one, other, durations_s = _video(first), _video(second), (float(first[KEY_SIZE]), float(second[KEY_SIZE]))
+    return max(_aligned(one, each, durations_s) for each in (other, other * _MIRROR))
+
+
+def _aligned(one: np.ndarray, other: np.ndarray, durations_s: tuple[float, float]) -> _Agreement:
+    """Find the crop by the mean frames, and then the offset in time by the change."""
+    ours, theirs = _crops()
+    energies = _products(ours, one[0], ours, one[0]) * _products(theirs, other[0], theirs, other[0])
+    images = _products(ours, one[0], theirs, other[0]) / np.sqrt(energies + 1e-12)
+    y, x = np.unravel_index(images.argmax(), images.shape)
+    if images[y, x] < _SAME_IMAGE:
+        return _Agreement(0, images[y, x], 0)
+    cropped = np.stack([ours[y] @ one @ ours[x].T, theirs[y] @ other @ theirs[x].T])
+    trims, overlaps = _trims(*durations_s)
+    trimmed = trims.reshape(2, -1, _TIMES) @ cropped.reshape(2, _TIMES, -1)
+    changes = np.vecdot(*_unit(trimmed.reshape(2, len(overlaps), -1)))
+    return _Agreement(changes.max(), images[y, x], overlaps[changes.argmax()])
+
+
+def _products(ours: np.ndarray, one: np.ndarray, theirs: np.ndarray, other: np.ndarray) -> np.ndarray:
+    """Return the (N, N) dot products of two images after each vertical and horizontal crop, without making these."""
+    both = ours.mT @ theirs
+    return np.asarray((one.T @ both @ other).reshape(len(both), -1) @ both.reshape(len(both), -1).T)
+
+
+def _key(video: np.ndarray) -> np.ndarray:
+    """Return a unit vector of the mean frame, of where it changes, and of its two slowest changes."""
+    waves = _waves(_centers(), _SIDE)
+    motion = np.linalg.norm(waves @ video[1:] @ waves.T, axis=0)
+    images = np.stack([video[0], waves.T @ motion @ waves, video[1], video[2]])
+    frequencies = np.hypot(*np.indices((_KEY_SIDE, _KEY_SIDE)))
+    images = images[:, :_KEY_SIDE, :_KEY_SIDE] * np.sqrt(frequencies)
+    odd = np.abs(images[..., 1::2])  # mirroring changes their signs, and nothing else
+    images[..., 1::2] = odd - odd.mean(axis=(1, 2), keepdims=True)
+    return _unit((_unit(images.reshape(len(images), -1)) * _KEY_WEIGHTS).ravel())
+
+
+@cache
+def _crops() -> np.ndarray:
+    """Return (2, N) maps along one side, for each way in which one of two clips may be a crop of the other."""
+    start, cut = np.array(list(product(_CROPS, repeat=2))).T
+    parts = _parts(start, 1 - cut, _ALIGNED_SIDE, _SIDE)
+    parts *= np.sqrt(1 + np.arange(_ALIGNED_SIDE))[:, None]  # or the lowest frequencies would decide alone
+    whole = np.broadcast_to(parts[0], parts.shape)
+    return np.stack([np.concatenate([parts, whole]), np.concatenate([whole, parts])])
+
+
+@lru_cache(maxsize=256)
+def _trims(first_s: float, second_s: float) -> tuple[np.ndarray, np.ndarray]:
+    """Return (2, N) maps onto the change in two clips' common time, for N offsets, and the overlap at each."""
+    overlap_s = _MIN_OVERLAP * min(first_s, second_s)
+    offsets_s = np.append(np.linspace(overlap_s - second_s, first_s - overlap_s, _OFFSETS), [0, first_s - second_s])
+    spans_s = np.stack([np.maximum(offsets_s, 0), np.minimum(offsets_s + second_s, first_s)])
+    spans = spans_s / first_s, (spans_s - offsets_s) / second_s
+    trims = np.stack([_parts(start, end, _ALIGNED_TIMES, _TIMES) for start, end in spans])
+    trims *= np.arange(_ALIGNED_TIMES)[:, None]  # the derivative: a slow drift is alike in many takes
+    return trims, (spans_s[1] - spans_s[0]) / max(first_s, second_s)
+
+
+def _parts(start: np.ndarray, end: np.ndarray, count: int, of_whole: int) -> np.ndarray:
+    """Return (N, count, of_whole) maps from a signal's coefficients to those of its part between two fractions."""
+    places = start[:, None] + (end - start)[:, None] * _centers()
+    return np.asarray(_waves(_centers(), count).T @ _waves(places, of_whole) / _SAMPLES)
+
+
+def _transform(edges: np.ndarray, count: int) -> np.ndarray:
+    """Return the (count, N) DCT of N cells that lie between these edges, from 0 to 1."""
+    widths = np.diff(edges)
+    waves = _waves(edges[:-1] + widths / 2, count).T
+    return np.asarray(waves * widths * np.sinc(np.arange(count)[:, None] * widths / 2), np.float32)
+
+
+def _waves(places: np.ndarray, count: int) -> np.ndarray:
+    """Return the first `count` orthonormal cosines at places from 0 to 1, along a new last axis."""
+    waves = 2**0.5 * np.cos(np.pi * places.astype(np.float32)[..., None] * np.arange(count, dtype=np.float32))
+    waves[..., 0] = 1
+    return np.asarray(waves)
+
+
+def _pixel_edges(pixels: int) -> np.ndarray:
+    return np.asarray(np.linspace(-_MARGIN, 1 + _MARGIN, pixels + 1).clip(0, 1))
+
+
+def _centers() -> np.ndarray:
+    return (np.arange(_SAMPLES) + 0.5) / _SAMPLES
+
+
+def _unit(vectors: np.ndarray) -> np.ndarray:
+    return np.asarray(vectors / np.sqrt(np.vecdot(vectors, vectors) + 1e-12)[..., None])
