@@ -30,8 +30,8 @@ class _Factor(NamedTuple):
 _FACTORS = (
     _Factor("more detail", "fine_detail", lambda detail: detail),
     _Factor("a less enlarged image", "real_scale", lambda scale: scale**0.1),
-    _Factor("less compression damage", "block_damage", lambda damage: 1 / (1 + 0.1 * damage)),
-    _Factor("fewer blended frames", "blended_frames", lambda blended: 1 - 0.4 * blended),
+    _Factor("less compression damage", "block_damage", lambda damage: 1 - 0.4 * damage),
+    _Factor("fewer blended frames", "blended_frames", lambda blended: 1 - 0.4 * blended**2),
     _Factor("more contrast and color", "flat_color", lambda flat: 1 - flat),
     _Factor("more of the shot", "duration_s", np.sqrt),
 )

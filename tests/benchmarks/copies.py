@@ -1,49 +1,93 @@
-"""How many re-encoded, rescaled and letterboxed copies of real clips deduplication finds, and how many distinct clips
-it merges.
+"""How many changed copies of real clips `copies: best` finds, which it keeps, and what the scores for damage cost.
 
-    python -m tests.benchmarks.copies FOLDER WORK [--part tuning] [--embeddings]
+    python -m tests.benchmarks.copies FOLDER WORK [--part tuning] [--copies 2] [--seconds 5] [--embeddings]
 
-FOLDER holds the videos of clean_videos.json. The first 10 s of each are an original, and ffmpeg makes one copy of it,
-of each kind in turn. A job with `scores.text: off` curates them all; a second run resumes it. A copy's clip is found if
-it ends up in one group with the original's clip that it overlaps most. Choose nothing by the part `test`.
+FOLDER holds the videos of clean_videos.json. The first seconds of each are an original. Of those up to 480p, ffmpeg
+makes copies, of each kind in turn. A job with `scores.text: off` curates them all; a second run resumes it. A copy's
+clip is found if it is in one group with the original's clip that it overlaps most. Choose nothing by the part `test`.
 """
 
 import subprocess
-from collections import Counter
+from collections import defaultdict
+from itertools import cycle, islice
 from pathlib import Path
+from statistics import median
 from typing import Any
 
+import av
+import numpy as np
+
+from curation.decisions import presets
+from curation.decisions.copies import _best_first, _groups
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.queries.cache import open_catalog
 from pipelines.job.curate import curate
 from pipelines.job.score import score
 from pipelines.job.spec import parse_spec
 from pipelines.job.spec.changes import resolve
-from tests.benchmarks.clean_labels import find_videos
-from tests.benchmarks.harness import new_parser
+from tests.benchmarks.clean_labels import Delivered, Labels, find_videos, labels_of
+from tests.benchmarks.harness import new_parser, print_table
 
 Row = dict[str, Any]
+LATER_S, GAP_S = 0.4, 0.5
 KINDS = {
-    "re-encoded": ("null", 35),
-    "rescaled": ("scale=trunc(iw/4)*2:trunc(ih/4)*2", 28),
+    "mirrored": ("hflip", 25),
+    "enlarged": ("scale=iw*2:ih*2", 23),
+    "cropped": ("crop=iw*0.9:ih*0.9", 25),
+    "blended": ("framerate={other_fps}:interp_start=0:interp_end=255:scene=100", 19),
+    "later": (f"trim=start={LATER_S},setpts=PTS-STARTPTS", 25),
+    "flat": ("eq=contrast=0.6:saturation=0.5", 18),
+    # Upside down, so that its halves can only be found through each other.
+    "repeated": (f"vflip,tpad=stop_duration={GAP_S}:color=red,split,concat", 25),
+    "blocky": ("null", 45),
+    "rescaled": ("scale=iw/2:ih/2", 28),
     "letterboxed": ("scale=480:400:force_original_aspect_ratio=decrease:force_divisible_by=2,pad=480:400:-1:-1", 28),
 }
 """ffmpeg's filter and x264's CRF."""
+MOST_PIXELS = 854 * 480
 
 
-def make(videos: list[str], folder: Path) -> None:
+def make(videos: list[str], folder: Path, copies: int, seconds: float) -> None:
     folder.mkdir(parents=True, exist_ok=True)
+    kinds = cycle(KINDS)
+
+    def write(name: str, *options: object) -> Path:
+        if not (folder / name).exists():
+            ffmpeg = ["ffmpeg", "-nostdin", "-v", "error", "-y", "-threads", "1"]
+            subprocess.run([*ffmpeg, *map(str, options), folder.parent / name], check=True)
+            (folder.parent / name).rename(folder / name)
+        return folder / name
+
     for number, video in enumerate(videos):
-        kind, (steps, crf) = list(KINDS.items())[number % len(KINDS)]
-        original, copy, partial = (
-            folder / f"{number}_original.mkv",
-            folder / f"{number}_{kind}.mp4",
-            folder / "partial",
-        )
-        if not copy.exists():
-            ffmpeg = ["ffmpeg", "-v", "error", "-y", "-threads", "1"]
-            subprocess.run([*ffmpeg, "-t", "10", "-i", video, "-an", "-c", "copy", original], check=True)
-            x264 = ["-crf", str(crf), "-preset", "superfast", "-threads", "1", "-pix_fmt", "yuv420p", "-f", "mp4"]
-            subprocess.run([*ffmpeg, "-i", original, "-vf", steps, *x264, partial], check=True)
-            partial.rename(copy)
+        original = write(f"{number}_original{Path(video).suffix}", "-t", seconds, "-i", video, "-an", "-c", "copy")
+        with av.open(video) as container:
+            stream = container.streams.video[0]
+            is_small, other_fps = stream.width * stream.height <= MOST_PIXELS, 30 if stream.guessed_rate < 27 else 25
+        for kind in islice(kinds, copies if is_small else 0):
+            steps, crf = KINDS[kind]
+            steps = steps.format(other_fps=other_fps) + ",crop=trunc(iw/2)*2:trunc(ih/2)*2,format=yuv420p"
+            write(f"{number}_{kind}.mp4", "-i", original, "-vf", steps, "-crf", crf, "-preset", "veryfast", "-threads", 1)
+
+
+def ranked_rows(dataset: Dataset) -> list[Row]:
+    """Return the clips with their `group` of copies, and their `rank` in it."""
+    scores = open_catalog(dataset).scores
+    rows = scores.rows(range(scores.clips))
+    lengths = {source["source_id"]: source["duration_s"] for source in dataset.sources().to_pylist()}
+    for row in rows:
+        row["video"], row["kind"] = Path(row["source_uri"]).stem.split("_")
+        row["group"], row["rank"] = row["clip_id"], 0
+        if row["kind"] == "later":
+            row["start_s"] += LATER_S
+        elif row["kind"] == "repeated" and row["start_s"] < lengths[row["source_id"]] / 2 - GAP_S:
+            row["kind"] = "first showing"
+        elif row["kind"] == "repeated":
+            row["start_s"] -= lengths[row["source_id"]] / 2
+    places, groups = _groups(scores)
+    ranks = np.argsort(_best_first(scores, False)[0]) if len(places) else ()
+    for place, group, rank in zip(places, groups, ranks, strict=True):
+        rows[place] |= {"group": group, "rank": rank}
+    return rows
 
 
 def overlap(first: Row, second: Row) -> float:
@@ -51,30 +95,39 @@ def overlap(first: Row, second: Row) -> float:
     return min(ends) - max(first["start_s"], second["start_s"])
 
 
-def report(rows: list[Row]) -> None:
-    for row in rows:
-        row["video"], row["kind"] = Path(row["source_uri"]).stem.split("_")
-        row["group"] = row["duplicate_of"] or row["clip_id"]
-    originals, copies, found = [row for row in rows if row["kind"] == "original"], Counter(), Counter()
-    for row in rows:
-        same = [each for each in originals if each["video"] == row["video"] and overlap(each, row) > 0]
-        if row["kind"] != "original" and same:
+def report_copies(rows: list[Row]) -> None:
+    found, won = defaultdict(list), defaultdict(list)
+    for row in (row for row in rows if row["kind"] in KINDS):
+        of = row["video"], "first showing" if row["kind"] == "repeated" else "original"
+        if same := [each for each in rows if (each["video"], each["kind"]) == of and overlap(each, row) > 0]:
             original = max(same, key=lambda each: overlap(each, row))
-            copies[row["kind"]] += 1
-            found[row["kind"]] += original["group"] == row["group"]
-            if original["group"] != row["group"]:
-                spans = [f"{each['start_s']:.1f} s + {each['duration_s']:.1f}" for each in (row, original)]
-                print(f"  missed: {row['video']} {row['kind']} at {spans[0]} (original: {spans[1]})")
-    kinds = ", ".join(f"{kind} {found[kind]} of {number}" for kind, number in copies.items())
-    print(f"copies found: {found.total()} of {copies.total()} ({found.total() / copies.total():.1%}); {kinds}")
-    merged = len(originals) - len({row["group"] for row in originals})
-    across = len({(row["group"], row["video"]) for row in originals}) - len({row["group"] for row in originals})
-    print(f"distinct clips merged: {merged} of {len(originals)}, {across} of them with a clip of another video")
-    for group, number in Counter(row["group"] for row in originals).items():
-        if number > 1:
-            print(
-                "  merged:", [f"{row['video']} at {row['start_s']:.1f} s" for row in originals if row["group"] == group]
-            )
+            found[row["kind"]].append(original["group"] == row["group"])
+            if original["group"] == row["group"]:
+                won[row["kind"]].append(original["rank"] < row["rank"])
+    print_table(["kind", "copies found", "original wins"], ([each, part(found[each]), part(won[each])] for each in found))
+    originals = [row for row in rows if row["kind"] == "original"]
+    print(f"distinct clips merged: {len(originals) - len({row['group'] for row in originals})} of {len(originals)}")
+
+
+def report_damage(rows: list[Row], labels: list[Labels]) -> None:
+    limit, by_kind = presets.read("clean")["rules"]["block_damage"]["max"], defaultdict(list)
+    for row in rows:
+        video = labels[int(row["video"])]
+        shown = labels_of(Delivered(row["start_s"], row["start_s"] + row["duration_s"], row["rate_fps"]), video)
+        if shown and not any(label.get("defects") for label in shown):
+            for kind in ("good", f"good {video['kind']}") if row["kind"] == "original" else (row["kind"],):
+                by_kind[kind].append(row)
+    table = []
+    for kind, some in sorted(by_kind.items()):
+        dropped = [row["block_damage"] is None or row["block_damage"] > limit for row in some]
+        scored = [row for row in some if row["block_damage"] is not None]
+        medians = [f"{median(row[name] for row in scored):.2f}" for name in ("real_scale", "flat_color")]
+        table.append([kind, part(dropped), part([row["blended_frames"] > 0.5 for row in scored]), *medians])
+    print_table(["kind", "dropped for blocks", "blended above 0.5", "real_scale", "flat_color"], table)
+
+
+def part(outcomes: list[bool]) -> str:
+    return f"{sum(outcomes)} of {len(outcomes)}"
 
 
 def main() -> None:
@@ -82,16 +135,20 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("work", type=Path)
     parser.add_argument("--part", default="test", choices=["test", "tuning"])
+    parser.add_argument("--copies", type=int, default=2, help="of each video")
+    parser.add_argument("--seconds", type=float, default=5)
     parser.add_argument("--embeddings", action="store_true", help="then add CLIP ViT-B/32, and report again")
     options = parser.parse_args()
-    make(list(find_videos(options.folder, options.part, "half")), options.work / "videos")
+    videos = find_videos(options.folder, options.part)
+    make(list(videos), options.work / "videos", options.copies, options.seconds)
     data = {"input": {"uris": [str(options.work / "videos")]}, "output": str(options.work / "dataset")}
     if not (options.work / "fingerprints-done").exists():
         dataset = curate(parse_spec(data | {"scores": {"text": "off"}, "shards": {"write": False}}, "benchmark"))
-        report(dataset.clips().to_pylist())
+        report_copies(rows := ranked_rows(dataset))
+        report_damage(rows, list(videos.values()))
         (options.work / "fingerprints-done").touch()
     if options.embeddings:
-        report(score(resolve(data["output"], ("models.roles.similarity=clip_vit_b32_openai",))).clips().to_pylist())
+        report_copies(ranked_rows(score(resolve(data["output"], ("models.roles.similarity=clip_vit_b32_openai",)))))
 
 
 if __name__ == "__main__":

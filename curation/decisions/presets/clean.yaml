@@ -17,7 +17,7 @@ rules:
   animated_still: {max: 0.9}
   slideshow: {max: 0.5}
   sharpness: {min: 0.22}
-  block_damage: {max: 1.2}
+  block_damage: {max: 0.8}
   shake: {max: 0.7}
   stutter: {max: 0.08}
   true_fps: {min: 7.9}

@@ -5,6 +5,7 @@
 
 import math
 from itertools import pairwise
+from typing import NamedTuple
 
 import cv2
 import numpy as np
@@ -16,9 +17,23 @@ _WINDOW_PX = 64
 _STRONGEST = 0.1  # of the windows, so that a sharp subject before a soft background counts
 _ENERGY, _FULL_BAND = 0.8, 0.55  # in the median web video, 80 % of the edges' energy lies in 55 % of the band
 
-BLOCK_PX = 16
-_ROUNDING, _LARGEST_STEP = 1, 8  # levels; a larger step is more likely an edge in the scene
-_FEW_STEPS = 0.05  # levels a pixel: in a smooth image, a few faint steps on the grid are no damage
+_BLOCK_PX = 8
+
+
+class _Cue(NamedTuple):
+    """A kind of step between pixels: the levels over which it begins to count, a rate too low to matter, a weight."""
+
+    levels: tuple[int, int]
+    rare: float
+    weight: float
+
+
+# A logistic regression on web clips and their H.264 and MPEG-4 copies at the lowest qualities.
+_PEAKS = _Cue((0, 2), rare=0.02, weight=11.78)
+_LONE_STEPS = _Cue((0, 3), rare=0.01, weight=-7.91)
+_ALL_STEPS = _Cue((0, 3), rare=0.02, weight=-2.85)
+_STRONG_EDGES = _Cue((20, 60), rare=0.002, weight=4.46)
+_BIAS, _CHANCE_EXCESS = 1.35, 0.1
 
 _BLEND_FRAMES = 120
 _CYCLES = (4, 5, 6)  # frames, after conversions between 24, 25, 30, 50 and 60 fps
@@ -49,13 +64,35 @@ def real_scale(lines: Lines) -> float:
     return min(1.0, float(band) / _FULL_BAND)
 
 
-def block_damage(lines: Lines) -> float:
-    """Return by how much sudden steps on a codec's grid exceed those off it: 1 is twice as many."""
+def block_damage(rows: Lines, columns: Lines) -> float:
+    """Return the probability that the image has dissolved into a codec's blocks.
+
+    Good videos have faint, lone steps on the codec's grid too. In a damaged one, deblocking has smeared larger ones,
+    and the scene's own edges have moved onto the grid. A fence has regular steps in only one direction.
+    """
+    across, down = _grid_excess(rows), _grid_excess(columns)
+    logit = _BIAS + sum(cue.weight * math.log(min(across[cue], down[cue]) + _CHANCE_EXCESS) for cue in across)
+    return 1 / (1 + math.exp(-logit))
+
+
+def _grid_excess(lines: Lines) -> dict[_Cue, float]:
+    """Return how much more frequent each kind of step is on the grid than off it: 1 is twice as frequent."""
     slopes = np.abs(np.diff(lines))
-    steps = slopes[:, 1:-1] - np.maximum(slopes[:, :-2], slopes[:, 2:])
-    by_phase = _windows(np.clip(steps - _ROUNDING, 0, _LARGEST_STEP), BLOCK_PX).mean(axis=0)
-    usual = np.median(by_phase)
-    return float((by_phase.max() - usual) / (usual + _FEW_STEPS))
+    before, own, after = slopes[:, :-2], slopes[:, 1:-1], slopes[:, 2:]
+    steps = {
+        _PEAKS: own - np.maximum(before, after),
+        _LONE_STEPS: own - before - after,
+        _ALL_STEPS: own,
+        _STRONG_EDGES: own,
+    }
+    excess = {}
+    for cue, heights in steps.items():
+        low, high = cue.levels
+        rates = (heights.clip(low, high).mean(axis=0, keepdims=True) - low) / (high - low)
+        by_phase = _windows(rates, _BLOCK_PX).mean(axis=0)
+        usual = np.median(by_phase)
+        excess[cue] = float((by_phase.max() - usual) / (usual + cue.rare))
+    return excess
 
 
 def blended_frames(run: NDArray[np.uint8]) -> float:

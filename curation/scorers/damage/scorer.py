@@ -14,6 +14,7 @@ from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
 
 _FRAMES = 8
 _COLOR_STEP_PX = 4
+_SHORTEST_PX = 12
 _MARGIN = 0.01  # of a line, where the edge of a bar may remain
 
 
@@ -37,7 +38,8 @@ class Damage(BuiltIn):
         ),
         Column(
             "block_damage",
-            doc="excess of steps on the codec's grid; obvious above 1.2",
+            unit="probability",
+            doc="the image has dissolved into compression blocks",
             better="low",
             words=Words("blocking", high="compression blocks"),
         ),
@@ -66,13 +68,13 @@ class Damage(BuiltIn):
         seen = evidence_of(clip)
         rows, columns = (evenly(each, _FRAMES) for each in clip.source["lines"])
         both = _as_lines(seen.inside_bars(rows)), _as_lines(seen.inside_bars(columns).mT)
-        if any(not len(lines) or lines.shape[1] < 1.5 * measures.BLOCK_PX for lines in both):
+        if any(not len(lines) or lines.shape[1] < _SHORTEST_PX for lines in both):
             raise CannotScore("too_small", "the image is hardly larger than a codec's block")
         planes = seen.inside_bars(np.moveaxis(evenly(clip.frames, _FRAMES), -1, 0))
         values = {
             "fine_detail": fmean(map(measures.fine_detail, both)),
             "real_scale": fmean(map(measures.real_scale, both)),
-            "block_damage": min(map(measures.block_damage, both)),  # a fence has regular steps in one direction
+            "block_damage": measures.block_damage(*both),
             "blended_frames": measures.blended_frames(seen.inside_bars(seen.run)),
             "flat_color": measures.flat_color(planes[..., ::_COLOR_STEP_PX, ::_COLOR_STEP_PX].copy()),
         }

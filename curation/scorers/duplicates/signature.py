@@ -31,7 +31,7 @@ _ALIGNED_TIMES, _ALIGNED_SIDE = 9, 6  # a part of a clip has fewer coefficients 
 _OFFSETS = 41
 _SAMPLES = 24
 _MIN_OVERLAP = 0.7  # of the shorter clip to be compared, and of the longer one to be a copy
-_SAME_IMAGE, _SAME_CHANGE = 0.85, 0.93
+_SAME_IMAGE, _SAME_CHANGE = 0.85, 0.92
 _STILL = 0.5  # levels of change, below which much of it is coding noise
 _SAME_STILL_IMAGE = 0.99
 _MIRROR = np.resize(np.float32([1, -1]), _SIDE)
@@ -119,7 +119,8 @@ def _key(video: np.ndarray) -> np.ndarray:
 def _crops() -> np.ndarray:
     """Return (2, N) maps along one side, for each way in which one of two clips may be a crop of the other."""
     start, cut = np.array(list(product(_CROPS, repeat=2))).T
-    parts = _parts(start, 1 - cut, _ALIGNED_SIDE, _SIDE)
+    window = np.sqrt(np.sin(np.pi * _centers()))  # few coefficients say least about the edge of a crop
+    parts = _parts(start, 1 - cut, _ALIGNED_SIDE, _SIDE, window)
     parts *= np.sqrt(1 + np.arange(_ALIGNED_SIDE))[:, None]  # or the lowest frequencies would decide alone
     whole = np.broadcast_to(parts[0], parts.shape)
     return np.stack([np.concatenate([parts, whole]), np.concatenate([whole, parts])])
@@ -137,10 +138,10 @@ def _trims(first_s: float, second_s: float) -> tuple[np.ndarray, np.ndarray]:
     return trims, (spans_s[1] - spans_s[0]) / max(first_s, second_s)
 
 
-def _parts(start: np.ndarray, end: np.ndarray, count: int, of_whole: int) -> np.ndarray:
+def _parts(start: np.ndarray, end: np.ndarray, count: int, of_whole: int, window: np.ndarray | int = 1) -> np.ndarray:
     """Return (N, count, of_whole) maps from a signal's coefficients to those of its part between two fractions."""
     places = start[:, None] + (end - start)[:, None] * _centers()
-    return np.asarray(_waves(_centers(), count).T @ _waves(places, of_whole) / _SAMPLES)
+    return np.asarray((_waves(_centers(), count).T * window) @ _waves(places, of_whole) / _SAMPLES, np.float32)
 
 
 def _transform(edges: np.ndarray, count: int) -> np.ndarray:
