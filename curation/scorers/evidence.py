@@ -5,6 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+import numpy as np
+
 from curation.clips.clean_range import clean_range
 from curation.errors import CannotScore
 from curation.scorers.overlays.bars import Box, Luma, inside_bars
@@ -31,7 +33,7 @@ class Evidence:
     def inside_bars(self, images: Luma) -> Luma:
         """Return `picture` of (..., H, W) images of the whole frame at any size, rounded inward."""
         y, x = (ours / theirs for ours, theirs in zip(images.shape[-2:], self.frames.shape[1:], strict=True))
-        left, top, right, bottom = (round(edge * scale, 6) for edge, scale in zip(self.picture, (x, y) * 2, strict=True))
+        left, top, right, bottom = np.multiply(self.picture, (x, y, x, y)).round(6)
         return Box(math.ceil(left), math.ceil(top), int(right), int(bottom)).of(images)
 
     def columns(self, box: Box, area: str, prefix: str) -> dict[str, float]:

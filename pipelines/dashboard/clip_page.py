@@ -9,7 +9,15 @@ from nicegui import ui
 from curation.dataset.segment import PRUNED
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
-from curation.decisions.reasons import KEPT_BY_HAND, Bound, copy_contest, crop_limit, judged_score, masked_clips, masked_score
+from curation.decisions.reasons import (
+    KEPT_BY_HAND,
+    Bound,
+    copy_contest,
+    crop_limit,
+    judged_score,
+    masked_clips,
+    masked_score,
+)
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, stored_media

@@ -66,12 +66,14 @@ def make(videos: list[str], folder: Path, copies: int, seconds: float) -> None:
         for kind in islice(kinds, copies if is_small else 0):
             steps, crf = KINDS[kind]
             steps = steps.format(other_fps=other_fps) + ",crop=trunc(iw/2)*2:trunc(ih/2)*2,format=yuv420p"
-            write(f"{number}_{kind}.mp4", "-i", original, "-vf", steps, "-crf", crf, "-preset", "veryfast", "-threads", 1)
+            write(
+                f"{number}_{kind}.mp4", "-i", original, "-vf", steps, "-crf", crf, "-preset", "veryfast", "-threads", 1
+            )
 
 
 def ranked_rows(dataset: Dataset) -> list[Row]:
     """Return the clips with their `group` of copies, and their `rank` in it."""
-    scores = open_catalog(dataset).scores
+    scores = open_catalog(dataset).now().all_scores
     rows = scores.rows(range(scores.clips))
     lengths = {source["source_id"]: source["duration_s"] for source in dataset.sources().to_pylist()}
     for row in rows:
@@ -104,7 +106,9 @@ def report_copies(rows: list[Row]) -> None:
             found[row["kind"]].append(original["group"] == row["group"])
             if original["group"] == row["group"]:
                 won[row["kind"]].append(original["rank"] < row["rank"])
-    print_table(["kind", "copies found", "original wins"], ([each, part(found[each]), part(won[each])] for each in found))
+    print_table(
+        ["kind", "copies found", "original wins"], ([each, part(found[each]), part(won[each])] for each in found)
+    )
     originals = [row for row in rows if row["kind"] == "original"]
     print(f"distinct clips merged: {len(originals) - len({row['group'] for row in originals})} of {len(originals)}")
 

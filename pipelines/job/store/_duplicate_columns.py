@@ -17,7 +17,12 @@ from pipelines.job.store._similar import SIGNATURES, Space
 from pipelines.job.store.files import read_columns
 
 SPACES = (Space("embedding", 3, 0.0), Space("fingerprint", 1, SAME), SIGNATURES)
-_FOUND = {"near_duplicate": "similarity", "duplicate_of": "kept_id", "nearest_clip": "nearest_id", "nearest_match": "kind"}
+_FOUND = {
+    "near_duplicate": "similarity",
+    "duplicate_of": "kept_id",
+    "nearest_clip": "nearest_id",
+    "nearest_match": "kind",
+}
 """The columns that depend on other clips, and what the driver calls their new values."""
 _READ = (
     *("clip_id", "source_id", "duration_s", "width", "height", "picture_area", "gate", "embedding_scored_on"),

@@ -10,8 +10,12 @@ import pytest
 import clipmill
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
+from curation.decisions.rules import parse_rules
 from curation.scorers.duplicates import neighbours
 from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.dashboard.clip_page import read_clip
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.view import View
 from pipelines.export.trainers.run import Order, export_for, preview
 from pipelines.job.spec.changes import resolve
 from pipelines.job.store.commit import compact
@@ -84,12 +88,22 @@ def test_each_score_finds_its_damage(out):
     assert kept(out, {"block_damage": {"min": 0.8}}) == ["blocky"]
     assert kept(out, {"blended_frames": {"min": 0.5}}) == ["blended"]
     assert names([max(clipmill.open(out), key=lambda clip: clip.flat_color)]) == ["flat"]
-    assert kept(out, {"short_side": {"min": 400}, "real_short_side": {"min": 150, "max": 260}}) == ["enlarged"]
+    assert kept(out, {"short_side": {"min": 400}, "real_short_side": {"min": 100, "max": 204}}) == ["enlarged"]
+
+
+def test_the_page_says_why_a_copy_won(out):
+    page, view = OpenDataset("out", Dataset(out)), View(parse_rules({"rules": BEST}))
+    ids = {Path(clip.source_uri).stem: clip.clip_id for clip in clipmill.open(out)}
+    for name, why in {"flat": "more contrast and color", "blended": "fewer blended frames"}.items():
+        words, winner = read_clip(page, ids[name], None, view).copy
+        assert (words.partition("because it has ")[2], winner) == (f"{why}.", ids["original"])
+    assert read_clip(page, ids["original"], None, view).copy[0].startswith("This clip is preferred")
 
 
 def test_a_shot_that_repeats_in_one_video_is_kept_once_also_after_a_merge_and_a_removal(curated, out, tmp_path):
     encode(curated / "shot.mp4", tmp_path / "twice.mp4", "tpad=stop=12:color=red,split,concat", 25)
-    assert len(clipmill.curate(tmp_path / "twice.mp4", tmp_path / "part", **JOB, decision={"rules": BEST}).dataset.clips()) == 2
+    clipmill.curate(tmp_path / "twice.mp4", tmp_path / "part", **JOB, decision={"rules": BEST})
+    assert len(Dataset(tmp_path / "part").clips()) == 2
     assert kept(tmp_path / "part") == ["twice"]
     run("merge", out, tmp_path / "part", "-o", tmp_path / "merged", "--copy")
     assert kept(tmp_path / "merged") == ["original"]
