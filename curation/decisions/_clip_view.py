@@ -107,7 +107,7 @@ def _columns(con: duckdb.DuckDBPyConnection, source: str) -> dict[str, str]:
 
 def _select(whole: pa.Schema, present: Mapping[str, str], source: str, place: str, *, embeddings: bool = True) -> str:
     """SQL for the rows of a relation, which has these columns, with every column of the schema, and `place`."""
-    wanted = [field for field in whole if embeddings or field.name != "embedding"]
+    wanted = [field for field in whole if embeddings or field.name not in ("embedding", "copy_signature")]
     names = {field.name for field in wanted}
     # A type not listed, such as an embedding's, is read as it is.
     types = {field.name: _SQL_TYPES[field.type] for field in wanted if field.type in _SQL_TYPES}

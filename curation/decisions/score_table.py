@@ -218,7 +218,7 @@ class ScoreTable(Scores, PartScores):
                 near = f"file_row_number BETWEEN {min(rows)} AND {max(rows)}"  # of other rows nothing is read
                 sql = f"{self._rows_of[key]} WHERE {near} AND file_row_number IN ({', '.join(map(str, rows))})"
             else:
-                columns = "*" if embeddings else "* EXCLUDE (embedding)"
+                columns = "*" if embeddings else "* EXCLUDE (embedding, copy_signature)"
                 sql = f"SELECT {columns} FROM clips WHERE place IN ({', '.join(map(str, some))})"
             result = self.con.execute(sql)
             names = [column[0] for column in result.description or []]

@@ -99,7 +99,7 @@ class Clips(catalog.Clips):
 
         Args:
             trainer: as for `clipmill export --for`.
-            options: `model`, `caption`, `caption_template`, `piece_captions`, `trigger`, `even_motion`, `batch_size`
+            options: `model`, `caption`, `caption_template`, `piece_captions`, `trigger`, `even_motion`, `batch_size`,
                 `real_size` and `restore_deleted` as in that command; `lengths` in frames;
                 `size` or `exact_size` as (width, height).
 

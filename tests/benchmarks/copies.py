@@ -1,8 +1,8 @@
 """How many changed copies of real clips `copies: best` finds, which it keeps, and what the scores for damage cost.
 
-    python -m tests.benchmarks.copies FOLDER WORK [--part tuning] [--copies 2] [--seconds 5] [--embeddings]
+    python -m tests.benchmarks.copies FOLDER WORK [--part tuning] [--copies 2] [--copied N] [--embeddings]
 
-FOLDER holds the videos of clean_videos.json. The first seconds of each are an original. Of those up to 480p, ffmpeg
+FOLDER holds the videos of clean_videos.json. The first 5 s of each are an original. Of those up to 480p, ffmpeg
 makes copies, of each kind in turn. A job with `scores.text: off` curates them all; a second run resumes it. A copy's
 clip is found if it is in one group with the original's clip that it overlaps most. Choose nothing by the part `test`.
 """
@@ -29,7 +29,7 @@ from tests.benchmarks.clean_labels import Delivered, Labels, find_videos, labels
 from tests.benchmarks.harness import new_parser, print_table
 
 Row = dict[str, Any]
-LATER_S, GAP_S = 0.4, 0.5
+SECONDS, LATER_S, GAP_S = 5, 0.4, 0.5
 KINDS = {
     "mirrored": ("hflip", 25),
     "enlarged": ("scale=iw*2:ih*2", 23),
@@ -47,7 +47,7 @@ KINDS = {
 MOST_PIXELS = 854 * 480
 
 
-def make(videos: list[str], folder: Path, copies: int, seconds: float) -> None:
+def make(videos: list[str], folder: Path, copies: int, copied: int) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     kinds = cycle(KINDS)
 
@@ -59,11 +59,11 @@ def make(videos: list[str], folder: Path, copies: int, seconds: float) -> None:
         return folder / name
 
     for number, video in enumerate(videos):
-        original = write(f"{number}_original{Path(video).suffix}", "-t", seconds, "-i", video, "-an", "-c", "copy")
+        original = write(f"{number}_original{Path(video).suffix}", "-t", SECONDS, "-i", video, "-an", "-c", "copy")
         with av.open(video) as container:
             stream = container.streams.video[0]
             is_small, other_fps = stream.width * stream.height <= MOST_PIXELS, 30 if stream.guessed_rate < 27 else 25
-        for kind in islice(kinds, copies if is_small else 0):
+        for kind in islice(kinds, copies if is_small and number < copied else 0):
             steps, crf = KINDS[kind]
             steps = steps.format(other_fps=other_fps) + ",crop=trunc(iw/2)*2:trunc(ih/2)*2,format=yuv420p"
             write(
@@ -140,11 +140,11 @@ def main() -> None:
     parser.add_argument("work", type=Path)
     parser.add_argument("--part", default="test", choices=["test", "tuning"])
     parser.add_argument("--copies", type=int, default=2, help="of each video")
-    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--copied", type=int, default=1000, help="copy only among the first so many videos")
     parser.add_argument("--embeddings", action="store_true", help="then add CLIP ViT-B/32, and report again")
     options = parser.parse_args()
     videos = find_videos(options.folder, options.part)
-    make(list(videos), options.work / "videos", options.copies, options.seconds)
+    make(list(videos), options.work / "videos", options.copies, options.copied)
     data = {"input": {"uris": [str(options.work / "videos")]}, "output": str(options.work / "dataset")}
     if not (options.work / "fingerprints-done").exists():
         dataset = curate(parse_spec(data | {"scores": {"text": "off"}, "shards": {"write": False}}, "benchmark"))

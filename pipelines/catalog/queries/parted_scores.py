@@ -173,7 +173,7 @@ class PartedScores(Scores):
         wanted = [place for place in places if 0 <= place < self.clips]
         if not wanted:
             return []
-        names = [name for name in self._schema.names if embeddings or name != "embedding"]
+        names = [name for name in self._schema.names if embeddings or name not in ("embedding", "copy_signature")]
         table = pa.concat_tables(stored_rows(self, ClipSet.at(self.clips, [np.array(wanted)]), names))
         clips = ScoreTable(table.drop_columns("place").replace_schema_metadata(CLIPS.metadata), scores=())
         found = clips.rows(np.searchsorted(table["place"].to_numpy(), wanted).tolist(), embeddings=embeddings)

@@ -81,7 +81,8 @@ def test_rows_are_those_of_the_files_with_their_embeddings_or_without(tmp_path: 
         table = ScoreTable(source, scores=KNOWN)
         whole, short = table.rows([4, 9, 0, 2]), table.rows([4, 9, 0, 2], embeddings=False)
         assert [{name: row[name] for name in wanted[0]} for row in whole] == wanted
-        assert short == [{name: each for name, each in row.items() if name != "embedding"} for row in whole]
+        large = ("embedding", "copy_signature")
+        assert short == [{name: each for name, each in row.items() if name not in large} for row in whole]
 
 
 @given(
