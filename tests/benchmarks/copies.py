@@ -1,6 +1,6 @@
 """How many changed copies of real clips `copies: best` finds, which it keeps, and what the scores for damage cost.
 
-    python -m tests.benchmarks.copies FOLDER WORK [--part tuning] [--copies 2] [--copied N] [--embeddings]
+    python -m tests.benchmarks.copies FOLDER WORK [--part tuning] [--copies 2] [--videos N] [--embeddings]
 
 FOLDER holds the videos of clean_videos.json. The first 5 s of each are an original. Of those up to 480p, ffmpeg
 makes copies, of each kind in turn. A job with `scores.text: off` curates them all; a second run resumes it. A copy's
@@ -47,7 +47,7 @@ KINDS = {
 MOST_PIXELS = 854 * 480
 
 
-def make(videos: list[str], folder: Path, copies: int, copied: int) -> None:
+def make(videos: list[str], folder: Path, copies: int) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     kinds = cycle(KINDS)
 
@@ -63,7 +63,7 @@ def make(videos: list[str], folder: Path, copies: int, copied: int) -> None:
         with av.open(video) as container:
             stream = container.streams.video[0]
             is_small, other_fps = stream.width * stream.height <= MOST_PIXELS, 30 if stream.guessed_rate < 27 else 25
-        for kind in islice(kinds, copies if is_small and number < copied else 0):
+        for kind in islice(kinds, copies if is_small else 0):
             steps, crf = KINDS[kind]
             steps = steps.format(other_fps=other_fps) + ",crop=trunc(iw/2)*2:trunc(ih/2)*2,format=yuv420p"
             write(
@@ -140,11 +140,11 @@ def main() -> None:
     parser.add_argument("work", type=Path)
     parser.add_argument("--part", default="test", choices=["test", "tuning"])
     parser.add_argument("--copies", type=int, default=2, help="of each video")
-    parser.add_argument("--copied", type=int, default=1000, help="copy only among the first so many videos")
+    parser.add_argument("--videos", type=int, help="only the first so many")
     parser.add_argument("--embeddings", action="store_true", help="then add CLIP ViT-B/32, and report again")
     options = parser.parse_args()
     videos = find_videos(options.folder, options.part)
-    make(list(videos), options.work / "videos", options.copies, options.copied)
+    make(list(videos)[: options.videos], options.work / "videos", options.copies)
     data = {"input": {"uris": [str(options.work / "videos")]}, "output": str(options.work / "dataset")}
     if not (options.work / "fingerprints-done").exists():
         dataset = curate(parse_spec(data | {"scores": {"text": "off"}, "shards": {"write": False}}, "benchmark"))
