@@ -34,7 +34,7 @@ _MIN_OVERLAP = 0.7  # of the shorter clip to be compared, and of the longer one 
 _SAME_IMAGE, _SAME_CHANGE = 0.85, 0.92
 _STILL = 0.5  # levels of change, below which much of it is coding noise
 _SAME_STILL_IMAGE = 0.99
-_MIRROR = np.resize(np.float32([1, -1]), _SIDE)
+_MIRROR = np.resize(np.array([1, -1], np.float32), _SIDE)
 
 
 class _Agreement(NamedTuple):
