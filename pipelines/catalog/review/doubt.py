@@ -56,7 +56,7 @@ def doubts(scores: ScoreTable, bounds: Sequence[Bound], marks: Marked, video: np
     }
     if is_repaired:
         is_cropped = _values(scores, "crop_loss", is_repaired) > _REAL_CROP
-        cues["cropped"] = is_cropped * np.where(has_overlay, _CROPPED, _CROPPED_IN_DOUBT)
+        cues["a bad crop?"] = is_cropped * np.where(has_overlay, _CROPPED, _CROPPED_IN_DOUBT)
         cues["trimmed"] = _TRIMMED * (_values(scores, "trim_loss", is_repaired) > 0)
     of_dropped = _DROPPED + _VIDEO_KEPT * in_other_clips(marks.keeps)
     for reason in marks.reasons:
@@ -67,7 +67,7 @@ def doubts(scores: ScoreTable, bounds: Sequence[Bound], marks: Marked, video: np
     for text, values, threshold in _thresholds(scores, bounds):
         inside, beyond = values[values <= threshold], values[values > threshold]
         if len(inside) and (usual := np.median(inside)) < threshold:
-            words = "cropped" if text == "crop_loss above" else f"{reason_words(text, scores.known)}?"
+            words = "a bad crop?" if text == "crop_loss above" else f"{reason_words(text, scores.known)}?"
             cues[words] = cues.get(words, 0) + _NEAR_THRESHOLD * _between(values, usual, threshold) ** 2
         if len(beyond):
             of_dropped += _PAST_THRESHOLD * _between(values, threshold, beyond.max())

@@ -17,6 +17,7 @@ from pipelines.catalog.review.queue import Queue
 from pipelines.commands.main import main
 from pipelines.report.page import write_report
 from tests.pipelines.catalog.missed_logo import LOGO, logo_dataset
+from tests.pipelines.catalog.test_corrections import exported
 from tests.pipelines.export.masked import OVERLAY, RULES, masked_dataset, overlay_pixels
 from tests.pipelines.many_files import in_files
 from tests.synthetic import make_dataset
@@ -58,6 +59,13 @@ def test_one_box_takes_a_logo_out_of_a_video_and_no_other(out, clips):
         assert overlay_pixels(clip.frames(fps=1)).any() != clip.source_uri.endswith("0.mp4")
     clips.undo_edit()
     assert [clip.delivery.is_cropped for clip in clips.decision()] == [False] * 9
+
+
+def test_a_box_follows_a_split_into_the_shards(out, clips):
+    clips[:1].mark_overlay(LOGO)
+    parts, samples = clips.split_clip(ids(clips)[0], 1), exported(out)
+    assert not any(overlay_pixels(clips.decision()[each.clip_id].frames()).any() for each in parts)
+    assert all(samples[each.clip_id][1]["width"] * samples[each.clip_id][1]["height"] < 256 * 108 for each in parts)
 
 
 def test_a_box_that_no_crop_removes_is_masked_or_drops_its_clip_until_it_is_removed(out, clips):

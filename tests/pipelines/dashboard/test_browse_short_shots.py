@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+import yaml
 from playwright.sync_api import Page, expect
 
 import clipmill
@@ -43,11 +44,14 @@ def test_short_shots_become_clips_and_the_other_clip_keeps_its_edit(laptop: Page
 
 @pytest.mark.long
 def test_a_concept_computes_the_embeddings_that_it_lacks(laptop: Page, address: str, out: Path) -> None:
+    spec = yaml.safe_load((out / "job.yaml").read_text())
+    spec["models"]["roles"]["similarity"] = {"implementation": "conse"}  # which `make models` fetches
+    (out / "job.yaml").write_text(yaml.safe_dump(spec))
     (clip,) = clips = clipmill.open(out)
     clips.set_captions({clip.clip_id: "a rabbit"})
     laptop.goto(f"{address}/d/{out.name}/browse?q=rabbit")
     laptop.get_by_role("button", name="Make a concept").click()
     laptop.get_by_label("Name of the concept").press("Enter")
     laptop.get_by_role("button", name="Compute embeddings").click()
-    expect(laptop.locator("#concept-counts")).to_contain_text("of 1 clip", timeout=10 * WAIT_MS)
+    expect(laptop.locator("#concept-counts")).to_contain_text("of 1 clip", timeout=4 * WAIT_MS)
     assert clips[0]["rabbit"] is not None
