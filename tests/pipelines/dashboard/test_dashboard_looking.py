@@ -11,6 +11,7 @@ from playwright.sync_api import Page, expect
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.dashboard.page import PAGES
 from pipelines.report.page import write_report
 from tests.pipelines.dashboard.pages import (
     ATTACK,
@@ -177,7 +178,7 @@ def fits(page: Page, name: str, width: int) -> None:
     """Nothing is cut off, out of sight or broken over two lines."""
     assert page.evaluate("document.documentElement.scrollWidth") <= width, (name, width)
     ends = page.locator(".top nav a").evaluate_all("all => all.map(each => each.getBoundingClientRect().right)")
-    assert len(ends) == 9
+    assert len(ends) == len(PAGES) + 1  # and the link to all datasets
     assert max(ends) <= width, (name, width)
     if name == "Decide":
         inside = "all => all.every(each => each.scrollWidth <= each.clientWidth)"
