@@ -74,10 +74,10 @@ def score(name: str) -> Score:
 
 def scores_of(clips: pa.Schema) -> tuple[Score, ...]:
     """The built-in scores, then those that only this table's own metadata describe. No code of theirs is imported."""
-    found = list(SCORES)
-    for field in clips:
+    found, built_in = list(SCORES), set(CLIPS.names)
+    for field in (each for each in clips if each.name not in built_in):
         about: Any = {key.decode(): value.decode() for key, value in (field.metadata or {}).items()}
-        if "score" in about and field.name not in CLIPS.names:
+        if "score" in about:
             kind: Any = "per_frame" if pa.types.is_list(field.type) else "label" if field.type == "string" else "number"
             said = about.get("unit", ""), about.get("doc", ""), about.get("better") or None, about.get("frames", "mean")
             labels, words = tuple(json.loads(about.get("labels", "[]"))), stored_words(about.get("words", "{}"))

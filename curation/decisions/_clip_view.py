@@ -79,8 +79,7 @@ def view_clips(con: duckdb.DuckDBPyConnection, clips: Sequence[str] | pa.Table) 
         source = "clips_arrow"
     else:
         for path in clips:
-            rows = con.execute("SELECT key, value FROM parquet_kv_metadata(?)", [path]).fetchall()
-            check_version({bytes(key): bytes(value) for key, value in rows}, path)
+            check_version(read_footer(path).metadata.metadata, path)
         names = "[" + ", ".join(text(path) for path in clips) + "]"
         source = f"read_parquet({names}, union_by_name = true, filename = '_file', file_row_number = true)"
         starts = zip(clips, _starts(clips), strict=False)

@@ -128,15 +128,8 @@ class ScoreTable(Scores, PartScores):
         self._count(whole, 1, known)
         self.us = int(self.load(known).us.sum())
         self.read(score.name for score in known)
-        self.source = self._source_hashes()
+        self.source = np.asarray(self.con.execute("SELECT hash(source_id) AS source FROM clips").fetchnumpy()["source"])
         self._register_scores()
-
-    def _source_hashes(self) -> np.ndarray:
-        found, at = np.empty(self.clips, np.uint64), 0
-        for batch in self.con.sql("SELECT hash(source_id) AS source FROM clips").to_arrow_reader(1 << 20):
-            found[at : at + batch.num_rows] = batch["source"].to_numpy(zero_copy_only=False)
-            at += batch.num_rows
-        return found
 
     def _register_scores(self) -> None:
         columns = self.columns
