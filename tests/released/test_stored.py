@@ -5,6 +5,7 @@ This is a program as people wrote it for the release: it names modules as they w
 
 import io
 import json
+import random
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,7 +37,20 @@ from tests.pipelines.job.in_process import in_process
 from tests.released.stored import ARCHIVES, SAMPLE, unpacked
 
 
-@pytest.fixture(params=ARCHIVES, ids=lambda path: path.name.partition(".")[0])
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Each test gets the first release, and one other that its name seeds. The rest of the matrix is long."""
+    if "place" not in metafunc.fixturenames or metafunc.definition.get_closest_marker("parametrize"):
+        return
+    first, *others = ARCHIVES
+    sample = first, random.Random(metafunc.function.__name__).choice(others)
+    cases = [
+        pytest.param(each, id=each.name.partition(".")[0], marks=() if each in sample else pytest.mark.long)
+        for each in ARCHIVES
+    ]
+    metafunc.parametrize("place", cases, indirect=True)
+
+
+@pytest.fixture
 def place(request: pytest.FixtureRequest) -> Iterator[Path]:
     """The folder in which a release stored all this, as it left it."""
     with unpacked(request.param) as folder:

@@ -29,7 +29,7 @@ from pipelines.report.page import write_report
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job
-from tests.pipelines.job.kill_points import before_each_change, files, files_with
+from tests.pipelines.job.kill_points import before_each_change, files, files_with, sampled
 from tests.synthetic import make_dataset
 
 
@@ -234,7 +234,8 @@ def states_during(out, tmp_path, work):
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("command", ["remove", "prune"])
-def test_killed_at_any_step_the_dataset_is_whole_and_the_next_run_finishes(out, tmp_path, command):
+@sampled
+def test_killed_at_any_step_the_dataset_is_whole_and_the_next_run_finishes(out, tmp_path, command, choose):
     def work(root):
         return clipmill.remove(root, "takedown.mp4") if command == "remove" else clipmill.prune(root, "first")
 
@@ -245,7 +246,7 @@ def test_killed_at_any_step_the_dataset_is_whole_and_the_next_run_finishes(out, 
     (out / "statistics/default.sources.parquet").unlink()
     states = states_during(out, tmp_path, work)
     assert len(states) > (20 if command == "remove" else 5)
-    for state in states:
+    for state in choose(states):
         assert_whole(state)
         work(state)
         assert result(state) == result(out), state
