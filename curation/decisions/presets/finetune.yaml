@@ -10,4 +10,7 @@ rules:
   short_side: {drop_lowest: 25%}
   similarity: {drop_lowest: 50%, frames: mean}
   text_area: {drop_highest: 25%, frames: any}
+  # A panned still image has motion and a steady camera, and in a small set a copy weighs twice.
+  slideshow: {max: 0.5}
+  copies: {keep: best}
 on_error: drop
