@@ -119,10 +119,9 @@ def test_a_corpus_on_a_cluster_and_training_on_its_shards(reader):
     assert len(stages) == 3
     for stage in stages:
         lines = [json.loads(line) for line in (stage / "metrics.jsonl").read_text().splitlines()]
-        assert lines[-1]["step"] == 240
+        assert lines[-1]["step"] == (60 if stage == stages[-1] else 240)
         assert list(stage.glob("samples/*.mp4"))
-        if stage != stages[-1]:  # the few clips of stage III are soon memorized
-            assert lines[-1]["held_out_ema/loss"] < lines[0]["held_out_ema/loss"]
+        assert lines[-1]["held_out_ema/loss"] < lines[0]["held_out_ema/loss"]
     with av.open(reader.folder / "video.mp4") as container:
         assert len(list(container.decode(video=0))) == 4
 

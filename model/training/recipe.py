@@ -27,7 +27,7 @@ from model.training.stage_data import stage_data, wanted_of
 from model.training.stage_shards import held_out_shards
 
 _ENOUGH = 0.9  # of the clips are to suit a stage; else it is fitted to them
-_SIZE_MULTIPLE, _TINY_SIZE_MULTIPLE = 64, 8
+_SIZE_MULTIPLE, _TINY_SIZE_MULTIPLE = 64, 4
 _FEW_CLIPS, _MANY_CLIPS = 100, 10_000  # between these, 10 % of the videos are held out
 
 
@@ -38,18 +38,24 @@ class _Part(NamedTuple):
         decision: the name of its decision, which but for the first is a preset of rules too.
         percentages: rules by which a decision of another name is known to be for it.
         presets: of the trainer; the last one is the tiny run's.
+        tiny: what the tiny run changes in that preset.
     """
 
     title: str
     decision: str
     percentages: frozenset[str]
     presets: tuple[str, ...]
+    tiny: Mapping[str, Any] = {}
 
 
+# Shorter and at 0.3 of the learning rate, as in the paper. With the settings of stage II, it memorizes its few clips.
+_TINY_FINETUNING = {"steps": 60, "learning_rate": 3e-4, "schedule": "cosine"}
 _PARTS = (
     _Part("I", "default", frozenset(), ("image-noise-schedule", "image-finetune")),
     _Part("II", "paper", frozenset({"motion.coarse"}), ("video-256", "video-320")),
-    _Part("III", "finetune", frozenset({"motion.coarse", "shake", "short_side"}), ("text-to-video-576",)),
+    _Part(
+        "III", "finetune", frozenset({"motion.coarse", "shake", "short_side"}), ("text-to-video-576",), _TINY_FINETUNING
+    ),
 )
 _FULL = {"model": {"start": "path/to/stable-diffusion-2-1-base"}}
 _TINY = {
@@ -97,7 +103,8 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool) -> Recipe:
         table = None if missing else SampleTable.open([shards])
         for each in part.presets[-1:] if tiny else part.presets:
             fitted = {} if table is None else _fitted(preset(each, tiny=tiny), table, tiny, made.notes)
-            stage = {"preset": each} | ({"tiny": True} if tiny else {}) | fitted | {"data": {"shards": [shards]}}
+            stage = {"preset": each} | ({"tiny": True, **part.tiny} if tiny else {})
+            stage |= fitted | {"data": {"shards": [shards]}}
             as_yaml = yaml.safe_dump(stage, sort_keys=False, default_flow_style=True, width=1000).strip()
             lines += [f"  # {DOCS[each]}", f"  - {as_yaml}"]
     made.text = "\n".join(lines) + "\n"

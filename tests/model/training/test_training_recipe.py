@@ -15,6 +15,7 @@ from model.commands.train import train
 from model.training.config_file import ConfigError, parse_config
 from model.training.recipe import recipe
 from model.training.stage_data import stage_data
+from model.training.starting_point import starting_point
 from tests.model.training.training_configs import small_run, written
 from tests.model.training.training_shards import clip, write_shard
 
@@ -60,6 +61,13 @@ def test_the_recipe_names_missing_exports_and_then_fits_each_stage_to_its_clips(
     assert {stage.height for stage in stages} == {64}
     assert "video-320: frames: 8, since 100% of the clips are too short for 14" in done.stderr
     assert "text-to-video-576: 1 samples" in done.stderr
+    tiny = recipe(str(tmp_path), {}, tiny=True)
+    config = parse_config(tiny.text)
+    first, _, last = config.stages
+    multiple = starting_point(config, first, None).size_multiple
+    trained = stage_data(config.data, first, seed=config.seed, size_multiple=multiple)
+    assert any(trained.summary in note for note in tiny.notes), "the notes name the shapes that training uses"
+    assert last.learning_rate < first.learning_rate
 
 
 def test_the_preview_has_the_very_frames_of_the_first_step(tmp_path):
