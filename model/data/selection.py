@@ -65,7 +65,7 @@ class Selection:
 
     def __str__(self) -> str:
         lost = ", ".join(f"{n} {reason}" for reason, n in self.dropped.items() if n)
-        return f"{len(self)} samples" + (f" ({lost})" if lost else "")
+        return f"{len(self)} samples" + (f" (left out: {lost})" if lost else "")
 
     def __getitem__(self, place: int) -> int:
         """`samples[place]`, from one index."""

@@ -155,6 +155,8 @@ class StageTrainer:
         """
         stage, saving, data = self.stage, self.config.saving, data_of(self.config.data, self.stage)
         self.resume()
+        if self.step:
+            log.info("%s resumes from step %d", self.stage.name, self.step)
         lowest = self._lowest_loss(held_out)
         metrics, logs = None, ExitStack()
         if self.ranks.first:
@@ -401,7 +403,6 @@ class StageTrainer:
         self.step = step
         if self.ema is not None:
             self.ema.updates = manifest.ema_updates
-        log.info("%s resumes from step %d", self.stage.name, step)
 
     def _save(self) -> None:
         """A checkpoint on the way. If it cannot be written, training goes on and the next one is tried."""

@@ -70,7 +70,7 @@ def test_every_batch_of_a_mix_has_its_sets_by_weight_and_a_clip_of_two_sets_is_i
     best = folder_of(tmp_path / "best", of_video(0), of_video(1))
     mix = (ShardSet(shards=(every,), weight=1), ShardSet(shards=(best,), weight=3))
     data = stage_data(DataConfig(mix=mix), STAGE, seed=0, size_multiple=8)
-    assert data.summary == "3 samples (2 are also in another set or folder) + 2 samples"
+    assert data.summary == "3 samples (left out: 2 are also in another set or folder) + 2 samples"
     batches = keys_by_step(data, 6)
     assert [sum(key < "clip0002" for key in batch) for batch in batches] == [3] * 6
     assert sorted(Counter(key for batch in batches for key in batch).values()) == [2, 2, 2, 9, 9]
@@ -90,7 +90,7 @@ def test_a_video_that_a_later_stage_holds_out_is_trained_on_in_none(tmp_path):
     last = replace(STAGE, name="b", data=StageDataConfig(shards=(str(tmp_path / "best"),)))
     config = TrainConfig(output="o", data=DataConfig(shards=(every,)), stages=(STAGE, last))
     data = stage_data(config.data, STAGE, seed=0, size_multiple=8, held_out=held_out_shards(config))
-    assert data.summary == "2 samples (2 are of held-out videos)"
+    assert data.summary == "2 samples (left out: 2 are of held-out videos)"
     assert {key for batch in keys_by_step(data, 4) for key in batch} == {"clip0000", "clip0003"}
     assert data.held_out.table.table["key"].to_pylist() == ["clip0001"]
 
