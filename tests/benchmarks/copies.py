@@ -1,6 +1,6 @@
 """How many changed copies of real clips `copies: best` finds, which it keeps, and what the scores for damage cost.
 
-    python -m tests.benchmarks.copies FOLDER WORK [--part tuning] [--copies 2] [--videos N] [--embeddings]
+    python -m tests.benchmarks.copies FOLDER WORK [--part tuning] [--copies 2] [--videos FROM TO] [--kinds KIND ...]
 
 FOLDER holds the videos of clean_videos.json. The first 5 s of each are an original. Of those up to 480p, ffmpeg
 makes copies, of each kind in turn. A job with `scores.text: off` curates them all; a second run resumes it. A copy's
@@ -9,6 +9,7 @@ clip is found if it is in one group with the original's clip that it overlaps mo
 
 import subprocess
 from collections import defaultdict
+from collections.abc import Iterator
 from itertools import cycle, islice
 from pathlib import Path
 from statistics import median
@@ -47,9 +48,8 @@ KINDS = {
 MOST_PIXELS = 854 * 480
 
 
-def make(videos: list[str], folder: Path, copies: int) -> None:
+def make(videos: list[tuple[int, str]], folder: Path, copies: int, kinds: Iterator[str]) -> None:
     folder.mkdir(parents=True, exist_ok=True)
-    kinds = cycle(KINDS)
 
     def write(name: str, *options: object) -> Path:
         if not (folder / name).exists():
@@ -58,7 +58,7 @@ def make(videos: list[str], folder: Path, copies: int) -> None:
             (folder.parent / name).rename(folder / name)
         return folder / name
 
-    for number, video in enumerate(videos):
+    for number, video in videos:
         original = write(f"{number}_original{Path(video).suffix}", "-t", SECONDS, "-i", video, "-an", "-c", "copy")
         with av.open(video) as container:
             stream = container.streams.video[0]
@@ -140,11 +140,13 @@ def main() -> None:
     parser.add_argument("work", type=Path)
     parser.add_argument("--part", default="test", choices=["test", "tuning"])
     parser.add_argument("--copies", type=int, default=2, help="of each video")
-    parser.add_argument("--videos", type=int, help="only the first so many")
+    parser.add_argument("--videos", type=int, nargs=2, default=(0, None), help="only this range of them")
+    parser.add_argument("--kinds", nargs="+", default=list(KINDS), choices=list(KINDS))
     parser.add_argument("--embeddings", action="store_true", help="then add CLIP ViT-B/32, and report again")
     options = parser.parse_args()
     videos = find_videos(options.folder, options.part)
-    make(list(videos)[: options.videos], options.work / "videos", options.copies)
+    chosen = list(enumerate(videos))[slice(*options.videos)]
+    make(chosen, options.work / "videos", options.copies, cycle(options.kinds))
     data = {"input": {"uris": [str(options.work / "videos")]}, "output": str(options.work / "dataset")}
     if not (options.work / "fingerprints-done").exists():
         dataset = curate(parse_spec(data | {"scores": {"text": "off"}, "shards": {"write": False}}, "benchmark"))

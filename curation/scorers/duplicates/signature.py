@@ -18,8 +18,8 @@ _TIMES, _SIDE = 12, 8  # coefficients along time, and along each side
 _KEY_SIDE = 5  # a crop by a tenth leaves little of the higher frequencies in place
 KEY_SIZE = 4 * _KEY_SIDE**2
 """A signature begins with its key, a unit vector. The duration and the coefficients follow."""
-SIMILAR_KEY = 0.6
-"""The cosine of two keys above which their signatures are worth aligning."""
+SIMILAR_KEY = 0.4
+"""The cosine of two keys above which their signatures are worth aligning. An off-center crop lowers it to 0.45."""
 CERTAIN = 0.96
 """The lowest `similarity` of clips that are certainly copies."""
 
@@ -31,7 +31,8 @@ _ALIGNED_TIMES, _ALIGNED_SIDE = 9, 6  # a part of a clip has fewer coefficients 
 _OFFSETS = 41
 _SAMPLES = 24
 _MIN_OVERLAP = 0.7  # of the shorter clip to be compared, and of the longer one to be a copy
-_SAME_IMAGE, _SAME_CHANGE = 0.85, 0.92
+_SIMILAR_IMAGE, _SAME_IMAGE = 0.7, 0.85  # before and after the clips are aligned in time
+_SAME_CHANGE = 0.92
 _STILL = 0.5  # levels of change, below which much of it is coding noise
 _SAME_STILL_IMAGE = 0.99
 _MIRROR = np.resize(np.array([1, -1], np.float32), _SIDE)
@@ -79,28 +80,41 @@ def _video(values: np.ndarray) -> np.ndarray:
 
 def _agreement(first: np.ndarray, second: np.ndarray) -> _Agreement:
     one, other, durations_s = _video(first), _video(second), (float(first[KEY_SIZE]), float(second[KEY_SIZE]))
-    return max(_aligned(one, each, durations_s) for each in (other, other * _MIRROR))
+    return max(_aligned(np.stack([one, each]), durations_s) for each in (other, other * _MIRROR))
 
 
-def _aligned(one: np.ndarray, other: np.ndarray, durations_s: tuple[float, float]) -> _Agreement:
-    """Find the crop by the mean frames, and then the offset in time by the change."""
-    ours, theirs = _crops()
-    energies = _products(ours, one[0], ours, one[0]) * _products(theirs, other[0], theirs, other[0])
-    images = _products(ours, one[0], theirs, other[0]) / np.sqrt(energies + 1e-12)
-    y, x = np.unravel_index(images.argmax(), images.shape)
-    if images[y, x] < _SAME_IMAGE:
-        return _Agreement(0, images[y, x], 0)
-    cropped = np.stack([ours[y] @ one @ ours[x].T, theirs[y] @ other @ theirs[x].T])
-    trims, overlaps = _trims(*durations_s)
-    trimmed = trims.reshape(2, -1, _TIMES) @ cropped.reshape(2, _TIMES, -1)
-    changes = np.vecdot(*_unit(trimmed.reshape(2, len(overlaps), -1)))
-    return _Agreement(changes.max(), images[y, x], overlaps[changes.argmax()])
+def _aligned(videos: np.ndarray, durations_s: tuple[float, float]) -> _Agreement:
+    """Find the crop of two videos by their mean frames, and then the offset in time by their change.
+
+    A trim moves the mean frame of a pan as a crop would, so a second pass takes the means of their common time.
+    """
+    means = videos[:, 0]
+    for least_image in (_SIMILAR_IMAGE, _SAME_IMAGE):
+        image, rows, columns = _best_crop(*means)
+        if image < least_image:
+            return _Agreement(0, image, 0)
+        cropped = (rows[:, None] @ videos @ columns[:, None].mT).reshape(2, _TIMES, -1)
+        trims, overlaps = _trims(*durations_s)
+        derivatives = trims * np.arange(_ALIGNED_TIMES, dtype=np.float32)[:, None]  # many takes share a slow drift
+        trimmed = derivatives.reshape(2, -1, _TIMES) @ cropped
+        changes = np.vecdot(*_unit(trimmed.reshape(2, len(overlaps), -1)))
+        offset = changes.argmax()
+        means = np.einsum("vt,vtyx->vyx", trims[:, offset, 0], videos)
+    return _Agreement(changes[offset], image, overlaps[offset])
 
 
-def _products(ours: np.ndarray, one: np.ndarray, theirs: np.ndarray, other: np.ndarray) -> np.ndarray:
+def _best_crop(one: np.ndarray, other: np.ndarray) -> tuple[float, np.ndarray, np.ndarray]:
+    """Return the highest cosine of two images after any crop, and that crop's maps of their rows and columns."""
+    crops, products = _crops()
+    energies = _dots(one, products[0, 0], one) * _dots(other, products[1, 1], other)
+    cosines = _dots(one, products[0, 1], other) / np.sqrt(energies + 1e-12)
+    y, x = np.unravel_index(cosines.argmax(), cosines.shape)
+    return cosines[y, x], crops[:, y], crops[:, x]
+
+
+def _dots(one: np.ndarray, products: np.ndarray, other: np.ndarray) -> np.ndarray:
     """Return the (N, N) dot products of two images after each vertical and horizontal crop, without making these."""
-    both = ours.mT @ theirs
-    return np.asarray((one.T @ both @ other).reshape(len(both), -1) @ both.reshape(len(both), -1).T)
+    return np.asarray((one.T @ products @ other).reshape(len(products), -1) @ products.reshape(len(products), -1).T)
 
 
 def _key(video: np.ndarray) -> np.ndarray:
@@ -116,25 +130,25 @@ def _key(video: np.ndarray) -> np.ndarray:
 
 
 @cache
-def _crops() -> np.ndarray:
-    """Return (2, N) maps along one side, for each way in which one of two clips may be a crop of the other."""
+def _crops() -> tuple[np.ndarray, np.ndarray]:
+    """Return (2, N) maps along one side for each way that one clip may be a crop of another, and (2, 2, N) products."""
     start, cut = np.array(list(product(_CROPS, repeat=2))).T
     window = np.sqrt(np.sin(np.pi * _centers()))  # few coefficients say least about the edge of a crop
     parts = _parts(start, 1 - cut, _ALIGNED_SIDE, _SIDE, window)
     parts *= np.sqrt(1 + np.arange(_ALIGNED_SIDE))[:, None]  # or the lowest frequencies would decide alone
     whole = np.broadcast_to(parts[0], parts.shape)
-    return np.stack([np.concatenate([parts, whole]), np.concatenate([whole, parts])])
+    crops = np.stack([np.concatenate([parts, whole]), np.concatenate([whole, parts])])
+    return crops, crops[:, None].mT @ crops
 
 
 @lru_cache(maxsize=256)
 def _trims(first_s: float, second_s: float) -> tuple[np.ndarray, np.ndarray]:
-    """Return (2, N) maps onto the change in two clips' common time, for N offsets, and the overlap at each."""
+    """Return (2, N) maps onto two clips' common time, for N offsets, and the overlap at each."""
     overlap_s = _MIN_OVERLAP * min(first_s, second_s)
     offsets_s = np.append(np.linspace(overlap_s - second_s, first_s - overlap_s, _OFFSETS), [0, first_s - second_s])
     spans_s = np.stack([np.maximum(offsets_s, 0), np.minimum(offsets_s + second_s, first_s)])
     spans = spans_s / first_s, (spans_s - offsets_s) / second_s
     trims = np.stack([_parts(start, end, _ALIGNED_TIMES, _TIMES) for start, end in spans])
-    trims *= np.arange(_ALIGNED_TIMES)[:, None]  # the derivative: a slow drift is alike in many takes
     return trims, (spans_s[1] - spans_s[0]) / max(first_s, second_s)
 
 
