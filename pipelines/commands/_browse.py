@@ -337,7 +337,10 @@ def _journal(path: str) -> Edits:
 @click.argument("change", type=int, required=False)
 @plainly
 def _undo(dataset: str, change: int | None) -> None:
-    """Undo the last edit or correction, or the one numbered CHANGE."""
+    """Undo the last edit or correction, or the one numbered CHANGE.
+
+    A keep or a drop of single clips belongs to a decision, and `clipmill edit reset` takes it back.
+    """
     click.echo(manual_edits.undo(_journal(dataset), change))
 
 

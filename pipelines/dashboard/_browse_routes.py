@@ -330,8 +330,7 @@ def _apply(browser: Browser, edit: _Edit) -> dict[str, Any]:
             )
         return _done(done.change) | {"clip": done.clip_ids[0]}
     if edit.action == "confirm":
-        _review.confirm(browser, edit.listing or "", edit.clips)
-        return {}
+        return _done(_review.confirm(browser, edit.listing or "", edit.clips)) | {"message": ""}
     if edit.action == "draw":
         return _done(_review.audit_of(browser).draw(edit.size, edit.seed))
     if edit.action == "audit":

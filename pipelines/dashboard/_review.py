@@ -17,7 +17,7 @@ from pipelines.catalog.review.audit import ANSWERS, Audit, audit_lines
 from pipelines.catalog.review.queue import SCREEN, Queue
 from pipelines.catalog.rows.corrected_overlays import shown_boxes
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
-from pipelines.catalog.rows.journal import counted
+from pipelines.catalog.rows.journal import Change, counted
 from pipelines.catalog.search import listing
 from pipelines.catalog.words import display
 from pipelines.catalog.words.reasons import reasons_words
@@ -37,13 +37,14 @@ def page_of(browser: Browser, mode: str, key: str, offset: int) -> dict[str, Any
     return _audit_page(browser, mode, key, offset)
 
 
-def confirm(browser: Browser, key: str, clip_ids: Sequence[str]) -> None:
+def confirm(browser: Browser, key: str, clip_ids: Sequence[str]) -> Change | None:
     """Save that these verdicts are right, and add the screenful after the next one."""
-    _queue(browser).confirm(clip_ids, browser.places(clip_ids).tolist())
+    change = _queue(browser).confirm(clip_ids, browser.places(clip_ids).tolist())
     with suppress(Expired):  # the page then loads a new queue
         result = browser.result(key)
         more = _queue(browser).next(SCREEN, result.places.tolist())
         result.places = np.append(result.places, more).astype(np.uint32)
+    return change
 
 
 def offer(browser: Browser, clip_id: str) -> dict[str, Any] | None:
@@ -51,7 +52,8 @@ def offer(browser: Browser, clip_id: str) -> dict[str, Any] | None:
     queue, (place,) = _queue(browser), browser.places([clip_id])
     if not queue.wrong[place] or not len(similar := queue.similar(place)):
         return None
-    return {"clip": clip_id, "kept": bool(queue.keeps[place]), "others": listing.clip_ids(browser.scores, similar)}
+    others, is_kept = listing.clip_ids(browser.scores, similar), bool(queue.keeps[place])
+    return {"clip": clip_id, "kept": is_kept, "others": others, "box": is_kept or queue.is_dropped_for_overlay(place)}
 
 
 def audit_of(browser: Browser) -> Audit:
@@ -71,8 +73,10 @@ def _queue_page(browser: Browser, key: str, offset: int) -> dict[str, Any]:
     places = [tile["place"] for tile in tiles]
     rows, examples = browser.rows(places, COLUMNS), browser.rows(_most_overlaid(browser, places), COLUMNS)
     for tile, row, example in zip(tiles, rows, examples, strict=True):
-        suspects = _suspects(row, example, crop_limit(browser.bounds))
-        tile |= {"badge": queue.cue(row["place"]), "passes": bool(queue.keeps[row["place"]]), "suspects": suspects}
+        place = row["place"]
+        has_place = queue.keeps[place] or queue.is_dropped_for_overlay(place)  # other reasons are of the whole image
+        suspects = _suspects(row, example, crop_limit(browser.bounds)) if has_place else []
+        tile |= {"badge": queue.cue(place), "passes": bool(queue.keeps[place]), "suspects": suspects}
         tile["size"] = plan_delivery(row, crop_limit(browser.bounds)).size
     right, wrong, waiting = (int(each.sum()) for each in (queue.right, queue.wrong, queue.waiting))
     lines = [f"{counted(right + wrong)} answered, {wrong} of them overruled. {counted(waiting)} left."]

@@ -1,7 +1,7 @@
 """How likely each verdict is wrong, from the scores alone.
 
 A doubt is a sum of cues on the scale of log odds. The weights were set from the mistakes on tuning videos of
-tests/benchmarks/review.py, which are too few to fit them. So a doubt orders clips, and is no calibrated probability.
+tests/benchmarks/review.py, where a fitted regression does no better. A doubt orders clips, and is no probability.
 """
 
 from collections.abc import Iterator, Sequence
@@ -52,7 +52,7 @@ def doubts(scores: ScoreTable, bounds: Sequence[Bound], marks: Marked, video: np
         "some text": _TEXT * np.minimum(_values(scores, "text_area", is_repaired) / _MUCH_TEXT, 1),
         "a cut?": _CUT * _between(continuity, 1, _UNEVEN),
         "an overlay in its video": _OVERLAY_ELSEWHERE * in_other_clips(has_overlay),
-        "drops in its video": _VIDEO_DROPPED * in_other_clips(~marks.keeps),
+        "dropped clips in its video": _VIDEO_DROPPED * in_other_clips(~marks.keeps),
     }
     if is_repaired:
         is_cropped = _values(scores, "crop_loss", is_repaired) > _REAL_CROP

@@ -23,6 +23,7 @@ _KEPT, _DROPPED = f"{REVIEWED}kept", f"{REVIEWED}dropped"
 # What an answer adds to the doubt about the same verdict in the video's other clips, and the most that all may add.
 _AFTER_WRONG, _AFTER_RIGHT, _MOST_LEARNED = 2.0, -1.5, 3.0
 _SAME_VIDEO = -3.0  # for each clip of the video that is waiting for its answer
+_ABOUT_OVERLAYS = ("crop_loss", "overlay_left", "overlay_area")
 
 
 class _Verdicts(NamedTuple):
@@ -76,6 +77,11 @@ class Queue:
         """Return why a kept clip is in doubt. A dropped one has its reasons instead."""
         found = self._verdicts.doubts
         return found.cues[int(found.strongest[place])] if self.keeps[place] else ""
+
+    def is_dropped_for_overlay(self, place: int) -> bool:
+        """Return whether a filter drops the clip that taking a false overlay away could satisfy."""
+        marks = self._verdicts.marks
+        return any(each.drops and each.filter in _ABOUT_OVERLAYS and marks.has(each)[place] for each in marks.reasons)
 
     def similar(self, place: int) -> np.ndarray:
         """Return the places of the waiting clips of this one's video that have its verdict for the same reasons."""

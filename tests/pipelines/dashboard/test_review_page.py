@@ -23,19 +23,38 @@ def on_screen(page):
     return page.locator(".tile:visible").evaluate_all("tiles => tiles.map(tile => tile.dataset.clip)")
 
 
+def draw_box(page):
+    expect(page.locator("#draw-box")).to_have_attribute("aria-pressed", "true")
+    frame = page.locator("#crop rect").bounding_box()
+    for x, y, then in ((*LOGO[:2], page.mouse.down), (*LOGO[2:], page.mouse.up)):
+        page.mouse.move(frame["x"] + x * frame["width"], frame["y"] + y * frame["height"], steps=2)
+        then()
+    expect(page.locator("#box-dialog")).to_be_visible()
+
+
 def test_four_actions_take_a_logo_out_of_thirty_clips(laptop, address, out):
     laptop.goto(f"{address}/d/{out.name}/browse")
     laptop.locator(".tile .frame").first.click()
     laptop.keyboard.press("b")
-    expect(laptop.locator("#draw-box")).to_have_attribute("aria-pressed", "true")
-    frame = laptop.locator("#crop rect").bounding_box()
-    for x, y, then in ((*LOGO[:2], laptop.mouse.down), (*LOGO[2:], laptop.mouse.up)):
-        laptop.mouse.move(frame["x"] + x * frame["width"], frame["y"] + y * frame["height"], steps=2)
-        then()
-    expect(laptop.locator("#box-dialog")).to_be_visible()
+    draw_box(laptop)
     laptop.keyboard.press("Enter")
     laptop.locator("#toast", has_text="30 cropped").wait_for()
     assert not overlay_pixels(clipmill.open(out, "default").where(source="film 0.mp4")[29].frames()).any()
+
+
+def test_one_undo_takes_back_the_offered_box_and_restores_the_keep(laptop, address, out):
+    laptop.goto(f"{address}/d/{out.name}/review")
+    laptop.locator(".tile:visible").get_by_role("button", name="Keep").first.click()
+    laptop.get_by_role("button", name="Box a false overlay").click()
+    draw_box(laptop)
+    laptop.locator("#box-dialog [name=present][value=yes]").check()  # the scores have found no box to take away
+    laptop.locator("#box-dialog .primary").click()
+    laptop.locator("#toast", has_text="30 cropped").wait_for()
+    expect(laptop.locator(".tile[data-state=keep]")).to_have_count(0)
+    laptop.keyboard.press("Control+z")
+    expect(laptop.locator(".tile[data-state=keep]")).to_have_count(1)
+    box, undo = clipmill.open(out).catalog.edits.refresh().changes[-2:]
+    assert undo.undoes == box.number
 
 
 def test_the_queue_saves_answers_offers_the_video_and_resumes(laptop, address, out):
@@ -44,9 +63,17 @@ def test_the_queue_saves_answers_offers_the_video_and_resumes(laptop, address, o
     laptop.locator(".tile:visible").get_by_role("button", name="Keep").first.click()
     expect(laptop.locator(".tile[data-state=keep]")).to_contain_text("kept by hand, despite: logo or subtitles")
     expect(laptop.locator("#review-offer")).to_contain_text("more dropped for the same reason")
+    expect(laptop.locator(".tile[data-state=keep] .answers b")).to_have_text("Kept")
+    expect(laptop.get_by_role("button", name="Box a false overlay")).to_be_visible()
     laptop.keyboard.press("Enter")
     expect(lines).to_have_text("8 clips answered, 1 of them overruled. 52 clips left.")
     assert len({*first, *on_screen(laptop)}) == 16
+    expect(laptop.locator("#review-offer")).to_be_empty()
+    laptop.wait_for_timeout(300)  # the page takes an earlier Enter for one of the screenful before
+    laptop.keyboard.press("Enter")
+    expect(lines).to_have_text("16 clips answered, 1 of them overruled. 44 clips left.")
+    laptop.keyboard.press("Control+z")
+    expect(lines).to_have_text("8 clips answered, 1 of them overruled. 52 clips left.")
 
     laptop.reload()
     assert len({*first, *on_screen(laptop)}) == 16

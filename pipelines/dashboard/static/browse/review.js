@@ -47,8 +47,9 @@ export function drawAnswers(index) {
   if (tile.dataset.answers === state) return; // a new button would lose a click that has begun
   tile.dataset.answers = state;
   const flaw = (answer, i) => button(capitalized(answer), String(i + 1), () => toggleFlaw(index, answer), { ariaPressed: clip.answer === answer });
+  const isKept = clip.choice ? clip.choice === "keep" : clip.passes;
   const buttons = answers?.slice(1).map(flaw) ?? [
-    element("b", {}, clip.passes ? "Kept" : "Dropped"),
+    element("b", {}, isKept ? "Kept" : "Dropped"),
     button(clip.passes ? "Drop" : "Keep", clip.passes ? "D" : "K", () => overrule(index), { ariaPressed: clip.choice === (clip.passes ? "drop" : "keep") }),
     button("Box", "B", () => startBox(index), { title: "Mark a logo or subtitles, or take a false overlay away" }),
   ];
@@ -89,12 +90,13 @@ async function showScreen(first) {
   start = first;
   shownAt = performance.now();
   selectAll(false);
+  showOffer(null);
   drawReview();
   grid.children[start]?.focus({ preventScroll: true });
 }
 
 function hint() {
-  if (!isAudit()) return onScreen().length ? "The most doubtful verdicts first. Overrule the wrong ones." : "No verdict is left to review.";
+  if (!isAudit()) return onScreen().length ? "Overrule the wrong verdicts. Yellow marks possible overlays, crops and trims." : "No verdict is left to review.";
   if (view.review.outdated) return "Draw a new sample to audit the decision as it is now.";
   if (!view.total) return "There is no sample of these clips. Review the queue first, then draw one.";
   if (!onScreen().length) return "This sample is complete.";
@@ -125,10 +127,11 @@ export function showOffer(offer) {
   const index = clips.findIndex((each) => each.id === offer?.clip), clip = clips[index];
   if (!clip) return $("review-offer").replaceChildren();
   const keepAll = () => send({ body: () => ({ action: "choose", choice: "keep", clips: offer.others }), words: () => `keep ${clipsWord(offer.others.length)}`, canRetry: true });
+  const drawBox = () => startBox(index, { isPresent: offer.kept, resets: true });
   $("review-offer").replaceChildren(
     `${fileName(clip.uri)} has ${offer.others.length} more ${offer.kept ? "kept" : "dropped for the same reason"}.`,
     offer.kept ? button("Drop the video", "", () => dropVideo(clip)) : button("Keep them too", "", keepAll),
-    button(offer.kept ? "Box an overlay in all" : "Box a false overlay", "", () => startBox(index, { isPresent: offer.kept, resets: true })),
+    offer.box ? button(offer.kept ? "Box an overlay in all" : "Box a false overlay", "", drawBox) : "",
   );
 }
 

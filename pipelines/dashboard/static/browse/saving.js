@@ -26,6 +26,7 @@ export function newScope() {
 //   words()     what it is, for the list of failures
 //   clips       the ids of the tiles to mark if it fails
 //   canRetry    whether it means the same later
+//   joinsLast   optional: one undo takes back both it and the change before it
 //   answered(), discarded(), undone()   optional: told the answer; told that it was given up; its undo as requests
 export function send(change) {
   change.scope ??= scope;
@@ -53,7 +54,7 @@ function succeed(change, answer) {
     if (change.scope === scope) setParams(scope);
   }
   const bodies = answer.undo ? (change.undone?.() ?? [answer.undo]) : [];
-  undos.push(...bodies.map((body) => ({ body, decision: answer.decision ?? null })));
+  undos.push(...bodies.map((body) => ({ body, decision: answer.decision ?? null, joinsLast: change.joinsLast })));
   if (!answer.message) {
     $("toast").hidden = true;
     return;
@@ -137,4 +138,5 @@ export async function undoLast() {
     answered: (answer) => { if (!(answer instanceof Error)) undos.splice(undos.indexOf(last), 1); },
     undone: () => [],
   });
+  if (last.joinsLast) await undoLast();
 }

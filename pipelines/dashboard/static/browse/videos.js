@@ -6,9 +6,9 @@ import { closeClip, openClip, opened, openedClip } from "./inspector.js";
 import { inOrder } from "./keys.js";
 import { isReview } from "./review.js";
 import { allowed, send, sendAndShow } from "./saving.js";
-import { selectedCount } from "./selection.js";
+import { isSelected, selectedCount } from "./selection.js";
 import { toast } from "./toast.js";
-import { view } from "./view.js";
+import { clips, view } from "./view.js";
 import { clipsWord, fileName } from "./words.js";
 
 export let boxing = null; // while a drag draws a box and no crop: the options of `startBox`
@@ -41,7 +41,7 @@ export function askBoxScope(box, closed) {
     Object.assign(body, scope === "selected" ? target() : { clips: [clip.id] });
     if (resets) send({ body: () => ({ action: "choose", choices: { [clip.id]: "" } }), words: () => "leave to the rules" });
     inOrder(async () => {
-      await sendAndShow({ body: () => ({ ...body, listing: view?.listing }), words: () => `the box in ${fileName(clip.uri)}`, clips: [clip.id], canRetry: true });
+      await sendAndShow({ body: () => ({ ...body, listing: view?.listing }), words: () => `the box in ${fileName(clip.uri)}`, clips: [clip.id], canRetry: true, joinsLast: resets });
       if (isReview()) closeClip();
     });
   };
@@ -57,6 +57,7 @@ export function dropVideo(clip) {
 export function startVideos() {
   const clicks = {
     "draw-box": () => startBox(opened),
+    "box-selection": () => startBox(Math.max(0, clips.findIndex(isSelected))),
     "drop-video": () => dropVideo(openedClip),
     "crop-video": () => correct({ action: "crop", rectangle: footage.crop === "manual" ? asFractions(footage.box) : footage.crop, whole_videos: true }),
   };
