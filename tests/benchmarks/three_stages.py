@@ -13,9 +13,7 @@ from pathlib import Path
 
 import cv2
 import numpy as np
-import torch
 
-from model.conditioning.latents import decode_video
 from model.evaluation.held_out_loss import held_out_losses
 from model.tasks.video_model import VideoModel
 from model.training.config import StageDataConfig, TrainConfig
@@ -87,13 +85,12 @@ def curves(config: TrainConfig, path: Path) -> list[list[str]]:
 
 
 def samples(config: TrainConfig, model: VideoModel, path: Path, count: int) -> None:
-    """A row for each held-out clip: its frames through the autoencoder, then the model's video for its conditioning."""
+    """A row for each held-out clip: the model's video for its conditioning."""
     stage, rows = config.stages[-1], []
     data = checked_data(config, stage, model)
     for seed, (_, clip) in enumerate(read_held_out(data.dataset, data.held_out, spread_over(data.held_out, count))):
         options = model.options(steps=15, seed=seed, guider=model.description.default_guider(1.0, 1.0))
-        real = decode_video(model.autoencoder, torch.from_numpy(clip.mean)[None] * model.autoencoder.scaling_factor)
-        rows.append(np.hstack([*pixels(real[0]), *pixels(sample_like(model, stage, clip, options))]))
+        rows.append(np.hstack([*pixels(sample_like(model, stage, clip, options))]))
     cv2.imwrite(str(path), np.vstack(rows)[..., ::-1])
 
 
