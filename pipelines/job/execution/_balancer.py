@@ -14,6 +14,7 @@ from pipelines.job.execution.growth import largest
 IDLE_S = 15.0  # then an actor beyond its pool's minimum ends
 SLOT_CPUS = 0.9  # the least that an actor reserves if it has a CPU to itself
 _STARVED_S = 45.0  # a stage that has no actor for so long gets the CPUs of another's
+_SHARING_CPUS = 0.001  # more than none, which would let an actor onto a head node that is to do no work
 _HALF_LIFE_S = 1800.0  # of the measured costs: a corpus changes along its list
 _CARD_HALF_LIFE_S = 300.0  # shorter, since a GPU's cost also falls as its batches fill
 _RATE_HALF_LIFE_S = 30.0
@@ -172,6 +173,12 @@ class Balancer:
         for actor in starved.actors:
             actor.since = now()
         size = starved.stage.pool
+        has_spare = any(len(pool.placed) > 1 and not pool.is_on_cards for pool in self._pools)
+        if size.cpus < SLOT_CPUS and not size.gpus and not has_spare:
+            # Fractions add up to the cluster's CPUs, but may not fit its nodes. Nothing can make room, so they share.
+            for actor in [each for each in starved.actors if each.cpus > _SHARING_CPUS]:
+                self._crew.remove(actor)
+                self._crew.add(starved, _SHARING_CPUS)
         needs = f"{size.cpus:g} free CPUs and {size.gpus:g} free GPUs"
         self._crew.warn(f"stage {starved.stage.name} waits for a node with {needs}")
         for pool in self._pools:

@@ -2,6 +2,7 @@
 
 import re
 from collections import Counter
+from dataclasses import replace
 from itertools import islice
 
 import pytest
@@ -90,6 +91,15 @@ def test_unlike_nodes_leave_and_join_and_no_video_is_lost():
     assert {item for item, kind in world.ended if kind == "done"} == set(map(str, range(120)))
     assert not any("on the CPU" in warning for warning in world.warnings)
     assert any("stage slow waits for a node" in warning for warning in world.warnings)
+
+
+def test_fractions_of_cpus_that_fit_the_cluster_but_not_its_nodes_still_run():
+    models = dict.fromkeys("abc", Model(0.0, 0.01, 1, load_s=1))
+    with simulated([Node(1), Node(1)]) as world:
+        source, *others = stages_of(models, 2, **dict.fromkeys(models, Pool(1, 0.4666)))
+        executor = world.executor([replace(source, pool=Pool(1, 0.5002), balanced=False), *others])
+        world.run([executor], islice(feed(), 5), 300)
+    assert {item for item, kind in world.ended if kind == "done"} == set("01234")
 
 
 def test_gpus_that_the_cpus_cannot_fill_are_not_asked_for_and_are_given_back():
