@@ -10,6 +10,7 @@ from pipelines.service.record import (
 
 LOG = "service.log"
 _LOG_BYTES = 16 << 20
+_IN_PROGRESS_LINES = " so far"
 
 
 def saved_log(storage: Storage) -> str:
@@ -31,8 +32,8 @@ def save_log(storage: Storage, ray: RayJobs, record: Record) -> None:
 
 
 def last_message(storage: Storage, record: Record) -> str | None:
-    """The last thing that `clipmill curate` said about itself in this attempt."""
-    printed = saved_log(storage).rpartition(headline(record))[2]
+    """The last thing that `clipmill curate` said about itself in this attempt, unless it then made progress."""
+    printed = saved_log(storage).rpartition(headline(record))[2].rpartition(_IN_PROGRESS_LINES)[2]
     said = [line for line in printed.splitlines() if line.startswith("clipmill: ")]
     return said[-1].removeprefix("clipmill: ") if said else None
 

@@ -87,6 +87,7 @@ def test_a_driver_that_died_is_started_again_and_one_that_ended_is_not(service: 
     [
         (1, "", "the driver died (exit)"),  # its raylet was killed, and Ray's code ended it without a word
         (1, "clipmill: models: nsfw is off", "the driver died (exit): models: nsfw is off"),
+        (1, "clipmill: models: nsfw is off\ncurating, 1/2 videos, 0:09 so far", "the driver died (exit)"),
         (69, "clipmill: Ray at auto cannot be reached", "the driver died (exit): Ray at auto cannot be reached"),
     ],
 )
