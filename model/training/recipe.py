@@ -62,7 +62,7 @@ _TINY = {
     "data": {"workers": 1},
     "model": {"size": "tiny", "autoencoder": "haar-1", "text_encoder": "untrained"},
     "compute": {"precision": "fp32", "checkpointing": "none", "micro_batch": 4},
-    "saving": {"every": 60, "log_every": 60, "held_out_every": 60, "held_out_clips": 16, "validate_every": 240,
+    "saving": {"every": 60, "log_every": 60, "held_out_every": 60, "held_out_clips": 16, "validate_every": 60,
                "validation_steps": 10},
 }  # fmt: skip
 
