@@ -132,7 +132,7 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
             notice(str(error), bad=True)
             return None
         finally:
-            if waiting is not None:
+            if waiting is not None and not waiting.is_deleted:  # the visitor may have left meanwhile
                 waiting.delete()
         if dataset.sample:
             notice(dataset.sample_words()).classes("sample")
