@@ -55,7 +55,8 @@ def opened(*shards: Path) -> StageData:
 def described(data: StageData) -> str:
     """A hash of all that training takes from the indexes, over several epochs."""
     batches = [(batch.bucket, batch.samples.tolist()) for batch in map(data.dataset.plan.__getitem__, range(200))]
-    found = batches, data.summary, data.advice, motion_map(data, None)
+    counts = data.summary.replace("left out: ", "")  # as the recorded release words them
+    found = batches, counts, data.advice, motion_map(data, None)
     return hashlib.sha256(repr(found).encode()).hexdigest()[:16]
 
 
