@@ -53,7 +53,7 @@ def offer(browser: Browser, clip_id: str) -> dict[str, Any] | None:
     if not queue.wrong[place] or not len(similar := queue.similar(place)):
         return None
     others, is_kept = listing.clip_ids(browser.scores, similar), bool(queue.keeps[place])
-    return {"clip": clip_id, "kept": is_kept, "others": others, "box": is_kept or queue.is_dropped_for_overlay(place)}
+    return {"clip": clip_id, "kept": is_kept, "others": others, "box": bool(queue.is_about_overlays[place])}
 
 
 def audit_of(browser: Browser) -> Audit:
@@ -74,8 +74,7 @@ def _queue_page(browser: Browser, key: str, offset: int) -> dict[str, Any]:
     rows, examples = browser.rows(places, COLUMNS), browser.rows(_most_overlaid(browser, places), COLUMNS)
     for tile, row, example in zip(tiles, rows, examples, strict=True):
         place = row["place"]
-        has_place = queue.keeps[place] or queue.is_dropped_for_overlay(place)  # other reasons are of the whole image
-        suspects = _suspects(row, example, crop_limit(browser.bounds)) if has_place else []
+        suspects = _suspects(row, example, crop_limit(browser.bounds)) if queue.is_about_overlays[place] else []
         tile |= {"badge": queue.cue(place), "passes": bool(queue.keeps[place]), "suspects": suspects}
         tile["size"] = plan_delivery(row, crop_limit(browser.bounds)).size
     right, wrong, waiting = (int(each.sum()) for each in (queue.right, queue.wrong, queue.waiting))

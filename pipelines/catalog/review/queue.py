@@ -33,6 +33,7 @@ class _Verdicts(NamedTuple):
     video: np.ndarray
     doubts: Doubts
     is_open: np.ndarray
+    is_about_overlays: np.ndarray
 
 
 class Queue:
@@ -42,6 +43,7 @@ class Queue:
         keeps: by place, whether the filters keep the clip.
         wrong, right: by place, whether a person has said that about this verdict.
         waiting: by place, whether the clip is still in the queue.
+        is_about_overlays: by place, whether a missed or a false overlay could be what makes the verdict wrong.
     """
 
     def __init__(self, scores: ScoreTable, edits: Edits, bounds: Sequence[Bound]) -> None:
@@ -53,6 +55,7 @@ class Queue:
         self.wrong = np.where(self.keeps, dropped, kept)
         self.right = np.where(self.keeps, kept | seen_kept, dropped | seen_dropped) & ~self.wrong
         self.waiting = self._verdicts.is_open & ~self.wrong & ~self.right
+        self.is_about_overlays = self._verdicts.is_about_overlays
 
     def next(self, count: int, shown: Sequence[int] = (), *, learns: bool = True) -> list[int]:
         """Return the places of the next clips, apart from those `shown`. With `learns`, answers change the order."""
@@ -78,11 +81,6 @@ class Queue:
         found = self._verdicts.doubts
         return found.cues[int(found.strongest[place])] if self.keeps[place] else ""
 
-    def is_dropped_for_overlay(self, place: int) -> bool:
-        """Return whether a filter drops the clip that taking a false overlay away could satisfy."""
-        marks = self._verdicts.marks
-        return any(each.drops and each.filter in _ABOUT_OVERLAYS and marks.has(each)[place] for each in marks.reasons)
-
     def similar(self, place: int) -> np.ndarray:
         """Return the places of the waiting clips of this one's video that have its verdict for the same reasons."""
         video, masks = self._verdicts.video, self._verdicts.marks.masks
@@ -99,10 +97,13 @@ def _verdicts(scores: ScoreTable, filters: Sequence[Bound]) -> _Verdicts:
     video = np.unique(scores.source, return_inverse=True)[1]
     is_open = ~pruned_clips(scores).where
     with marked(scores, filters) as marks:
+        is_about_overlays = marks.keeps.copy()
         for reason in marks.reasons:
+            if reason.drops and reason.filter in _ABOUT_OVERLAYS:
+                is_about_overlays |= marks.has(reason)
             if reason.drops and not _can_err(scores, reason):
                 is_open &= ~marks.has(reason)
-        return _Verdicts(marks, video, doubts(scores, filters, marks, video), is_open)
+        return _Verdicts(marks, video, doubts(scores, filters, marks, video), is_open, is_about_overlays)
 
 
 def _can_err(scores: ScoreTable, reason: Reason) -> bool:
