@@ -66,6 +66,7 @@ function succeed(change, answer) {
 function fail(change, error) {
   forget(change);
   change.error = error;
+  change.joinsLast = false; // other changes may come before its retry
   failures.add(change);
   if (!change.isUndo) undos.push({ failed: change }); // else Ctrl+Z would take back the change before it
   toast(error.message, { bad: true });
