@@ -129,6 +129,7 @@ class Inputs:
         lists = {
             "concept_videos": [first | {"part": "test", "clips": shown}],
             "clean_videos": listed,
+            "clean_verdicts": [],
             "clean_text": [first | {"frame": 10, "text": marks["logo"]}],
             "cut_films": [first | {"transitions": [["hard", 125, 125]], "doubtful": []}],
             "cut_films_validation": [],

@@ -1,8 +1,9 @@
 """The labels of clean_videos.json, and what they say of a delivered clip. Nothing here calls the product.
 
-A video has a `kind`, `transitions_s` (start and end; equal for a hard cut) and `clips`. Its labels end at `until_s`, if
-that is given, and say nothing of cuts in its `doubtful_s`. `speed` marks those from which the benchmarks of speed
-and of exports take their videos. A clip has a `span_s` and, where they apply:
+A video has a `kind`, `transitions_s` (start and end; equal for a hard cut) and `clips`. Its labels begin at `from_s`
+and end at `until_s`, if these are given, and say nothing of cuts in its `doubtful_s`. `speed` marks those from which
+the benchmarks of speed and of exports take their videos, and `stock_mark` names an agency's watermark. A clip has a
+`span_s` and, where they apply:
 
 - `logo` and `subtitles`: boxes of marks and of text that were laid over the scene. A brief one adds its start and end.
 - `inside_bars`: the box of the image.
@@ -24,9 +25,9 @@ from tests.benchmarks.harness import find_listed, read_list
 
 Labels = dict[str, Any]
 Box = Sequence[float]
-KINDS = ("stock", "animation", "edited", "phone", "talking", "robots")
+KINDS = ("stock", "animation", "edited", "phone", "talking", "robots", "film")
 WHOLE = (0, 0, 100, 100)
-MAX_CLIPS = 4  # of one video
+MAX_CLIPS = 4  # of one video, unless it is a film
 MIN_CLIP_S = 2.0
 
 _BOX_ERROR = 1.5  # percent: how exactly boxes were read off the sheets
@@ -64,6 +65,11 @@ def find_videos(folder: Path, part: str, split: str = "part") -> dict[str, Label
     """
     wanted = [video for video in read_list("clean_videos") if video.get(split) == part]
     return {str(path): video for path, video in find_listed(wanted, folder).items()}
+
+
+def labelled_s(video: Labels) -> tuple[float, float]:
+    """When the labels of a video begin and end."""
+    return video.get("from_s", 0.0), video.get("until_s", float("inf"))
 
 
 def overlap_s(clip: Delivered, span_s: Sequence[float]) -> float:
@@ -152,7 +158,8 @@ def cut_errors(found_s: Sequence[Sequence[float]], video: Labels) -> tuple[int, 
         return any(max(span[0], first) - min(span[1], last) <= _TIME_ERROR_S for first, last in others)
 
     true = video["transitions_s"]
-    allowed = [*true, *video.get("doubtful_s", ()), (video.get("until_s", float("inf")), float("inf"))]
+    from_s, until_s = labelled_s(video)
+    allowed = [*true, *video.get("doubtful_s", ()), (until_s, float("inf")), *([(0, from_s)] if from_s else [])]
     return len(true), sum(not meets(span, found_s) for span in true), sum(not meets(span, allowed) for span in found_s)
 
 

@@ -86,4 +86,4 @@ def exported_clips(python: str, videos: Mapping[str, Labels], work: Path) -> dic
     """As `clean_run.exported_clips`."""
     until_s = {path: video.get("until_s") for path, video in videos.items()}
     kept = kept_files(python, until_s, work, text=True)
-    return clean_run.located({path: [clip.read_bytes() for clip in clips] for path, clips in kept.items()}, work)
+    return clean_run.located({path: [clip.read_bytes() for clip in clips] for path, clips in kept.items()}, videos)

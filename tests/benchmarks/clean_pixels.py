@@ -26,26 +26,30 @@ _NEAR_S = 0.5
 
 @dataclass(frozen=True)
 class Video:
-    """Upright gray frames with square pixels. `times_s` counts from the first, and ends with the end of the last."""
+    """Upright gray frames with square pixels. `times_s` counts from the file's first, up to the last one's end."""
 
     frames: list[np.ndarray]
     times_s: np.ndarray
 
 
-def decode(file: Path | BinaryIO) -> Video:
-    """All frames, at full size and in memory."""
+def decode(file: Path | BinaryIO, from_s: float = -np.inf, until_s: float = np.inf) -> Video:
+    """All frames between these times, at full size and in memory."""
     frames, times, reformatter = [], [], VideoReformatter()
     with av.open(str(file) if isinstance(file, Path) else file, "r") as container:
         stream = container.streams.best("video")
         assert isinstance(stream, av.VideoStream)
         for frame in container.decode(stream):
+            times.append(frame.time)
+            if not frames and frame.time - times[0] < from_s:
+                continue
             gray = reformatter.reformat(frame, format="gray").to_ndarray()
             if (aspect := stream.sample_aspect_ratio or 1) != 1:
                 gray = cv2.resize(gray, (2 * round(frame.width * aspect / 2), frame.height))
             frames.append(np.ascontiguousarray(np.rot90(gray, round(frame.rotation / 90))))
-            times.append(frame.time)
+            if frame.time - times[0] > until_s:
+                break
     times.sort()  # AVI stores them in decoding order
-    return Video(frames, np.array([*times, times[-1] + np.median(np.diff(times))]) - times[0])
+    return Video(frames, np.array([*times[-len(frames) :], times[-1] + np.median(np.diff(times))]) - times[0])
 
 
 def locate(clip: Video, source: Video) -> Delivered:

@@ -15,17 +15,14 @@ from pathlib import Path
 from typing import Any
 
 import av
-import cv2
-import numpy as np
 import pyarrow.parquet as pq
 
 from tests.benchmarks import clean_pixels
-from tests.benchmarks.clean_labels import Delivered
+from tests.benchmarks.clean_labels import Delivered, Labels, labelled_s
 from tests.benchmarks.harness import of_command, of_decoding
 
 HD_PX = 720  # short side
-_CELL = (208, 156)
-_SHEET_ROWS = 6
+_LONGEST_CLIP_S = 21
 # Only released names, so that it runs in any checkout.
 _CUTS = """
 import json, sys
@@ -85,14 +82,16 @@ def detect_cuts(checkout: Path, paths: Sequence[str]) -> Any:
 
 
 def stored_clips(dataset: Path) -> list[dict[str, Any]]:
-    """All clips, kept or not, with their `camera`."""
+    """All clips, kept or not, with their `camera` and the `reasons` for which they are dropped."""
     columns = ["clip_id", "source_uri", "start_s", "duration_s", "camera"]
     parts = sorted(dataset.glob("clips/*.parquet"))
-    return [row for part in parts for row in pq.read_table(part, columns=columns).to_pylist()]
+    decided = pq.read_table(dataset / "decisions/default.parquet", columns=["clip_id", "reasons"]).to_pylist()
+    reasons = {row["clip_id"]: row for row in decided}
+    return [row | reasons[row["clip_id"]] for part in parts for row in pq.read_table(part, columns=columns).to_pylist()]
 
 
-def exported_clips(dataset: Path) -> dict[str, list[dict[str, Any]]]:
-    """By video, the fields of a `Delivered` for each clip in the shards. Writes contact sheets beside the dataset."""
+def exported_clips(dataset: Path, videos: Mapping[str, Labels]) -> dict[str, list[dict[str, Any]]]:
+    """By video, the fields of a `Delivered` for each clip in the shards that reaches into the labelled time."""
     rows = {row["clip_id"]: row for row in stored_clips(dataset)}
     files = defaultdict(list)
     for shard in sorted(dataset.glob("shards/default/*.tar")):
@@ -100,15 +99,18 @@ def exported_clips(dataset: Path) -> dict[str, list[dict[str, Any]]]:
             for member in tar:
                 if member.name.endswith(".mp4") and (file := tar.extractfile(member)):
                     row = rows[member.name.removesuffix(".mp4")]
-                    files[row["source_uri"]].append(file.read())
-    return located(files, dataset)
+                    from_s, until_s = labelled_s(videos[row["source_uri"]])
+                    if from_s - row["duration_s"] < row["start_s"] < until_s:
+                        files[row["source_uri"]].append(file.read())
+    return located(files, videos)
 
 
-def located(files: Mapping[str, Sequence[bytes]], sheets: Path) -> dict[str, list[dict[str, Any]]]:
-    """Finds the files of clips in their videos. Writes contact sheets whose names begin with `sheets`."""
-    found, strips = defaultdict(list), []
+def located(files: Mapping[str, Sequence[bytes]], videos: Mapping[str, Labels]) -> dict[str, list[dict[str, Any]]]:
+    """Finds the files of clips in their videos."""
+    found = defaultdict(list)
     for path in sorted(files):
-        source = clean_pixels.decode(Path(path))
+        from_s, until_s = labelled_s(videos[path])
+        source = clean_pixels.decode(Path(path), from_s - _LONGEST_CLIP_S, until_s + _LONGEST_CLIP_S)
         for data in files[path]:
             try:
                 clip = clean_pixels.locate(clean_pixels.decode(io.BytesIO(data)), source)
@@ -116,34 +118,8 @@ def located(files: Mapping[str, Sequence[bytes]], sheets: Path) -> dict[str, lis
                 print(f"a clip of {path} counts as harmed: {error}")
                 clip = Delivered(0, 0, 0, recognized=False)
             found[path].append(asdict(clip))
-            title = f"{Path(path).name} at {clip.start_s:.1f} s, box {[round(side) for side in clip.box]}"
-            strips.append(_strip(data, title))
-    _write_sheets(strips, sheets)
     return found
 
 
 def _environment(checkout: Path) -> dict[str, str]:
     return os.environ | {"PYTHONPATH": str(checkout)}
-
-
-def _strip(data: bytes, title: str) -> np.ndarray:
-    """The first, middle and last frame of a clip under a title."""
-    with av.open(io.BytesIO(data), "r") as container:
-        frames = list(container.decode(video=0))
-    width, height = _CELL
-    strip = np.full((height + 14, 3 * width + 6, 3), 70, np.uint8)
-    for k, frame in enumerate((frames[0], frames[len(frames) // 2], frames[-1])):
-        image = np.rot90(frame.to_ndarray(format="bgr24"), round(frame.rotation / 90))
-        scale = min((width - 2) / image.shape[1], height / image.shape[0])
-        image = cv2.resize(image, None, fx=scale, fy=scale, interpolation=cv2.INTER_AREA)
-        strip[14 : 14 + len(image), k * width : k * width + image.shape[1]] = image
-    return cv2.putText(strip, title, (0, 11), cv2.FONT_HERSHEY_SIMPLEX, 0.42, (255, 255, 255))
-
-
-def _write_sheets(strips: list[np.ndarray], dataset: Path) -> None:
-    per_sheet = 2 * _SHEET_ROWS
-    for number, first in enumerate(range(0, len(strips), per_sheet)):
-        cells = strips[first : first + per_sheet]
-        cells += [np.zeros_like(cells[0])] * (per_sheet - len(cells))
-        sheet = np.hstack([np.vstack(cells[:_SHEET_ROWS]), np.vstack(cells[_SHEET_ROWS:])])
-        cv2.imwrite(f"{dataset}-sheet-{number}.png", sheet)
