@@ -28,11 +28,14 @@ def probed(data: bytes | memoryview) -> Iterator[VideoInfo]:
         yield probe(path, stored=True)
 
 
-def sample_luma(data: bytes | memoryview) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
-    """`ClipLuma.frames` of a clip. Raises CannotDecode."""
+def sample_luma(
+    data: bytes | memoryview, numbers: NDArray[np.int64] | None = None
+) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
+    """`ClipLuma.frames` of a clip, or of only its frames with these numbers. Raises CannotDecode."""
     with probed(data) as info:
         frames = FilmFrames(info)
-        luma = ClipLuma(info, np.arange(info.frames), frames.grid(2.0))
+        shown = np.arange(info.frames) if numbers is None else np.minimum(numbers, info.frames - 1)
+        luma = ClipLuma(info, shown, frames.grid(2.0) if numbers is None else info.pts[shown])
         with collecting(frames, [luma]):
             frames.prefetch(info.pts[:0], [], None)
     return luma.frames()

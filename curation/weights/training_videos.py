@@ -32,6 +32,7 @@ _PACKAGE = Path(__file__).parents[1]
 LISTS = {
     "cuts": _PACKAGE / "cuts/learning/films.json",
     "overlays": _PACKAGE / "scorers/overlays/learning/videos.json",
+    "agencies": _PACKAGE / "scorers/overlays/learning/agencies.json",
     "camera": _PACKAGE / "scorers/motion/learning/videos.json",
 }
 """The training videos of each network."""

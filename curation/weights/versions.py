@@ -11,7 +11,8 @@ HASH_DIGITS = 8
 _STILL_VALID = {
     "camera_network": "camera_network+0194e005",
     "picture_area@1": "picture_area@2",
-    "crop_area@5+979224b2+2c336996": "crop_area@6+979224b2+2c336996",
+    "crop_area@5+979224b2+2c336996": "crop_area@7+979224b2+2c336996",
+    "crop_area@6+979224b2+2c336996": "crop_area@7+979224b2+2c336996",
 }
 """Versions that a release stored, and today's that they count as: the same weights, and the same meaning of each value.
 Measuring them again would change verdicts unasked."""

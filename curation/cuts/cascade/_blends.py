@@ -10,7 +10,7 @@ import numpy as np
 from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import halved, luma
 
-_HALVES_S = (0.2, 0.45)  # from the middle to the frames that it is compared with
+_HALVES_S = (0.2, 0.45, 0.9)  # from the middle to the frames that it is compared with
 _CHANGED = 16  # grey levels between those
 _OFF_MIDDLE = 0.2  # fraction of that change by which a blended pixel may miss their mean
 _MIN_AREA = 0.2  # fraction of the frame that is blended; a title takes less

@@ -43,6 +43,7 @@ _AROUND_PX = 48, 16
 _CORNER, _OFF_CENTRE = 0.325, 0.04  # of the side
 _CHANGE_LEVELS = 25  # of the scene behind a faint line, over the clip
 _SAME = 0.25  # correlation of a shared mark with a clip that shows it
+_INSIDE = 0.9  # of a region that is a part of a fixed overlay
 _WIDE = 0.3  # of the width
 _SHARED_LEVELS, _SHARED_FACTOR = 0.8, 8  # a mark's detail exceeds this sum of levels and of the usual detail
 _SHARED_GAIN = 12  # with which the text detector sees a mark of a few levels
@@ -66,10 +67,21 @@ class Region:
 
 
 def find_regions(
-    masks: Masks, frames: Luma, shared: Edges | None, picture: Box, find_text: FindText, source_frames: Luma | None
+    masks: Masks,
+    frames: Luma,
+    shared: Edges | None,
+    picture: Box,
+    find_text: FindText,
+    source_frames: Luma | None,
+    fixed: Sequence[Region] = (),
 ) -> list[Region]:
-    """`masks` cover `picture` in each of the frames. `shared` and `source_frames`: see `SourceLayout`."""
+    """`masks` cover `picture` in each of the frames. `shared` and `source_frames`: see `SourceLayout`.
+
+    The source's `fixed` overlays that these frames show are not judged again, so all its shots agree on them.
+    """
     mean = _sharpened_mean(frames)
+    fixed = [each for each in fixed if _touches(each.box, [picture])]
+    fixed = [each for each in fixed if shared is not None and _shows(mean, shared, each.box)]
     wide = _wide_lines(mean, picture, find_text)
     marks = [] if shared is None else _shared_marks(masks, mean, shared, picture, find_text)
     found = list(patches(masks, masks.max(axis=0) / _OUTLINE, picture))
@@ -78,8 +90,10 @@ def find_regions(
             found.append((box, peaks))
     found = sorted(found, key=lambda patch: -patch[1].max())[:_MOST_REGIONS]
     found += [(line, np.zeros(1, np.float32)) for line in wide if not _touches(line, (box for box, _ in found))]
-    regions = []
+    regions = [Region(each.box.within(picture), each.cues, np.ones(len(frames), bool)) for each in fixed]
     for box, peaks in found:
+        if any(box.within(each.box.grown(CELL_PX, CELL_PX)).area > _INSIDE * box.area for each in fixed):
+            continue
         frame = frames[peaks.argmax()]
         lines = _lines(frame, box, picture, find_text) if peaks.max() > _OUTLINE or box in wide else []
         lasting = _lines(mean, box, picture, find_text) if peaks.mean() > _FAINT_OUTLINE else []

@@ -20,11 +20,11 @@ LIKELY = MASKED_FROM
 POSSIBLE_CUT = 0.3
 """The confidence from which a possible cut must go."""
 
-POSSIBLE = 0.5
+POSSIBLE = 0.4
 """The probability from which an overlay is stored, and removed if that costs little."""
 CERTAIN = 0.8
 """The probability from which an overlay counts in `overlay_area`, and is cropped even if too little is left."""
-_HARM = 0.25  # the fraction of a clip's worth that an overlay takes: one of 0.55 is worth a crop of 14 %
+_HARM = 0.5  # the fraction of a clip's worth that an overlay takes: one of 0.5 is worth a crop of 25 %
 
 
 class Overlay(NamedTuple):

@@ -6,44 +6,50 @@ part of tests/benchmarks/clean.py.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 
 import cv2
 import numpy as np
 
 from curation.scorers.overlays._crop import best_rectangle, main_faces
+from curation.scorers.overlays._ends import AllFrames, with_ends
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Flaw, Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import subject_weights
+from curation.scorers.overlays.agencies import agency_mark
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
 
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
+_AGENCY = 0.99  # the probability of a stock agency's mark that matches its template
 _FRAMES, _CHECKED_FRAMES, FACE_FRAMES = 16, 3, 4
-_MARGIN_PX = 4
+_MARGIN_PX = 2
 _CROPS = 2  # a crop that still shows a likely overlay is made once more
 _SURE_TEXT = 0.6
 _LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken for an inset
+_LARGEST_FIXED = 0.15  # of the image; a larger region has joined the titles of several shots
 _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class SourceLayout:
     """What a whole source shows: the image inside its bars, the detail that its shots share, and frames of them."""
 
     picture: Box
     shared: Edges | None
     frames: Luma | None = None
+    has_cuts: bool = False
 
 
-def source_layout(frames: Luma) -> SourceLayout | None:
+def source_layout(frames: Luma, has_cuts: bool = False) -> SourceLayout | None:
     """From frames spread over the source; None without any."""
     if not len(frames):
         return None
     different = most_different(frames)
-    return SourceLayout(inside_bars(different), shared_edges(different), different)
+    return SourceLayout(inside_bars(different), shared_edges(different), different, has_cuts)
 
 
 @dataclass(frozen=True)
@@ -77,16 +83,27 @@ class OverlaySearch:
     def __init__(self, network: Network) -> None:
         self._network, self._find_text = network, PPOCRTextArea(surely=_SURE_TEXT).boxes
         self._face_network = FaceNetwork()
+        self._fixed_in = lru_cache(maxsize=1)(self._find_fixed)  # the clips of a source come one after another
 
     def search(
-        self, frames: Luma, picture: Box, source: SourceLayout | None, timeline: Timeline | None = None
+        self,
+        frames: Luma,
+        picture: Box,
+        source: SourceLayout | None,
+        timeline: Timeline | None = None,
+        clip: AllFrames | None = None,
     ) -> Findings:
-        """`picture`: the image inside the bars. Without a `timeline`, the clip is not trimmed."""
+        """`picture`: the image inside the bars. Without a `timeline` nothing is trimmed; `clip` gives its ends."""
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
         frames, timeline = evenly(frames, _FRAMES), timeline._replace(numbers=evenly(timeline.numbers, _FRAMES))
+        if clip:
+            frames, timeline = with_ends(frames, timeline, clip)
         shared = source.shared if source else None
-        seen, regions = self.look(frames, shared, picture, range(len(frames)), source.frames if source else None)
+        others, fixed = (source.frames, self._fixed_in(source)) if source else (None, [])
+        seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
+        if mark := agency_mark(frames, picture):
+            found.append(Overlay(mark.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _AGENCY, (timeline.whole,)))
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
 
@@ -120,14 +137,30 @@ class OverlaySearch:
         )
 
     def look(
-        self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int], source_frames: Luma | None = None
+        self,
+        frames: Luma,
+        shared: Edges | None,
+        box: Box,
+        numbers: Sequence[int],
+        source_frames: Luma | None = None,
+        fixed: Sequence[Region] = (),
     ) -> tuple[Prediction, list[Region]]:
         """At this part of the frames with these numbers."""
         size = size_for(box.width, box.height)
         resized = np.stack([cv2.resize(frame, size) for frame in box.of(frames)])
         planes = Planes(resized, None if shared is None else cv2.resize(box.of(shared), size))
         seen = self._network.predict([planes.of_frame(number) for number in numbers])
-        return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text, source_frames)
+        shown = frames[list(numbers)]
+        return seen, find_regions(seen.overlay, shown, shared, box, self._find_text, source_frames, fixed)
+
+    def _find_fixed(self, source: SourceLayout) -> list[Region]:
+        """Return the certain overlays that different shots of a source have in the same place."""
+        if not source.has_cuts or source.shared is None or source.frames is None:
+            return []
+        numbers = evenly(np.arange(len(source.frames)), _CHECKED_FRAMES).tolist()
+        _, regions = self.look(source.frames, source.shared, source.picture, numbers)
+        certain = (each for each in regions if each.probability >= CERTAIN and each.shown.all())
+        return [each for each in certain if each.box.area < _LARGEST_FIXED * source.picture.area]
 
     def _faces(self, frame: Luma, picture: Box, overlays: Sequence[Box]) -> list[Face]:
         return faces_of_scene([Face(box.within(picture), p) for box, p in self._face_network.find(frame)], overlays)

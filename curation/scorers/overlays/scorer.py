@@ -73,7 +73,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 6
+    version = 7
     columns = (
         Column(
             "crop_area",
@@ -154,14 +154,18 @@ class Overlays(BuiltIn):
 
     def _score(self, clip: ClipInput) -> Any:
         from curation.scorers.evidence import evidence_of
+        from curation.scorers.overlays._ends import AllFrames
         from curation.scorers.overlays.bars import Box
+        from curation.video.clip_frames import sample_luma
 
         seen = evidence_of(clip)
         count, height, width = seen.frames.shape
         if count < 2:
             return CannotScore("too_short", "an overlay shows between two frames")
         timeline = _timeline(clip, seen)
-        found = self._search.search(seen.frames, seen.picture, seen.source, timeline)
+        has_all = "timing" in clip.source and len(seen.run) == len(timeline.whole)
+        all_frames = AllFrames(seen.run, lambda numbers: sample_luma(clip.data, numbers)[0]) if has_all else None
+        found = self._search.search(seen.frames, seen.picture, seen.source, timeline, all_frames)
         covered = np.zeros((height, width), bool)
         for box in found.overlays:
             box.of(covered)[:] = True

@@ -1,0 +1,104 @@
+"""The translucent marks of the commonest stock agencies, found by their templates.
+
+One frame hardly shows such a mark, but it is the same in all frames and all videos (Dekel et al. 2017, "On the
+Effectiveness of Visible Watermarks"). Every agency centres its mark sideways, so only its size and height are sought.
+"""
+
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+
+import cv2
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+from numpy.typing import NDArray
+
+from curation.scorers.overlays.bars import Box, Luma, evenly
+
+Detail = NDArray[np.float32]
+
+TEMPLATES = Path(__file__).with_name("agencies.npz")
+TEMPLATE_SIZE = _WIDTH, _HEIGHT = 128, 36
+
+_FRAMES = 7
+_COARSE, _AROUND = (9, 9), (5, 5)
+_FINE = 3, 1  # sideways only: any line of text has the same edges above and below
+_NOISE = 0.3  # levels of detail that compression alone leaves
+_WIDTHS = np.geomspace(0.3, 0.98, 44)  # of a template, in fractions of the image; a vertical crop enlarges the mark
+_TOP, _BOTTOM = 0.3, 0.8  # of the image: between these, marks are sought
+_SHIFTS = 3  # columns of a template over which the middle is uncertain
+_SMALLEST = 0.9  # pixels of the image to one of a template; smaller text looks like any mark
+_SMOOTHING = 0.4  # pixels of a template
+_FOUND = 0.21  # correlation; tuning videos with a mark reach 0.25, and the others 0.17
+
+
+class Match(NamedTuple):
+    """Where an image looks most like a template, and their correlation there."""
+
+    correlation: float
+    box: Box
+
+
+def lasting_detail(frames: Luma) -> Detail:
+    """Return the median detail of these frames, in which whatever moves has faded."""
+    details = [cv2.subtract(frame, cv2.blur(frame, _COARSE), dtype=cv2.CV_16S) for frame in evenly(frames, _FRAMES)]
+    for turn in range(len(details)):  # sorts each pixel's values; `np.median` takes ten times as long
+        for at in range(turn % 2, len(details) - 1, 2):
+            details[at : at + 2] = np.minimum(*details[at : at + 2]), np.maximum(*details[at : at + 2])
+    return np.asarray(details[len(details) // 2], np.float32)
+
+
+def equalized(detail: Detail) -> Detail:
+    """Return the finest detail at the same contrast everywhere, so that a faint mark counts as much as the scene."""
+    fine = detail - cv2.blur(detail, _FINE)
+    return np.asarray(fine / (2 * cv2.blur(np.abs(fine), _AROUND) + _NOISE), np.float32)
+
+
+def reduced(detail: Detail, scale: float, top: float, size: tuple[int, int]) -> Detail:
+    """Return the `equalized` detail of a centred box from this row on, with `scale` pixels to one."""
+    left = (detail.shape[1] - scale * size[0]) / 2
+    to_detail = np.array([[scale, 0, left + (scale - 1) / 2], [0, scale, top + (scale - 1) / 2]])
+    smooth = cv2.GaussianBlur(detail, (5, 5), _SMOOTHING * scale)
+    return equalized(cv2.warpAffine(smooth, to_detail, size, flags=cv2.INTER_LINEAR | cv2.WARP_INVERSE_MAP))
+
+
+def agency_mark(frames: Luma, picture: Box) -> Box | None:
+    """Return the box of an agency's mark in this part of a clip's frames, if they have one."""
+    middle = picture._replace(
+        top=picture.top + round(_TOP * picture.height), bottom=picture.top + round(_BOTTOM * picture.height)
+    )
+    match = best_match(lasting_detail(middle.of(frames)))
+    return match.box.moved(middle.left, middle.top) if match.correlation >= _FOUND else None
+
+
+def best_match(detail: Detail) -> Match:
+    """Return the best match of any template at any size that is centred in this `lasting_detail`."""
+    templates, boxes = _templates()
+    best, middle = Match(0.0, Box(0, 0, 0, 0)), detail.shape[1] / 2
+    for scale in _WIDTHS * detail.shape[1] / _WIDTH:
+        if scale < _SMALLEST or scale * _HEIGHT > len(detail):
+            continue
+        band = reduced(detail, scale, 0.0, (_WIDTH + _SHIFTS - 1, int(len(detail) / scale)))
+        correlations = _correlations(band, templates)
+        if correlations.max() > best.correlation:
+            top, which = np.unravel_index(correlations.argmax(), correlations.shape)
+            sides = (boxes[which] + (-_WIDTH / 2, top) * 2) * scale + (middle, 0) * 2
+            best = Match(float(correlations.max()), Box(*np.rint(sides).astype(int).tolist()))
+    return best
+
+
+def _correlations(band: Detail, templates: Detail) -> Detail:
+    """Return (rows, templates) at the best sideways shift. `cv2.matchTemplate` takes four times as long."""
+    shifted = np.concatenate([band[:, shift : shift + _WIDTH] for shift in range(_SHIFTS)])
+    by_row = (shifted @ templates.reshape(-1, _WIDTH).T).reshape(_SHIFTS, len(band), len(templates), _HEIGHT)
+    products = np.trace(sliding_window_view(by_row, _HEIGHT, axis=1), axis1=-2, axis2=-1).max(axis=0)
+    energies = np.convolve(np.square(band).sum(axis=1), np.ones(_HEIGHT), "valid")
+    return np.asarray(products / np.sqrt(energies + 1)[:, None])
+
+
+@cache
+def _templates() -> tuple[Detail, NDArray[np.int64]]:
+    """Return the templates at unit length, and the box of the mark in each."""
+    with np.load(TEMPLATES) as stored:
+        templates, boxes = stored["templates"].astype(np.float32), stored["boxes"]
+    return templates / np.linalg.norm(templates, axis=(1, 2), keepdims=True), boxes
