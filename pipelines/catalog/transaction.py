@@ -6,13 +6,14 @@
 
 A change of several files first writes down what it will do (`tables.unfinished`). Whichever transaction comes next
 finishes that, in the order of `_recover`. Only a merge, and a job's remaining videos, need their own command again.
+A transaction on the tables also gives the clips that were stored the manual choices about their frames.
 """
 
 import logging
 import os
 import threading
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pkgutil import resolve_name
 from typing import Any
 
@@ -52,27 +53,32 @@ os.register_at_fork(after_in_child=_open.__init__)  # type: ignore[misc]
 def transaction(
     dataset: Dataset, *, tables: bool = False, resumes: Collection[str] = (), show: Show = log.info
 ) -> Iterator[list[str]]:
-    """Lock the dataset, finish what was interrupted, and give the warnings of that. Transactions may be nested.
+    """Lock the dataset, finish what was interrupted, and give a list of warnings. Transactions may be nested.
 
     Whoever also needs a catalog's lock takes it after `tables`, and before a transaction without them.
 
     Args:
         tables: lock `clips/`, `sources/`, `media/` and `job.yaml`. Choices then change in nested transactions, so that
             people can work meanwhile.
-        resumes: with `tables`, the commands (`JOB`, `MERGE`) whose unfinished work stays as it is.
+        resumes: with `tables`, the commands (`JOB`, `MERGE`) whose unfinished work stays as it is. Without `JOB`,
+            the choices follow the stored clips when the block begins and when it ends, also in a nested one.
 
     Raises:
         DatasetError: there is no dataset, another process has its tables, or a merge into it is unfinished.
     """
-    uri = dataset.storage.uri
-    if uri in (_open.tables if tables else _open.choices):
-        yield []
-    elif tables:
-        with tables_locked(dataset.storage), _among(_open.tables, uri):
-            yield _recover(dataset, resumes, show)
-    else:
-        with _choices_locked(dataset), _among(_open.choices, uri):
-            yield []
+    uri, follows = dataset.storage.uri, tables and JOB not in resumes
+    with ExitStack() as locks:
+        if tables and uri not in _open.tables:
+            locks.enter_context(tables_locked(dataset.storage))
+            locks.enter_context(_among(_open.tables, uri))
+            _recover(dataset, resumes, show)
+        elif not tables and uri not in _open.choices:
+            locks.enter_context(_choices_locked(dataset))
+            locks.enter_context(_among(_open.choices, uri))
+        warnings = _finish(HELD, dataset) if follows else []
+        yield warnings
+        if follows and dataset.storage.exists(HELD):
+            warnings += _finish(HELD, dataset)
 
 
 def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
@@ -98,7 +104,7 @@ def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
         check_finished(dataset)
 
 
-def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> list[str]:
+def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:
     _finish(COMPACTION, dataset)  # also without a plan, to delete the files that were staged for one
     if dataset.storage.exists(REMOVAL):
         show("finishing an interrupted removal")
@@ -109,7 +115,6 @@ def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> list[str
         _finish(PRUNING, dataset, show)
     if MERGE not in resumes:
         check_finished(dataset)
-    return [] if JOB in resumes else list(_finish(HELD, dataset))
 
 
 def _finish_choices(dataset: Dataset) -> None:

@@ -1,7 +1,6 @@
 """Read a job's inputs, and tell its spec which captions and columns they give."""
 
 from collections.abc import Callable, Iterator
-from typing import Any
 
 import pyarrow as pa
 
@@ -9,7 +8,6 @@ from curation.dataset.entries import CAPTION, types_of
 from curation.dataset.list_layout import plain_name
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
-from pipelines.job._replaced_clips import hold_described_anew, hold_replaced
 from pipelines.job.errors import Refused
 from pipelines.job.sources.changed_files import changed_files
 from pipelines.job.sources.columns import widest
@@ -20,7 +18,7 @@ from pipelines.job.sources.survey import Named, Survey, gather, survey
 from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import stored_job
 from pipelines.job.status.live import Progress
-from pipelines.job.store.commit import Committer, compact
+from pipelines.job.store.commit import replace_sources
 from pipelines.job.store.rename import rename_sources
 
 _QUIET_S = 3.0
@@ -109,34 +107,25 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
             progress.stage = f"comparing files with those of the dataset ({done}/{files})"
             show(progress)
 
-    def after(work: Survey, rows: list[dict[str, Any]], remarks: list[str]) -> Survey:
-        named.remarks += remarks
-        if not rows:
-            return work
-        committer = Committer(dataset)
-        for row in rows:
-            committer.add(row)
-        committer.flush()
-        if any(row.get("file_version") is None for row in rows):  # not only new versions of the same content
-            compact(dataset)  # their new clips must not meet the old ones
-        return survey(named, dataset, spec.input.retry_failed)
-
     work = survey(named, dataset, spec.input.retry_failed)
     if moved := moved_files(work, dataset, spec.input.fps, compared):
         rename_sources(dataset, moved)
         named.remarks.append(f"{len(moved)} videos were renamed or moved; they keep their clips")
         work = survey(named, dataset, spec.input.retry_failed)
     changed, remarks = changed_files(work, dataset, spec.input.fps, compared)
-    hold_replaced(dataset, [row["source_uri"] for row in changed if row["status"] != "ok"])
-    work = after(work, changed, remarks)
+    named.remarks += remarks
+    if changed:
+        replace_sources(dataset, changed)
+        work = survey(named, dataset, spec.input.retry_failed)
     duplicates = find_duplicates(work.alike, work.curated) if work.pending else {}
     known = work.stored_duplicates() | duplicates
     named.remarks += named.parts.borrow(known)
     described_anew, remarks = named.parts.compare(dataset)
-    hold_described_anew(dataset, [row["source_uri"] for row in described_anew])
-    work = after(work, described_anew, remarks)
-    if described_anew:  # they are pending only now, and may be copies of each other
-        duplicates = find_duplicates(work.alike, work.curated)
+    named.remarks += remarks
+    if described_anew:
+        replace_sources(dataset, described_anew, same_content=True)
+        work = survey(named, dataset, spec.input.retry_failed)
+        duplicates = find_duplicates(work.alike, work.curated)  # they are pending now, and may be copies of each other
         named.remarks += named.parts.borrow({copy: first for copy, first in duplicates.items() if copy not in known})
     work.duplicates = duplicates
     return work

@@ -22,7 +22,6 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import rows_in_sql
 from pipelines.catalog.words.formatting import clip_count, count, some_of
 from pipelines.catalog.words.reasons import reason_words
-from pipelines.job._replaced_clips import hold_for_new_sources
 from pipelines.job._source_flow import Items, Row, SourceFlow
 from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
 from pipelines.job.sources.survey import Named, Survey, survey_again
@@ -57,7 +56,6 @@ class ShortShots:
         """Store and compact the new clips. `work` takes sources through the stages."""
         dataset, progress = self._dataset, self._progress
         compact(dataset)  # takes in what a killed run has stored
-        hold_for_new_sources(dataset, have_spans=False)
         progress.start_counting("videos", "adding short shots", sum(map(len, self._lacking(["source_uri"]))))
         progress.later = progress.sources
         for rows in self._lacking(SOURCES.names):

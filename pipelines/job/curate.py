@@ -23,7 +23,6 @@ from pipelines.catalog.tables.unfinished import JOB
 from pipelines.catalog.transaction import transaction
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
-from pipelines.job._replaced_clips import hold_for_new_sources
 from pipelines.job._short_shots import ShortShots
 from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
@@ -52,7 +51,6 @@ from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import Committer, compact, duplicate_row
 from pipelines.job.store.concepts import update_concepts
 from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.job.store.joined_columns import follow_footage
 from pipelines.job.store.output import job_transaction
 from workers.wire import Kind
 
@@ -115,8 +113,6 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
             with written(dataset):
                 spec = with_inputs(spec, named, dataset)
                 work = pending_work(spec, named, dataset, show)
-                if work.pending:
-                    hold_for_new_sources(dataset, work.parts.have_spans())
         except NoRoom as error:
             raise Refused(str(error)) from None
         check_space(dataset.storage, work.pending, work.size)
@@ -141,12 +137,13 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
                     short_shots.add(named, place, _first_pass(spec, dataset))
             discard_steps(dataset.storage)
             _compact(spec, dataset, progress, show)
-            progress.warn(follow_footage(dataset))
-            concepts = partial(score_concepts, spec, dataset, progress, show)
-            for unscored in second_pass(spec, dataset, concepts, resumed=earlier > 0):
-                if unscored.parts:
-                    score_clips(spec, dataset, unscored, place, progress, show)
-            finish(spec, dataset, progress, show)
+            with transaction(dataset, tables=True) as warnings:  # all clips are stored, so there is no job to resume
+                progress.warn(warnings)
+                concepts = partial(score_concepts, spec, dataset, progress, show)
+                for unscored in second_pass(spec, dataset, concepts, resumed=earlier > 0):
+                    if unscored.parts:
+                        score_clips(spec, dataset, unscored, place, progress, show)
+                finish(spec, dataset, progress, show)
             if short_shots.are_due:
                 short_shots.conclude()
     return dataset

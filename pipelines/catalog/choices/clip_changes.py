@@ -1,7 +1,7 @@
 """Let the choices follow the footage when a video's clips change.
 
     a correction:      correct
-    a job or a merge:  hold -> the stored clips are replaced -> follow_held
+    a job or a merge:  hold (whatever commits sources) -> the clips are replaced -> follow_held (the transaction)
 
 Transactions and readers call `finish_change` first, so that it does not matter where one of these was interrupted.
 """

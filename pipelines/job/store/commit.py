@@ -23,13 +23,19 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.schema import SOURCES
+from curation.dataset.schema import CONTENT_ID, SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
 from curation.dataset.timings import add_timings
+from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.source import failed_row
+from pipelines.catalog.choices.by_clip import videos_with_choices
+from pipelines.catalog.choices.clip_changes import hold
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
+from pipelines.catalog.footage.former_clips import remember_clips
+from pipelines.catalog.footage.layouts import joined_columns
+from pipelines.catalog.footage.record import File
 from pipelines.job.sources.contents import Contents
 from pipelines.job.sources.removed import Blocklist
 from pipelines.job.spill import enough_room
@@ -102,7 +108,7 @@ class Collector:
 
 
 class Committer(Collector):
-    """Commits the sources that are complete.
+    """Commits the sources that are complete. It holds the manual choices first, and the transaction lets them follow.
 
     Attributes:
         late_copies: how many sources turned out to be copies only after they were read.
@@ -122,6 +128,8 @@ class Committer(Collector):
         self._next_part = 1 + max((int(name[len("part-live-") : -len(".parquet")]) for name in live), default=-1)
         self.late_copies = 0
         _remove_unfinished(dataset)
+        self._has_spans = any(map(_have_spans, dataset.source_parts(list(VIDEO_COLUMNS))))
+        hold(dataset, videos_with_choices(dataset) if self._has_spans else ())
 
     def add(self, row: dict[str, Any]) -> None:
         """Commit a row that needs no segment: a failure or a duplicate."""
@@ -156,6 +164,9 @@ class Committer(Collector):
         if not self._rows and not self._batches:
             return
         table = pa.concat_tables([*self._batches, pa.Table.from_pylist(self._rows, schema=SOURCES)])
+        if not self._has_spans and _have_spans(table):
+            hold(self._dataset, videos_with_choices(self._dataset))
+            self._has_spans = True
         self._small.append(self._write(table))
         self._rows, self._batches = [], []
         self._contents.stored()
@@ -200,6 +211,33 @@ class Committer(Collector):
             self.late_copies += 1
         self.add(row)
         return row
+
+
+def _have_spans(sources: pa.Table) -> bool:
+    """Whether any source takes time spans of its video. Then a new source can be a video that the dataset has."""
+    return bool(pc.any(pc.not_equal(sources["source_id"], sources[CONTENT_ID])).as_py())
+
+
+def replace_sources(dataset: Dataset, rows: Sequence[dict[str, Any]], *, same_content: bool = False) -> None:
+    """Commit new rows for sources that the dataset has. A source that is no longer `ok` loses its clips.
+
+    Args:
+        same_content: the files are unchanged, so their choices stay even if an earlier release stored no content hash.
+    """
+    uris = [row["source_uri"] for row in rows if row["status"] != "ok"]
+    if uris and (leaving := dataset.sources(uris).filter(pc.field("status") == "ok").to_pylist()):
+        remember_clips(dataset, [row["source_id"] for row in leaving])
+        videos = set(map(video_id, leaving))
+        if not joined_columns(dataset.clip_schema()):
+            videos &= videos_with_choices(dataset)
+        unhashed = [row for row in leaving if same_content and row[CONTENT_ID] is None]
+        hold(dataset, videos, {row["source_id"]: File(row["source_uri"], row["size_bytes"]) for row in unhashed})
+    committer = Committer(dataset)
+    for row in rows:
+        committer.add(row)
+    committer.flush()
+    if any(row.get("file_version") is None for row in rows):  # not only new versions of the same content
+        compact(dataset)  # their new clips must not meet the old ones
 
 
 def duplicate_row(uri: str, original: str, size: int | None) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """Every change of a dataset is made in a transaction, and every transaction finishes what another one has left."""
 
+import shutil
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -9,15 +10,19 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.dataset.storage import Storage
+from curation.source import failed_row
 from pipelines.catalog import transaction as transactions
 from pipelines.catalog.decisions.sets import write_set
-from pipelines.catalog.tables.unfinished import REMOVAL
+from pipelines.catalog.tables.unfinished import HELD, REMOVAL
 from pipelines.changes.join import join
 from pipelines.changes.removal import decisions
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
+from pipelines.job.curate import curate
+from pipelines.job.store.commit import replace_sources
 from pipelines.job.store.output import locked
 from tests.pipelines.job.in_process import in_process
+from tests.pipelines.job.jobs import job
 from tests.pipelines.job.test_merge_datasets import dataset, ids
 from tests.pipelines.together.numbered_videos import write_video
 from tests.pipelines.together.test_shared_files import take_spans
@@ -78,6 +83,31 @@ def test_only_the_transaction_takes_the_locks():
     """The two others lock to make an id once, and for the service's folder."""
     users = {name for name in modules() if "pipelines.catalog.tables.locks" in imported(name)}
     assert users == {"pipelines.catalog.transaction", "pipelines.catalog.tables.identity", "pipelines.job.store.output"}
+
+
+def test_a_writer_that_knows_nothing_of_choices_leaves_them_with_their_frames(tmp_path):
+    for video in range(2):
+        write_video(tmp_path / f"{video}.mp4", video)
+    take_spans(tmp_path, 2)
+    clips = clipmill.open(tmp_path / "part")
+    clips.where(source="0.mp4").drop()
+    with transactions.transaction(clips.dataset, tables=True):
+        replace_sources(clips.dataset, [failed_row(f"{tmp_path}/0.mp4", "input_changed", "is to be cut again")])
+    assert not clips.dataset.storage.exists(HELD)
+    take_spans(tmp_path, 3)
+    assert [clip.source_uri for clip in clipmill.open(clips.path).decision()] == [f"{tmp_path}/1.mp4"]
+
+
+def test_the_first_span_of_a_dataset_gets_the_choices_about_the_whole_video(tmp_path):
+    write_video(tmp_path / "0.mp4", 0)
+    shutil.copy(tmp_path / "0.mp4", tmp_path / "copy.mp4")
+    (tmp_path / "list.csv").write_text("uri,start,end\ncopy.mp4,1,3\n")
+    keys = {"scores": {"text": "off", "motion": "off"}, "shards": {"write": False}}
+    with in_process():
+        curate(job(tmp_path / "0.mp4", tmp_path / "out", **keys))
+        clipmill.open(tmp_path / "out").tag("seen")
+        curate(job(tmp_path / "list.csv", tmp_path / "out", **keys), add=True)
+    assert [clip["manual_tags"] for clip in clipmill.open(tmp_path / "out").where(source="copy.mp4")] == [["seen"]]
 
 
 def join_stars(root):
