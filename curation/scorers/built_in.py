@@ -6,7 +6,7 @@ from curation.scorers.captions.scorer import Captions
 from curation.scorers.continuity import Continuity
 from curation.scorers.damage.scorer import Damage
 from curation.scorers.duplicates.scorer import Fingerprint, Signature
-from curation.scorers.embedding.scorer import Embedding
+from curation.scorers.embedding.scorer import Drift, Embedding
 from curation.scorers.faces import Faces
 from curation.scorers.flaws.scorer import Flaws
 from curation.scorers.learned_flow.scorer import LearnedFlow
@@ -38,6 +38,7 @@ SCORERS = recording_crops(
     LearnedFlow(),
     Captions(),
     Embedding(),
+    Drift(),
     Niqe(),
     Nsfw(),
     Faces(),

@@ -34,6 +34,7 @@ _COMMANDS_BY_TASK: dict[str, dict[str, tuple[str, str]]] = {
         "find": ("pipelines.commands.find:command", "search clips by text, image or clip"),
         "concept": ("pipelines.commands._concept:command", "score what clips show, by words, examples or a question"),
         "edit": ("pipelines.commands._browse:edit", "keep, drop, tag, trim, crop and caption clips"),
+        "marks": ("pipelines.commands._marks:command", "confirm or dismiss logos that recur in several videos"),
         "diff": ("pipelines.commands.decide:diff_command", "compare two decisions"),
         "report": ("pipelines.commands.decide:report_command", "write a decision's statistics to report.html"),
     },

@@ -20,6 +20,7 @@ PAGES = {
     "": "Decide",
     "/browse": "Browse",
     "/review": "Review",
+    "/marks": "Marks",
     "/export": "Export",
     "/balance": "Balance",
     "/statistics": "Statistics",

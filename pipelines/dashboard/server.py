@@ -17,6 +17,7 @@ from pipelines.catalog.words import formatting
 from pipelines.dashboard._balance_page import BalancePage
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard._job_notice import JobNotice, read_job
+from pipelines.dashboard._marks_page import MarksPage
 from pipelines.dashboard.clip_page import read_clip, show_clip
 from pipelines.dashboard.compare_page import ComparePage
 from pipelines.dashboard.datasets import OpenDataset, Registry
@@ -214,6 +215,16 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
         if dataset is not None:
             view = await asked(dataset, request)
             show_statistics(dataset, await background(read_statistics, dataset, view), view)
+
+    @ui.page("/d/{name}/marks", response_timeout=_PATIENCE_S)
+    async def marks(name: str) -> None:
+        dataset = await opened(name, "/marks")
+        if dataset is not None and dataset.sample:
+            notice("Marks are sought in all videos, not in a sample: run `clipmill marks DATASET`.")
+        elif dataset is not None:
+            page = MarksPage(dataset, base)
+            await ui.context.client.connected()
+            await page.refresh()
 
     @ui.page("/d/{name}/errors", response_timeout=_PATIENCE_S)
     async def errors(name: str) -> None:

@@ -1,6 +1,7 @@
 """A curation job from its spec to its report: what `clipmill curate` runs, here or on a cluster.
 
-    preflight -> [stages -> commits] -> [short shots] -> compaction -> [second pass] -> decision -> shards -> report
+    preflight -> [stages -> commits] -> [short shots] -> compaction -> [marks] -> [second pass] -> decision
+              -> shards -> report
 
 Every step can be killed and carried on by running the same command again: sources that are committed are skipped,
 everything after them is a function of the dataset.
@@ -55,6 +56,7 @@ from pipelines.job.store.output import job_transaction
 from workers.wire import Kind
 
 _FEW_FILES = 10_000
+_CLIPS_FOR_MARKS = 200_000  # every reader repairs the marked clips again, so they must stay few
 _LATE_COPIES = "some copies were recognised only after their download; this run does not use their captions and columns"
 
 Show = Callable[[Progress], None]
@@ -139,6 +141,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
             _compact(spec, dataset, progress, show)
             with transaction(dataset, tables=True) as warnings:  # all clips are stored, so there is no job to resume
                 progress.warn(warnings)
+                _apply_marks(spec, dataset, progress, show)
                 concepts = partial(score_concepts, spec, dataset, progress, show)
                 for unscored in second_pass(spec, dataset, concepts, resumed=earlier > 0):
                     if unscored.parts:
@@ -202,6 +205,18 @@ def _compact(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> No
     complete = near_duplicates_of(spec, dataset, show=tell)
     tell("compacting")
     compact(dataset, complete)
+
+
+def _apply_marks(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> None:
+    """Make the marks that recur in a dataset overlays where the search has missed them, if the decision repairs."""
+    from pipelines.changes.marks import apply_certain_marks
+
+    def tell(done: int, videos: int) -> None:
+        progress.stage = f"searching for marks ({done}/{videos})"
+        show(progress)
+
+    if spec.crop_limit() is not None and progress.clips <= _CLIPS_FOR_MARKS:
+        progress.warn(apply_certain_marks(dataset, tell))
 
 
 def score_concepts(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> None:

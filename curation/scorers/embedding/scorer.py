@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 
 from curation.errors import CannotScore
-from curation.scorers.base import FrameModel, in_one_call
-from curation.scoring.column import Column
+from curation.scorers.base import BuiltIn, FrameModel, in_one_call
+from curation.scoring.column import Column, Words
 from curation.scoring.scorer import ClipInput
 
 FRAMES = 3
@@ -33,6 +33,24 @@ class Embedding(FrameModel):
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         found = in_one_call(self._model.embed_images, clips)
         return [each[[0, len(each) // 2, -1]].ravel() for each in found]  # three, even of a single frame
+
+
+class Drift(BuiltIn):
+    stage = "images"
+    needs = ("embedding",)
+    columns = (
+        Column(
+            "frame_drift",
+            unit="1 - cosine",
+            doc="the largest distance between the embeddings of first, middle and last frame; a missed cut raises it",
+            made_of=("embedding",),
+            words=Words("change of scene", high="the scene changes"),
+        ),
+    )
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        found = map(embeddings, clips)
+        return [each if isinstance(each, CannotScore) else max(0.0, 1 - (each @ each.T).min()) for each in found]
 
 
 def embeddings(clip: ClipInput) -> np.ndarray | CannotScore:

@@ -29,7 +29,7 @@ _TOP, _BOTTOM = 0.3, 0.8  # of the image: between these, marks are sought
 _SHIFTS = 3  # columns of a template over which the middle is uncertain
 _SMALLEST = 0.9  # pixels of the image to one of a template; smaller text looks like any mark
 _SMOOTHING = 0.4  # pixels of a template
-_FOUND = 0.21  # correlation; tuning videos with a mark reach 0.25, and the others 0.17
+_FOUND = 0.22  # correlation; title cards come close, and other tuning videos stay below 0.17
 
 
 class Match(NamedTuple):

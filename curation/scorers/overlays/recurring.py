@@ -14,9 +14,10 @@ from curation.scorers.overlays.bars import Box, Luma
 
 _SHIFT_PX = 4  # by which a mark may lie aside in another video
 _SMALLEST_PX, _LARGEST = 12, 0.2  # a mark's sides, and its fraction of the frame
-_LEAST, _BY_CHANCE = 0.25, 22.0  # a match has this correlation, and this much over the root of its area in pixels
+_LEAST, _BY_CHANCE = 0.18, 17.0  # a match has this correlation, and this much over the root of its area in pixels
 _SAME_SCENE = 0.3  # correlation of whole frames
 _MOST_MARKS = 100
+_STEPS = 50  # a template is rounded to so many for a detail of 1, which keeps its file small
 
 
 class Example(NamedTuple):
@@ -35,6 +36,16 @@ class Template(NamedTuple):
     shape: tuple[int, ...]
     scenes: int = 1
 
+    @property
+    def sides(self) -> list[float]:
+        """The box in fractions of the frame."""
+        return list(np.divide(self.box, self.shape[::-1] * 2).round(4).tolist())
+
+    def image(self) -> Luma:
+        """Return the mark as a person can recognize it."""
+        smooth = cv2.GaussianBlur(self.detail, (0, 0), sigmaX=1.5, sigmaY=0.7)
+        return np.asarray(128 + 127 * smooth / (np.abs(smooth).max() + 1), np.uint8)
+
     def find(self, detail: Detail) -> Match | None:
         """Return where a video's `detail_of` shows this mark, if it does."""
         if detail.shape != self.shape:
@@ -47,7 +58,8 @@ class Template(NamedTuple):
 
 def detail_of(frames: Luma) -> Detail:
     """Return what marks are sought in, from a few frames of a video."""
-    return equalized(lasting_detail(frames))
+    detail = equalized(lasting_detail(frames))
+    return np.asarray(detail - detail.mean(axis=0), np.float32)  # the seams of side bars recur too
 
 
 def learn_templates(examples: Sequence[Example]) -> list[Template]:
@@ -62,7 +74,7 @@ def learn_templates(examples: Sequence[Example]) -> list[Template]:
             showing = ((other.detail, match.box) for other in examples if (match := seed.find(other.detail)))
             patches = _of_different_scenes(showing)
             if len(patches) > 1 or (patches and example.is_drawn):
-                templates.append(seed._replace(detail=np.mean(patches, axis=0), scenes=len(patches)))
+                templates.append(seed._replace(detail=np.rint(_STEPS * np.mean(patches, axis=0)), scenes=len(patches)))
     return templates[:_MOST_MARKS]
 
 

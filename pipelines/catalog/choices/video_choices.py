@@ -41,11 +41,20 @@ def mark_overlay(
                 "these clips were not searched for overlays, so they have no repair to change; crop them, or run "
                 "`clipmill score DATASET` with `scores.text` on"
             )
-        fields: dict[str, str | None] = {mark_field(sides): YES if present else "no"}
-        if not present:
-            if not any(is_centred_in(sides_of(each), sides) for boxes in found for each in boxes or ()):
-                raise DatasetError("no overlay has its middle in this box; give a larger one, or 0,0,1,1 for all")
-            fields = dict.fromkeys(_marks_in(edits, ids, sides)) | fields
+        if not present and not any(is_centred_in(sides_of(each), sides) for boxes in found for each in boxes or ()):
+            raise DatasetError("no overlay has its middle in this box; give a larger one, or 0,0,1,1 for all")
+        return choose_overlay(dataset, clip_ids, sides, present, whole_videos=whole_videos)
+
+
+def choose_overlay(
+    dataset: Dataset, clip_ids: Sequence[str], sides: Sequence[float], present: bool, *, whole_videos: bool = True
+) -> Change | None:
+    """Do what `mark_overlay` does, also where that changes no repair yet."""
+    with clip_changes.changing(dataset) as catalog:
+        edits = catalog.edits.refresh()
+        ids = clips_of_videos(edits, clip_ids) if whole_videos else clip_ids
+        fields: dict[str, str | None] = {} if present else dict.fromkeys(_marks_in(edits, ids, sides))
+        fields[mark_field(sides)] = YES if present else "no"
         action = f"{'mark' if present else 'remove'} the overlay at {','.join(f'{side:.2f}' for side in sides)}"
         if whole_videos:
             return clip_changes.choose_for_videos(dataset, action, ids, fields)

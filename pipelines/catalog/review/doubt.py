@@ -21,6 +21,7 @@ _CROPPED, _CROPPED_IN_DOUBT, _TRIMMED = 0.7, 2.0, 0.5
 _TEXT, _CUT = 0.7, 1.0
 _REAL_CROP = 0.05  # of the image; less is the soft edge of a bar
 _UNEVEN = 0.9  # a continuity that few single shots fall below
+_DRIFT = 0.1, 0.25  # with CLIP, a third of the single shots exceed the first, and few the second
 _OVERLAY_ELSEWHERE, _VIDEO_DROPPED = 0.7, 1.0
 _MUCH_TEXT = 0.02  # of the frame: a logo's or a subtitle's
 # Of a dropped clip.
@@ -51,6 +52,7 @@ def doubts(scores: ScoreTable, bounds: Sequence[Bound], marks: Marked, video: np
         "": np.zeros(scores.clips),
         "some text": _TEXT * np.minimum(_values(scores, "text_area", is_repaired) / _MUCH_TEXT, 1),
         "a cut?": _CUT * _between(continuity, 1, _UNEVEN),
+        "another scene?": _CUT * _between(_values(scores, "frame_drift", is_repaired), *_DRIFT),
         "an overlay in its video": _OVERLAY_ELSEWHERE * in_other_clips(has_overlay),
         "dropped clips in its video": _VIDEO_DROPPED * in_other_clips(~marks.keeps),
     }

@@ -28,6 +28,7 @@ from pipelines.catalog.rows.journal import forget
 from pipelines.catalog.search.vectors import delete_cached
 from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.transaction import transaction
+from pipelines.changes import marks
 from pipelines.changes.removal import decisions, shards
 from pipelines.changes.removal.media import Show, moved_out
 from pipelines.changes.removal.parts import JOURNAL as JOURNAL
@@ -174,6 +175,7 @@ def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
     follow_parts(dataset)
     failures += _remove_from_merged(dataset, videos, show)
     delete_cached(dataset)
+    storage.remove(marks.FILE)  # a template may be a part of a removed video
     discard_steps(storage)  # those of an interrupted job hold frames of its long videos
     for name in journal["exports"]:
         exported = RowsByFile(dataset, exported_clips(storage, name))

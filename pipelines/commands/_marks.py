@@ -1,0 +1,50 @@
+"""`clipmill marks`: list the marks that recur in a dataset's videos, and confirm or dismiss one."""
+
+import sys
+
+import click
+
+from curation.fetch.member import file_name
+from pipelines.catalog.choices.video_choices import repairs_words
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.words.formatting import some_of
+from pipelines.changes.marks import find_marks, settle_mark
+from pipelines.commands.decide import plainly
+
+
+@click.command("marks")
+@click.argument("dataset")
+@click.option("--confirm", type=int, metavar="NUMBER", help="Make this mark an overlay in all of its videos.")
+@click.option("--dismiss", type=int, metavar="NUMBER", help="This mark is no overlay, in any of its videos.")
+@click.option("--learn", is_flag=True, help="Learn the marks again, as after you have drawn a box.")
+@plainly
+def command(dataset: str, confirm: int | None, dismiss: int | None, learn: bool) -> None:
+    """List the logos and watermarks that recur in the videos of DATASET.
+
+    They are learned from the overlays that were found or drawn, and sought in all other videos. The dashboard's page
+    Marks shows them. `clipmill edit undo` takes a confirmation or dismissal back.
+    """
+    if (confirm is not None) + (dismiss is not None) + learn > 1:
+        raise click.UsageError("give only one of --confirm, --dismiss and --learn")
+    place, number = Dataset(dataset), dismiss if confirm is None else confirm
+    marks = find_marks(place, _show, learn=learn)
+    if number is None:
+        for number, mark in enumerate(marks, 1):
+            box = ",".join(f"{side:.2f}" for side in mark.template.sides)
+            names = some_of([file_name(row["source_uri"]) for row in mark.clips])
+            click.echo(f"{number}  {box}  {mark.words} ({names})")
+        if not marks:
+            click.echo("no mark recurs; to teach one, draw its box with `clipmill edit overlay` and give --learn")
+    elif not 1 <= number <= len(marks):
+        raise DatasetError(f"{dataset} has {len(marks)} marks, and none has the number {number}; list them first")
+    elif change := settle_mark(place, marks[number - 1], present=confirm is not None):
+        click.echo(f"change {change.number}: {change.words}")
+        click.echo(repairs_words(Edits(place).refresh(), change, "default"))
+    else:
+        click.echo("nothing to change")
+
+
+def _show(done: int, videos: int) -> None:
+    if sys.stderr.isatty():
+        click.echo(f"\r{done} of {videos} videos", nl=done == videos, err=True)
