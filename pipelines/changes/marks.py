@@ -25,11 +25,12 @@ from curation.scorers.overlays.recurring import Example, Template, detail_of, le
 from curation.scorers.overlays.scorer import Overlays
 from curation.video.clip_frames import sample_luma
 from pipelines.catalog.choices.video_choices import choose_overlay
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.rows.corrected_overlays import Sides, is_centred_in, mark_sides
 from pipelines.catalog.rows.corrected_rows import corrected_clips
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
 from pipelines.catalog.tables.media import clip_media
+from pipelines.catalog.transaction import open_for_reading
 from workers.tasks import each
 
 Row = Mapping[str, Any]
@@ -38,8 +39,8 @@ Show = Callable[[int, int], None]
 
 FILE = "cache/marks.json"
 _INSIDE_BARS = ("crop_left", "crop_top", "crop_right", "crop_bottom")
-_COLUMNS = (*PART, *_INSIDE_BARS, CORRECTION, OVERLAY_BOXES, "crop_area_model")
-_COLUMNS += ("source_id", "source_uri", "duration_s", "rate_fps")
+_COLUMNS = [*PART, *_INSIDE_BARS, CORRECTION, OVERLAY_BOXES, "crop_area_model"]
+_COLUMNS += ["source_id", "source_uri", "duration_s", "rate_fps"]
 _TIMES_S = np.array([0, 0.5, 1, 1.5])  # of the frames that are searched
 _EXAMPLES, _VIDEOS_AT_ONCE = 300, 16
 _CERTAIN_SCENES = 3
@@ -74,6 +75,8 @@ class Mark(NamedTuple):
 
 def find_marks(dataset: Dataset, show: Show = lambda *_: None, *, learn: bool = False) -> list[Mark]:
     """Return the marks, the commonest first. They are learned again with `learn`, or once the videos have doubled."""
+    check_is_dataset(dataset)
+    open_for_reading(dataset)
     journal = Edits(dataset).refresh().with_prefix(OVERLAY)
     drawn = {clip_id for clip_id, fields in journal.items() if YES in fields.values()}
     rows = _clip_of_each_video(dataset, drawn)

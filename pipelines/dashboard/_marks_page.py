@@ -32,7 +32,7 @@ class MarksPage:
         self._status.text = "" if marks else "No mark recurs in this dataset."
         with self._list.clear():
             for mark in marks:
-                png = base64.b64encode(cv2.imencode(".png", mark.template.image())[1]).decode()
+                png = base64.b64encode(cv2.imencode(".png", mark.template.image())[1].tobytes()).decode()
                 with ui.element("section").classes("panel"):
                     html(part("mark", mark, png, self._link))
                     confirm = ui.button("It is an overlay", on_click=partial(self._settle, mark, True))

@@ -11,6 +11,7 @@ from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import halved, luma
 
 _HALVES_S = (0.2, 0.45, 0.9)  # from the middle to the frames that it is compared with
+_SLOW_S = 0.7
 _CHANGED = 16  # grey levels between those
 _OFF_MIDDLE = 0.2  # fraction of that change by which a blended pixel may miss their mean
 _MIN_AREA = 0.2  # fraction of the frame that is blended; a title takes less
@@ -36,7 +37,9 @@ def blends(thumbs: np.ndarray, rate_fps: float) -> list[Transition]:
         is_blend = (areas >= _MIN_AREA) & (counts >= _OF_CHANGED * np.count_nonzero(changed, 1))
         for first, stop in np.flatnonzero(np.diff(np.pad(is_blend, 1))).reshape(-1, 2).tolist():
             k = first + int((changes[first:stop] * blended[first:stop]).sum(1).argmax())
-            if _mixes_detail(thumbs[k : k + 2 * half + 1 : half], blended[k].reshape(small.shape[1:])):
+            # Around a shorter dissolve, the slowest comparison would only cost more frames.
+            is_known = half > _SLOW_S * rate_fps and any(each.start <= k + half < each.end for each in found)
+            if not is_known and _mixes_detail(thumbs[k : k + 2 * half + 1 : half], blended[k].reshape(small.shape[1:])):
                 found.append(Transition("gradual", first + 1, stop - 1 + 2 * half, float(areas[k])))
     return found
 

@@ -65,7 +65,7 @@ def detail_of(frames: Luma) -> Detail:
 def learn_templates(examples: Sequence[Example]) -> list[Template]:
     """Return the overlays that different scenes have in common, and those that a person has drawn, each once."""
     templates: list[Template] = []
-    for example in sorted(examples, key=lambda each: not each.is_drawn):
+    for example in sorted(examples, key=lambda each: each.is_drawn):  # what the search has found is plainer
         for box in example.boxes:
             is_known = any(each.box.within(box).area and each.find(example.detail) for each in templates)
             if is_known or min(box.width, box.height) < _SMALLEST_PX or box.area > _LARGEST * example.detail.size:

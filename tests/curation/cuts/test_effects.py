@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 from curation.cuts.cascade._bars import without_bars
+from curation.cuts.cascade._blends import blends
 from curation.cuts.cascade._transitions import transitions
 from curation.cuts.cascade.detector import every_frame
 from curation.cuts.pairs import luma, thumb
@@ -118,3 +119,11 @@ def test_a_dissolve_in_one_panel_of_a_collage_is_left_out():
 
     thumbs = under(collage, np.concatenate([mixed(man(), street(), ramp(50, 66)), man()[::-1]]))[:120]
     assert set(range(53, 63)) <= left_out(thumbs) <= set(range(35, 80))
+
+
+def test_a_slow_dissolve_between_views_of_the_same_colours_is_left_out():
+    first, second = thumbs_of("bigbuckbunny.mp4")[[0] * 120], thumbs_of("bigbuckbunny.mp4")[[0] * 120].copy()
+    luma(second)[:] = luma(second)[:, ::-1, ::-1]
+    faint = mixed(np.full_like(first, 128), mixed(first, second, ramp(30, 90)), np.full(120, 0.6))
+    assert any(each.start < 50 and each.end > 70 for each in blends(faint, 25.0))
+    assert set(range(45, 75)) <= left_out(faint)

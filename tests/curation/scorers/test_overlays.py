@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip, Segment
 from curation.scorers.overlays._crop import best_rectangle, free_rectangles
+from curation.scorers.overlays._ends import AllFrames
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import WEIGHTS, Region
@@ -239,7 +240,7 @@ def test_a_brief_title_over_a_face_does_not_let_the_crop_cut_it(monkeypatch: pyt
         OverlaySearch, "look", lambda self, frames, shared, box, *_: (seen, [logo, title] * (box == FRAME))
     )
     found = _search().search(frames, FRAME, None, Timeline(np.arange(8), np.arange(9.0), min_s=2))
-    assert (found.frames, found.rectangle) == (range(1, 8), Box(124, 0, 512, 288))
+    assert (found.frames, found.rectangle) == (range(1, 8), Box(122, 0, 512, 288))
     assert found.faces
 
 
@@ -264,15 +265,16 @@ def faint_caption() -> np.ndarray:
     return cv2.putText(blank, "said the rabbit", (40, 262), cv2.FONT_HERSHEY_SIMPLEX, 0.7, 60, 2, cv2.LINE_AA)
 
 
-@pytest.mark.parametrize(("height", "is_cropped"), [(262, True), (60, False)])
-def test_a_doubtful_text_is_a_caption_where_other_shots_have_theirs(height: int, is_cropped: bool) -> None:
+@pytest.mark.parametrize(("height", "is_likely"), [(262, True), (60, False)])
+def test_a_doubtful_text_is_a_caption_where_other_shots_have_theirs(height: int, is_likely: bool) -> None:
     others = {0: "We rode all day", 40: "and then it rained", 85: "so we went home", 150: "to have some tea"}
     shots = np.stack([luma("bikes.mp4", first)[0] for first in others])
     for frame, text in zip(shots, others.values(), strict=True):
         write(frame[None], text, 40, height, 0.7)
     frames = luma(*SHOTS[0]).copy()
     frames[1] = cv2.add(frames[1], faint_caption())
-    assert (clean(frames, source_layout(shots)).bottom < 250) == is_cropped
+    (caption,) = (each for each in findings(frames, source_layout(shots)).possible if each.box.bottom > 250)
+    assert (caption.probability > 0.6) == is_likely
 
 
 def test_a_doubtful_text_is_a_caption_if_it_comes_and_goes_while_the_scene_stays(monkeypatch) -> None:
@@ -390,3 +392,26 @@ def test_a_source_and_its_stored_clips_get_the_rectangle_and_the_rate(tmp_path: 
         assert row["crop_area"] > 0.6
         assert 0 < row["overlay_area"] < 0.05
         assert row["true_fps"] == 25
+
+
+@pytest.mark.parametrize("titled", [range(3), range(45, 48)])
+def test_a_title_outside_the_searched_frames_is_trimmed_off_either_end(titled: range) -> None:
+    frames = luma("bigbuckbunny.mp4", 30, step=1)[:48].copy()
+    write(frames[titled.start : titled.stop], "THE NEXT MORNING", 100, 160, size=1.1)
+    timeline = Timeline(np.array([6, 18, 30, 42]), np.arange(49) / 24, min_s=1.0)
+    decoded = []
+    clip = AllFrames(frames[:, 2::4, 2::4], lambda numbers: decoded.extend(numbers) or frames[numbers])
+    found = _search().search(frames[timeline.numbers], FRAME, None, timeline, clip)
+    assert len(found.frames) >= 42
+    assert not set(titled) & set(found.frames)
+    assert set(decoded) <= set(titled)
+
+
+def test_a_fixed_logo_has_the_same_box_in_all_shots_that_show_it() -> None:
+    shots = [luma("bikes.mp4", first).copy() for first in (76, 137, 187)]
+    for frames in shots:
+        write(frames, "HOME 2:1", 20, 35)
+    source = source_layout(np.concatenate(shots), has_cuts=True)
+    (box,) = {tuple(findings(frames, source).overlays) for frames in shots}
+    assert len(box) == 1
+    assert clean(luma(*SHOTS[1]), source) == FRAME

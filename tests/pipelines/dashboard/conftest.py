@@ -21,6 +21,7 @@ from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, ser
 from tests.pipelines.export.cropping import flawed_dataset
 from tests.pipelines.export.masked import masked_dataset
 from tests.pipelines.many_files import huge_dataset
+from tests.pipelines.together.recurring_logo import curate, logo_videos
 from tests.synthetic import make_dataset
 
 SCREEN: Any = {"width": 1400, "height": 900}
@@ -89,6 +90,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
         *(others / name for name in names),
         flawed_dataset(others / "flawed"),
         others / "masked",
+        curate(logo_videos(others / "logos"), others / "marked"),
         topic_dataset(others / "topics"),
         huge_dataset(others / "huge"),
     ]

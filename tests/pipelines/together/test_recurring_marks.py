@@ -1,0 +1,85 @@
+"""A dataset learns a logo from the videos in which it is plain, and crops it where the search has missed it."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+import clipmill
+from curation.clips.delivery import MAX_LOSS, plan_delivery
+from pipelines.catalog.dataset import Dataset
+from pipelines.changes.marks import FILE, find_marks
+from pipelines.commands.main import main
+from tests.pipelines.together.recurring_logo import FAINT, LOGO, curate, logo_videos, write_video
+
+pytestmark = pytest.mark.xdist_group("recurring_marks")
+
+
+@pytest.fixture(scope="module")
+def curated(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("marks")
+    return curate(logo_videos(folder / "videos"), folder / "out")
+
+
+@pytest.fixture
+def out(curated, tmp_path):
+    return shutil.copytree(curated, tmp_path / "out")
+
+
+def run(*arguments, exit_code=0):
+    done = CliRunner().invoke(main, [str(each) for each in arguments])
+    assert done.exit_code == exit_code, done.output
+    return done.output
+
+
+def uncropped(out):
+    """The videos whose clips would be delivered with the logo's place."""
+    boxes = {Path(clip.source_uri).stem: plan_delivery(clip, MAX_LOSS).box for clip in clipmill.open(out)}
+    return {name for name, box in boxes.items() if box.left < LOGO[2] - 20 and box.top + box.height > LOGO[1] + 10}
+
+
+def test_a_job_applies_a_certain_mark_where_the_search_has_missed_it(curated):
+    stored = Dataset(curated).clips(["source_uri", "overlay_boxes"]).to_pylist()
+    assert {Path(row["source_uri"]).stem for row in stored if not row["overlay_boxes"]} == {"faint", "plain"}
+    assert uncropped(curated) == {"plain"}
+    assert run("marks", curated).count("4 videos: an overlay in 4") == 1
+
+
+def test_a_dismissed_mark_stays_dismissed_through_a_rerun_until_it_is_confirmed(curated, out):
+    assert "kept uncropped" in run("marks", out, "--dismiss", 1)
+    (out / FILE).unlink()
+    curate(curated.parent / "videos", out)
+    assert uncropped(out) == {"a", "b", "c", "faint", "plain"}
+    assert "no mark recurs" in run("marks", out)
+    run("edit", "undo", out)
+    assert uncropped(out) == {"plain"}
+
+
+def test_an_added_video_gets_the_mark_and_a_removed_one_leaves_it(curated, out, tmp_path):
+    write_video(tmp_path / "later.mp4", "carphone_pristine.mp4", 5, FAINT)
+    curate(tmp_path / "later.mp4", out, add=True)
+    assert uncropped(out) == {"plain"}
+    run("remove", out, curated.parent / "videos/faint.mp4", "--yes")
+    assert not (out / FILE).exists()
+    (mark,) = find_marks(Dataset(out))
+    assert {Path(row["source_uri"]).stem for row in mark.clips} == {"a", "b", "c", "later"}
+
+
+def test_a_drawn_box_is_found_in_other_videos_and_waits_for_a_person(curated, tmp_path):
+    out = curate([curated.parent / f"videos/{name}.mp4" for name in ("a", "faint")], tmp_path / "out")
+    assert "no mark recurs" in run("marks", out)
+    run("edit", "overlay", out, "0.02,0.86,0.2,0.95", "--source", "a.mp4")
+    assert "2 videos: an overlay in 1, missed in 1" in run("marks", out, "--learn")
+    assert uncropped(out) == {"faint"}
+    assert "1 cropped" in run("marks", out, "--confirm", 1)
+    assert not uncropped(out)
+    assert "nothing to change" in run("marks", out, "--confirm", 1)
+
+
+def test_bad_input_is_named_and_a_damaged_cache_is_made_again(out, tmp_path):
+    assert "has the number 7" in run("marks", out, "--confirm", 7, exit_code=2)
+    assert "only one" in run("marks", out, "--confirm", 1, "--dismiss", 1, exit_code=2)
+    assert "does not exist" in run("marks", tmp_path / "nowhere", exit_code=2)
+    (out / FILE).write_text("{")
+    assert "4 videos" in run("marks", out)
