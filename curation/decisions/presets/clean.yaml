@@ -8,7 +8,7 @@ rules:
   black: {max: 0.1}
   exposure: {min: 0.18}
   overlay_left: {max: 0.6}
-  text_area: {max: 0.25}
+  text_area: {max: 0.2}
   title_card: {max: 0.7}
   screen_recording: {max: 0.8}
   graphics: {max: 0.85}
