@@ -62,18 +62,28 @@ def file_url(source: str) -> str:
 
 def download(video: Video, folder: Path) -> None:
     """Names the file after its hash. Raises OSError, HTTPException or, for other content, ValueError."""
-    path = folder / f"{video['sha256'][:16]}{Path(video['source']).suffix}"
+    path = folder / f"{video['sha256'][:16]}{Path(_addresses(video)[0]).suffix}"
     if path.exists() and file_sha256(path) == video["sha256"]:
         return
     partial = path.with_suffix(".part")
     try:
-        with urllib.request.urlopen(file_url(video["source"]), timeout=_TIMEOUT_S) as answer, partial.open("wb") as out:
-            shutil.copyfileobj(answer, out)
+        with partial.open("wb") as out:
+            for address in _addresses(video):
+                with urllib.request.urlopen(file_url(address), timeout=_TIMEOUT_S) as answer:
+                    shutil.copyfileobj(answer, out)
         if file_sha256(partial) != video["sha256"]:
             raise ValueError("the file is incomplete, or has changed since it was labelled")
         partial.replace(path)
     finally:
         partial.unlink(missing_ok=True)
+
+
+def _addresses(video: Video) -> list[str]:
+    """Return its address or, for the playlist of a stream, those of the `segments` that make its file."""
+    if not (segments := video.get("segments")):
+        return [video["source"]]
+    names = map(segments["pattern"].format, range(segments["first"], segments["first"] + segments["count"]))
+    return [urllib.parse.urljoin(video["source"], name) for name in (segments.get("init"), *names) if name]
 
 
 def _wanted(name: str, part: str | None) -> list[Video]:

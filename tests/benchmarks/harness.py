@@ -73,6 +73,8 @@ def _cpu_s() -> float:
 def of_command(*arguments: object, environment: Mapping[str, str] | None = None) -> Cost:
     """The cost of a clipmill command. Its descendants are also polled, because Ray does not wait for its own."""
     command = [Path(sys.executable).with_name("clipmill"), *map(str, arguments)]
+    if environment:  # it may name another checkout, which the installed script does not fit
+        command[:1] = sys.executable, "-P", "-c", "from pipelines.commands.main import main; main()"
     polled_s: dict[int, float] = {}
     own_before_s = time.process_time()
     with timed() as cost:

@@ -92,3 +92,12 @@ def test_every_listed_video_is_pinned_and_has_no_non_commercial_licence():
     for video in (video for file in LISTS.values() for video in json.loads(file.read_text())):
         assert may_train_on(video), video["source"]
         assert not any(word in video["licence"] for word in ("-NC", "academic", "research", "S-Lab"))
+
+
+def test_the_segments_of_a_stream_become_one_file(served, run, tmp_path):
+    for name in ("init.mp4", "1.m4s", "2.m4s"):
+        (tmp_path / name).write_text(name[0])
+    segments = {"init": "init.mp4", "pattern": "{}.m4s", "first": 1, "count": 2}
+    (tmp_path / "list.json").write_text(json.dumps([entry(served, "i12", segments=segments)]))
+    assert run(tmp_path / "list.json", tmp_path / "videos") == 0
+    assert [path.read_text() for path in (tmp_path / "videos").iterdir()] == ["i12"]
