@@ -91,9 +91,9 @@ def test_training_resumes_and_scoring_computes_what_was_trained(
     monkeypatch.setattr(train, "_WAITING", 2)
     monkeypatch.setattr(train, "_BATCH", 2)
     monkeypatch.setattr(train, "_CHECKPOINT_STEPS", 1)
-    weights, work = tmp_path / "weights.npz", tmp_path / "work"
-    for name, steps in (("faces", 1), ("overlays", 1), ("overlays", 2)):
-        options = [name, videos, work, "--yunet", "unused", "--fonts", fonts, "-o", weights, "--steps", steps]
+    weights, face_weights, work = tmp_path / "weights.npz", tmp_path / "faces.npz", tmp_path / "work"
+    for name, steps, made in (("faces", 1, face_weights), ("overlays", 1, weights), ("overlays", 2, weights)):
+        options = [name, videos, work, "--yunet", "unused", "--fonts", fonts, "-o", made, "--steps", steps]
         monkeypatch.setattr(sys, "argv", ["train", *map(str, options)])
         train.main()
         assert capsys.readouterr().out.startswith(f"step {steps} of {steps}")
@@ -110,3 +110,8 @@ def test_training_resumes_and_scoring_computes_what_was_trained(
     assert found.overlay.std() > 0.005
     assert found.overlay == pytest.approx(mask[:, 0].sigmoid().detach().numpy(), abs=0.01)
     assert found.kinds == pytest.approx(kinds.flatten(1).sigmoid().detach().numpy(), abs=0.01)
+    trained = TorchNetwork(_face_network.LAYERS, head="faces").eval()
+    trained.load_state_dict(torch.load(work / "faces.pt")[1])
+    image = planes[None, :37, :65, :1].copy()  # odd sides, as in its pyramid
+    cells = _face_network.forward(trained, centred(torch.from_numpy(image))).detach().numpy()
+    assert _face_network.FaceNetwork(face_weights)._compiled(37, 65)([image])[0] == pytest.approx(cells, abs=0.02)
