@@ -50,6 +50,14 @@ def test_a_video_too_long_to_keep_gets_the_same_scores(curated, monkeypatch):
     assert np.array_equal([clip.frames for clip in clips], [clip.frames for clip in kept])
 
 
+def test_damaged_hd_video_gets_the_scores_of_a_complete_decode(tmp_path, monkeypatch):
+    make_film(tmp_path / "a.mp4", [Shot("bikes.2", 26)], size=(720, 720), crf=44)
+    shared, _ = SourceStage(SETTINGS).run(tmp_path / "a.mp4")
+    monkeypatch.setattr(_luma, "_KEPT_BYTES", 0)
+    again, _ = SourceStage(SETTINGS).run(tmp_path / "a.mp4")
+    assert shared.clips[0].row == again.clips[0].row
+
+
 def test_a_scorer_of_rough_frames_gets_the_same_ones_whatever_else_runs(tmp_path):
     make_film(tmp_path / "a.mp4", [Shot("bikes.2", 40)])
     given = []

@@ -15,14 +15,13 @@ from curation.cuts.cascade.judge import CONTEXT, Transition
 from curation.cuts.cut import MIN_CONFIDENCE, Cut, Seen, cut_time_s, unseen
 from curation.cuts.pairs import thumb
 from curation.errors import CannotDecode
-from curation.video.decode import SKIPS, LoopFilter
+from curation.video.decode import SKIPS
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo
 
 _CHUNK_FRAMES = 3000  # judged together
 _SHARED_FRAMES = 4 * CONTEXT  # of one chunk and the next: a slow dissolve and some of both its shots
 _EDGE_FRAMES = 3
-_HD_PX = 720
 _MENDING_FRAMES = 12  # after a damaged one
 _SLIDE_FRAMES = 12  # as which a picture counts that stands for a second and more
 
@@ -85,9 +84,8 @@ def every_frame(frames: FilmFrames, *, keep_small: bool = False) -> Iterator[tup
     """The detector's decoding pass."""
     info = frames.info
     skip = np.full(info.frames, SKIPS.index("nothing"), np.int8)
-    # A job's scores share this pass, so it is deblocked. They see HD so reduced that one frame's blocks vanish.
-    deblocked: LoopFilter = "references" if min(info.width, info.height) >= _HD_PX else True
-    return frames.draft(np.arange(info.frames), skip, keep_small=keep_small, loop_filter=deblocked)
+    # A job's scores share this pass, and those of damage read single pixels, so every frame is deblocked.
+    return frames.draft(np.arange(info.frames), skip, keep_small=keep_small, loop_filter=True)
 
 
 def _joined(cuts: list[Cut]) -> list[Cut]:

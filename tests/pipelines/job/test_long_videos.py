@@ -291,11 +291,7 @@ def test_an_interruption_loses_no_finished_range(
     assert steps_run == ["cuts"] * 4 + ["clips"] * 4
 
 
-def test_frames_that_were_lost_with_a_worker_are_decoded_as_before(
-    video: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Shot detection decodes HD with less deblocking than a second pass would."""
-    monkeypatch.setattr("curation.cuts.cascade.detector._HD_PX", 72)
+def test_frames_that_were_lost_with_a_worker_are_decoded_as_before(video: Path, tmp_path: Path) -> None:
     interrupted(spec_of(video, tmp_path / "resumed"), 1, 4)
     assert stored(run(spec_of(video, tmp_path / "resumed"), 1)) == stored(run(spec_of(video, tmp_path / "plain"), 1))
 
