@@ -181,7 +181,7 @@ def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str 
             packets=scan.kept,
             decoder_options=_x264_options(path, stream.index) if is_h264 and "4:4:4" in str(context.profile) else {},
             color=(stated if first is None else Color.of(first).over(stated)).assumed(*size, pixels),
-            clock_restarts=tuple(np.searchsorted(pts, scan.restarts).tolist()),
+            clock_restarts=tuple(at for at in np.searchsorted(pts, scan.restarts).tolist() if at < len(pts)),
             side_alpha=any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items()),
             corrected_times=times,
             recovery_points=tuple((a, b) for a, b in np.searchsorted(pts, scan.keyframes.recovery_points).tolist()),

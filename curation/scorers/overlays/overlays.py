@@ -12,12 +12,12 @@ import cv2
 import numpy as np
 
 from curation.scorers.overlays._crop import best_rectangle, main_faces
-from curation.scorers.overlays._ends import AllFrames, with_ends
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Flaw, Overlay, Timeline, best_repair
+from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.agencies import agency_mark
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
@@ -25,8 +25,8 @@ from curation.scorers.text.text_area import PPOCRTextArea
 
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
 _AGENCY = 0.99  # the probability of a stock agency's mark that matches its template
-_FRAMES, _CHECKED_FRAMES, FACE_FRAMES = 16, 3, 4
-_MARGIN_PX = 2
+_CHECKED_FRAMES, FACE_FRAMES = 3, 4
+_MARGIN_PX = 3
 _CROPS = 2  # a crop that still shows a likely overlay is made once more
 _SURE_TEXT = 0.6
 _LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken for an inset
@@ -93,11 +93,9 @@ class OverlaySearch:
         timeline: Timeline | None = None,
         clip: AllFrames | None = None,
     ) -> Findings:
-        """`picture`: the image inside the bars. Without a `timeline` nothing is trimmed; `clip` gives its ends."""
+        """`picture`: the image inside the bars. Without a `timeline` nothing is trimmed; `clip` gives more frames."""
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
-        frames, timeline = evenly(frames, _FRAMES), timeline._replace(numbers=evenly(timeline.numbers, _FRAMES))
-        if clip:
-            frames, timeline = with_ends(frames, timeline, clip)
+        frames, timeline = searched_frames(frames, timeline, clip)
         shared = source.shared if source else None
         others, fixed = (source.frames, self._fixed_in(source)) if source else (None, [])
         seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)

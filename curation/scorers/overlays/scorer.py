@@ -154,7 +154,7 @@ class Overlays(BuiltIn):
 
     def _score(self, clip: ClipInput) -> Any:
         from curation.scorers.evidence import evidence_of
-        from curation.scorers.overlays._ends import AllFrames
+        from curation.scorers.overlays._searched import AllFrames
         from curation.scorers.overlays.bars import Box
         from curation.video.clip_frames import sample_luma
 

@@ -15,11 +15,11 @@ from hypothesis import strategies as st
 from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip, Segment
 from curation.scorers.overlays._crop import best_rectangle, free_rectangles
-from curation.scorers.overlays._ends import AllFrames
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import WEIGHTS, Region
 from curation.scorers.overlays._repair import Timeline
+from curation.scorers.overlays._searched import AllFrames
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
@@ -240,7 +240,7 @@ def test_a_brief_title_over_a_face_does_not_let_the_crop_cut_it(monkeypatch: pyt
         OverlaySearch, "look", lambda self, frames, shared, box, *_: (seen, [logo, title] * (box == FRAME))
     )
     found = _search().search(frames, FRAME, None, Timeline(np.arange(8), np.arange(9.0), min_s=2))
-    assert (found.frames, found.rectangle) == (range(1, 8), Box(122, 0, 512, 288))
+    assert (found.frames, found.rectangle) == (range(1, 8), Box(123, 0, 512, 288))
     assert found.faces
 
 
@@ -415,3 +415,12 @@ def test_a_fixed_logo_has_the_same_box_in_all_shots_that_show_it() -> None:
     (box,) = {tuple(findings(frames, source).overlays) for frames in shots}
     assert len(box) == 1
     assert clean(luma(*SHOTS[1]), source) == FRAME
+
+
+def test_a_subtitle_between_the_evenly_searched_frames_of_a_long_clip_is_found() -> None:
+    frames = luma(*SHOTS[1])[[0, 1, 2, 3, 4, 3, 2, 1] * 5]
+    write(frames[1:3], "Shown for one second only", 130, 265)
+    timeline = Timeline(np.arange(40), np.arange(41) / 2)
+    assert _search().search(frames, FRAME, None, timeline).rectangle == FRAME
+    clip = AllFrames(np.stack([cv2.resize(frame, (128, 72)) for frame in frames]), frames.__getitem__)
+    assert _search().search(frames, FRAME, None, timeline, clip).rectangle.bottom <= 252

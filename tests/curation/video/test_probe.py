@@ -289,3 +289,15 @@ def test_a_name_with_a_colon_is_a_name(tmp_path: Path, monkeypatch: pytest.Monke
     made(tmp_path, "a:b.mp4")
     monkeypatch.chdir(tmp_path)
     assert probe("a:b.mp4").frames == 56
+
+
+def test_a_stream_whose_last_segment_was_saved_twice_has_its_frames_once(tmp_path: Path) -> None:
+    path = tmp_path / "stream.mp4"
+    options = "-g 25 -preset ultrafast -movflags frag_keyframe+empty_moov+default_base_moof+skip_trailer"
+    subprocess.run(
+        ["ffmpeg", "-v", "error", "-f", "lavfi", "-i", "testsrc=s=64x48:d=3", *options.split(), path], check=True
+    )
+    data = path.read_bytes()
+    path.write_bytes(data + data[data.rindex(b"moof") - 4 :])
+    info = probe(path)
+    assert (info.frames, info.breaks) == (75, [])
