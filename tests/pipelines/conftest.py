@@ -84,6 +84,12 @@ def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     end()
 
 
+@pytest.fixture
+def without_reports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Jobs and merges write no report, which is a fifth of a small one's time."""
+    monkeypatch.setattr("pipelines.report.page.write_report", lambda *_: None)
+
+
 def _on_ray(item: pytest.Item | None) -> bool:
     return item is not None and item.get_closest_marker("xdist_group").args == ("ray",)
 

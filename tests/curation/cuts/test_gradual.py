@@ -12,10 +12,15 @@ from curation.cuts.paper.boundaries import Boundary, Limits, Run
 from curation.cuts.paper.detector import _merged
 from tests.curation.cuts.cut_films import SIZE, TWO, B, Find, spans
 from tests.media import Join, Labels, Shot, make_film
+from tests.sweeps import sweep
 
 
-@pytest.mark.parametrize("join", [Join("dissolve", 8), Join("dissolve", 24), Join("dissolve", 50)])
-@pytest.mark.parametrize("encoding", [{}, {"codec": "mpeg4", "gop": 12}, {"gop": None, "bframes": 3}])
+@sweep(
+    {
+        "join": [Join("dissolve", 8), Join("dissolve", 24), Join("dissolve", 50)],
+        "encoding": [{}, {"codec": "mpeg4", "gop": 12}, {"gop": None, "bframes": 3}],
+    }
+)
 def test_a_dissolve_is_one_span_that_covers_its_mixed_frames(
     found: Find, tmp_path: Path, join: Join, encoding: dict[str, Any]
 ) -> None:

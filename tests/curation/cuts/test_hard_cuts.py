@@ -15,6 +15,7 @@ from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, TWO, A, B, C, Find, spans
 from tests.media import BIKES_CUTS, Join, Shot, film, make_film, small_bikes
+from tests.sweeps import sweep
 
 
 def test_the_cuts_of_a_real_film(found: Find) -> None:
@@ -73,9 +74,13 @@ def test_films_without_colours_have_all_their_cuts(found: Find, tmp_path: Path, 
         assert spans(found(tmp_path / f"{gop}.mp4")) == [("hard", at, at) for at in BIKES_CUTS], gop
 
 
-@pytest.mark.parametrize("gop", [250, 40])
-@pytest.mark.parametrize("piece", ["bunny", "carphone", "bikes.3"])
-@pytest.mark.parametrize("other", [{"mirror": True}, {"crop": (0.25, 0.2, 0.75, 0.7)}])
+@sweep(
+    {
+        "gop": [250, 40],
+        "piece": ["bunny", "carphone", "bikes.3"],
+        "other": [{"mirror": True}, {"crop": (0.25, 0.2, 0.75, 0.7)}],
+    }
+)
 def test_cuts_between_pictures_of_the_same_colours(
     found: Find, tmp_path: Path, piece: str, other: dict[str, Any], gop: int
 ) -> None:

@@ -11,6 +11,7 @@ from curation.clips.retime import retimed
 
 from curation.clips.clip import Stretch
 from tests.curation.footage.footage_videos import X264, curated, ffmpeg, joined
+from tests.sweeps import sweep
 
 VIDEO = "-f lavfi -i testsrc2=s=64x48:r=25:d=3"
 BEEPS = "-f lavfi -i aevalsrc='0.5*sin(2*PI*1000*t)*between(mod(t,1),0.5,0.58)':s=48000:d=3"
@@ -25,18 +26,19 @@ def beeps_s(data: Any) -> list[float]:
     return (loud[np.diff(loud, prepend=-rate) > rate / 5] / rate + frames[0].time).tolist()
 
 
-@pytest.mark.parametrize(
-    ("codec", "name"),
-    [
-        ("aac", "a.mkv"),
-        ("aac", "a.mp4"),
-        ("libmp3lame", "a.mkv"),
-        ("libopus", "a.mkv"),
-        ("libopus", "a.mp4"),
-        ("ac3", "a.ts"),
-    ],
+@sweep(
+    {
+        "codec, name": [
+            ("aac", "a.mkv"),
+            ("aac", "a.mp4"),
+            ("libmp3lame", "a.mkv"),
+            ("libopus", "a.mkv"),
+            ("libopus", "a.mp4"),
+            ("ac3", "a.ts"),
+        ],
+        "packets": [1, 12],
+    }
 )
-@pytest.mark.parametrize("packets", [1, 12])
 def test_lost_packets_become_silence(tmp_path: Path, codec: str, name: str, packets: int) -> None:
     source = f"{VIDEO} {BEEPS} {X264} -c:a {codec} -pes_payload_size 0"
     drop = f"noise=drop=between(n\\,32\\,{31 + packets})"

@@ -16,6 +16,7 @@ from model.data.decode import read_clip
 from tests.curation.clips.deliveries import cropped
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg
 from tests.media import film
+from tests.sweeps import sweep
 
 PATCHES = np.array([[200, 30, 30], [30, 180, 30], [30, 30, 200], [30, 30, 30], [225, 225, 225]], np.uint8)
 X265 = "-c:v libx265 -preset ultrafast -x265-params log-level=none"
@@ -57,17 +58,18 @@ def assert_shows(path: Path, expected: Any, **settings: Any) -> list[FinishedCli
     return clips
 
 
-@pytest.mark.parametrize("mode", ["smart", "exact"])
-@pytest.mark.parametrize(
-    ("name", "codec"),
-    [
-        ("a.mp4", X264),
-        ("a.ts", X264),
-        ("a.mkv", X265),
-        ("a.webm", VP9),
-        ("a.mp4", "-c:v libaom-av1 -usage realtime -cpu-used 8 -crf 10"),
-        ("a.avi", "-c:v mpeg4 -q:v 2"),
-    ],
+@sweep(
+    {
+        "mode": ["smart", "exact"],
+        "name, codec": [
+            ("a.mp4", X264),
+            ("a.ts", X264),
+            ("a.mkv", X265),
+            ("a.webm", VP9),
+            ("a.mp4", "-c:v libaom-av1 -usage realtime -cpu-used 8 -crf 10"),
+            ("a.avi", "-c:v mpeg4 -q:v 2"),
+        ],
+    }
 )
 def test_untagged_hd_is_bt709(tmp_path: Path, name: str, codec: str, mode: str) -> None:
     assert_shows(patches(tmp_path, name, f"{UNTAGGED_HD} {codec}"), PATCHES, mode=mode)

@@ -15,6 +15,7 @@ from curation.video.probe import probe
 from tests.curation.clips.clip_proof import psnr, span
 from tests.curation.footage.footage_videos import curated, decoded, ffmpeg
 from tests.media import Join, Shot, make_film
+from tests.sweeps import sweep
 
 _CUT, _FRAMES = 37, 80
 _X264 = "-c:v libx264 -preset veryfast -crf 16 -g 16 -sc_threshold 0"
@@ -120,8 +121,7 @@ _REFRESHED = {
 }
 
 
-@pytest.mark.parametrize("name", _REFRESHED)
-@pytest.mark.parametrize("mode", ["smart", "exact"])
+@sweep({"name": _REFRESHED, "mode": ["smart", "exact"]})
 def test_intra_refresh_loses_no_frame(two_shots: Path, tmp_path: Path, name: str, mode: Mode) -> None:
     path = ffmpeg(f"-i {two_shots} {_REFRESHED[name]}", tmp_path / name)
     frames = played(path)

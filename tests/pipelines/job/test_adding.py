@@ -16,6 +16,8 @@ from pipelines.commands.main import main
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import write_short_films
 
+pytestmark = pytest.mark.usefixtures("without_reports")
+
 SETTINGS = "--set scores.text=off --set scores.motion=off --set clips.min=1s"  # by default the videos are too short
 
 

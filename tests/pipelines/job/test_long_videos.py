@@ -182,13 +182,34 @@ def test_a_cut_that_two_ranges_see_a_little_differently_counts_once() -> None:
     assert joined([[cut(9, 9), before], [after, cut(190, 205)], [cut(195, 230)]]) == [cut(9, 9), after, cut(190, 230)]
 
 
-def test_a_cut_a_fade_and_a_flash_at_the_edges_give_the_dataset_of_the_whole(
-    video: Path, whole: Dataset, tmp_path: Path
-) -> None:
-    assert stored(on_one_and_three(video, tmp_path)) == stored(whole)
+def test_a_cut_a_fade_and_a_flash_are_at_the_edges(whole: Dataset) -> None:
     assert whole.sources().select(["hard_cuts", "gradual_cuts"]).to_pylist() == [{"hard_cuts": 2, "gradual_cuts": 1}]
     assert [edge for edge in EDGES if any(start < edge < end for start, end in spans(whole))] == [720]
     assert all(whole.clips()["has_audio"].to_pylist())
+    assert seconds_close(whole.sources())
+
+
+@pytest.mark.parametrize("number", [1, 3])
+def test_ranges_give_the_dataset_of_the_whole_show_progress_and_decode_only_overlaps_twice(
+    video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    decoded, decode, seen = list[int](), video_frames.decode, list[tuple[int, int]]()
+
+    def counted(*arguments: Any, **options: Any) -> Iterator[Any]:
+        for place, frame in decode(*arguments, **options):
+            decoded.append(place)
+            yield place, frame
+
+    monkeypatch.setattr(video_frames, "decode", counted)
+    workers = Workers(number)
+    dataset = run(spec_of(video, tmp_path / "out"), workers, show=lambda now: seen.append((now.bytes_done, now.clips)))
+    assert stored(dataset) == stored(whole)
+    assert number == 1 or sum("(cuts-" in item for item in workers.items) > 1
+    assert len(decoded) == 960 + len(EDGES) * 2 * 192
+    done = [each for each, _ in seen]
+    assert done == sorted(done)
+    assert np.unique(done) / video.stat().st_size == pytest.approx(DONE, abs=0.01)
+    assert seen[-1][1] == whole.clips().num_rows
 
 
 @pytest.mark.parametrize(
@@ -207,12 +228,14 @@ def test_awkward_videos_give_the_dataset_of_the_whole(tmp_path: Path, name: str,
     assert stored(shared) == stored(run(spec_of(path, tmp_path / "whole"), 1, 10_000))
 
 
-@pytest.mark.parametrize("suffix", ["mp4", "mkv"])
-def test_clips_are_the_same_after_a_seek(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, suffix: str) -> None:
-    path = make(tmp_path / f"a.{suffix}", audio_s=38.4)
-    expected = stored(run(spec_of(path, tmp_path / "read"), 1))
+def test_clips_are_the_same_after_a_seek(
+    video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    matroska = make(tmp_path / "a.mkv", audio_s=38.4)
+    expected = stored(run(spec_of(matroska, tmp_path / "read"), 1))
     monkeypatch.setattr("curation.clips.cut._SEEK_OVER_FRAMES", 0)
-    assert stored(run(spec_of(path, tmp_path / "sought"), 1)) == expected
+    assert stored(run(spec_of(matroska, tmp_path / "mkv"), 1)) == expected
+    assert stored(run(spec_of(video, tmp_path / "mp4"), 1)) == stored(whole)
 
 
 @pytest.mark.parametrize(("first", "stop"), [(470, 476), (48, 912)])
@@ -264,23 +287,9 @@ def test_telecine_is_judged_once_for_the_whole_video(
     assert on_one_and_three(path, tmp_path).clips()["scan"].to_pylist() == ["detelecined"] * 3
 
 
-@pytest.mark.parametrize("workers", [1, 3])
-def test_only_the_overlaps_are_decoded_twice(
-    video: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int
-) -> None:
-    decoded, decode = list[int](), video_frames.decode
-
-    def counted(*arguments: Any, **options: Any) -> Iterator[Any]:
-        for number, frame in decode(*arguments, **options):
-            decoded.append(number)
-            yield number, frame
-
-    monkeypatch.setattr(video_frames, "decode", counted)
-    run(spec_of(video, tmp_path / "out"), workers)
-    assert len(decoded) == 960 + len(EDGES) * 2 * 192
-
-
-@pytest.mark.parametrize(("before", "after", "finished"), [(1, 3, 2), (3, 1, 6), (1, 3, 6)])
+@pytest.mark.parametrize(
+    ("before", "after", "finished"), [(1, 3, 2), (3, 1, 6), pytest.param(1, 3, 6, marks=pytest.mark.long)]
+)
 def test_an_interruption_loses_no_finished_range(
     video: Path, whole: Dataset, tmp_path: Path, steps_run: list[str], before: int, after: int, finished: int
 ) -> None:
@@ -361,15 +370,6 @@ def test_a_job_whose_workers_cannot_start_leaves_nothing(video: Path, tmp_path: 
     with pytest.raises(Refused):
         run(spec_of(video, tmp_path / "out"), Workers(2, refuse))
     assert not (tmp_path / "out").exists()
-
-
-def test_progress_moves_with_each_step(video: Path, whole: Dataset, tmp_path: Path) -> None:
-    seen: list[tuple[int, int]] = []
-    run(spec_of(video, tmp_path / "out"), 3, show=lambda now: seen.append((now.bytes_done, now.clips)))
-    done = [each for each, _ in seen]
-    assert done == sorted(done)
-    assert np.unique(done) / video.stat().st_size == pytest.approx(DONE, abs=0.01)
-    assert seen[-1][1] == whole.clips().num_rows
 
 
 class DiesInAStep(FragileActor):

@@ -12,7 +12,7 @@ from typing import Any
 import av
 import pytest
 from click.testing import CliRunner
-from hypothesis import HealthCheck, Phase, example, given, settings
+from hypothesis import HealthCheck, Phase, example, given
 from hypothesis import strategies as st
 
 import clipmill
@@ -25,6 +25,7 @@ from pipelines.job.sources.partition import Owner
 from pipelines.job.store import commit
 from pipelines.job.store.commit import without_timings
 from pipelines.job.store.small_sources import LOCATION_COLUMNS
+from tests.examples import examples
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
@@ -79,9 +80,8 @@ def run(*arguments: object) -> Any:
     return CliRunner().invoke(main, list(map(str, arguments)))
 
 
-@settings(
-    max_examples=2, deadline=None, phases=[Phase.explicit, Phase.generate], suppress_health_check=list(HealthCheck)
-)
+@pytest.mark.usefixtures("without_reports")
+@examples(1, phases=[Phase.explicit, Phase.generate], suppress_health_check=list(HealthCheck))
 @example(places=[(0, 0), (1, 1), (2, 1), (2, 2), (2, 2)], total=3, kills=[4, 6, 0, 12, 25], copy=True, rows=2)
 @given(
     places=st.lists(st.tuples(st.integers(0, len(SHOTS) - 1), st.integers(0, 1)), min_size=2, max_size=5),
@@ -113,8 +113,8 @@ def test_merged_partitions_are_the_dataset_of_one_job(
         for after in kills[-2:]:
             killed(merging, root / "all", after)
         assert not merging().warnings
-    assert outcome(root / "all") == outcome(root / "one")
-    assert outcome(root / "all")["shards"]
+    assert (merged := outcome(root / "all")) == outcome(root / "one")
+    assert merged["shards"]
     assert bool(list(root.glob("all/media/*"))) == copy
 
 
@@ -183,6 +183,7 @@ def test_a_merged_dataset_is_scored_and_exported_like_any_other(root: Path) -> N
     assert "belong to its parts" in run("prune", root / "all", "default", "--yes").output
 
 
+@pytest.mark.usefixtures("without_reports")
 def test_merging_again_after_the_parts_grew_gives_the_grown_job(contents: list[bytes], tmp_path: Path) -> None:
     put(tmp_path / "videos", contents, [(0, 0), (2, 1)], 2)
     names = [f"{tmp_path}/part-{number}" for number in range(2)]
@@ -221,6 +222,7 @@ def test_corrections_carry_over_with_their_scores_and_never_overlap(root: Path) 
     assert len(corrected(clipmill.open(root / "all"))) == 1
 
 
+@pytest.mark.usefixtures("without_reports")
 def test_missing_and_unfinished_partitions_are_named(root: Path) -> None:
     result = run("merge", root / "part-0", "-o", root / "new")
     assert (result.exit_code, (root / "new").exists()) == (2, False)
@@ -257,12 +259,14 @@ def test_export_warns_of_an_interrupted_merge(root: Path) -> None:
     assert "did not finish; run its command again" in run("export", root / "all").output
 
 
+@pytest.mark.usefixtures("without_reports")
 def test_a_copy_that_falls_back_to_the_part_of_the_original_says_so(original: Path, root: Path) -> None:
     shutil.rmtree(root / "part-1")
     (warning,) = merge([f"{root}/part-0"], f"{root}/all", Options()).warnings
     assert warning.endswith(f"without its part ../part-1; using {original}/part-1")
 
 
+@pytest.mark.usefixtures("without_reports")
 def test_a_number_of_validation_videos_is_counted_anew_until_the_rule_is_changed(
     contents: list[bytes], tmp_path: Path
 ) -> None:
@@ -312,8 +316,11 @@ def test_a_removal_in_one_part_leaves_the_merged_dataset_and_its_shards(root: Pa
     assert len(clipmill.open(root / "part-1")) == 2
 
 
+@pytest.mark.usefixtures("without_reports")
 def test_parts_on_a_store_are_merged_there_and_copied_from_there(root: Path, s3: Any) -> None:
     for number in range(2):
+        shutil.rmtree(root / f"part-{number}/statistics")  # else the removal writes them again, which is slow
+        (root / f"part-{number}/report.html").unlink()
         s3.put(f"{root}/part-{number}", f"films/merge/part-{number}", recursive=True)
     merge(["s3://films/merge/part-*"], "s3://films/merge/all", Options(shards=True))
     assert outcome("s3://films/merge/all") == outcome(root / "all")

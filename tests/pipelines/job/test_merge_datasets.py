@@ -30,6 +30,8 @@ from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import before_each_change, files
 from tests.synthetic import make_dataset
 
+pytestmark = pytest.mark.usefixtures("without_reports")
+
 CLIPS = 8
 
 

@@ -19,6 +19,7 @@ from pipelines.catalog.decisions.files import decide, open_scores, read_decision
 from pipelines.catalog.decisions.sets import write_set
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.search.vectors import nearest
+from pipelines.catalog.tables.unfinished import REMOVAL
 from pipelines.commands.decide import _is_outdated
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
@@ -29,7 +30,7 @@ from pipelines.report.page import write_report
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job
-from tests.pipelines.job.kill_points import before_each_change, files, files_with, sampled
+from tests.pipelines.job.kill_points import before_each_change, files, files_with, killed, sampled
 from tests.synthetic import make_dataset
 
 
@@ -252,11 +253,12 @@ def test_killed_at_any_step_the_dataset_is_whole_and_the_next_run_finishes(out, 
         assert result(state) == result(out), state
 
 
-def test_curate_finishes_an_interrupted_removal(original, out, tmp_path):
+def test_curate_finishes_an_interrupted_removal(original, out):
     needles = traces(out)
-    states = states_during(out, tmp_path, lambda root: clipmill.remove(root, "takedown.mp4"))
-    curated(original / "videos", states[1])
-    assert files_with(states[1], needles) == {"removed.jsonl"}
+    killed(lambda: clipmill.remove(out, "takedown.mp4"), out, after=1)
+    assert (out / REMOVAL).exists()
+    curated(original / "videos", out)
+    assert files_with(out, needles) == {"removed.jsonl"}
 
 
 def test_prune_frees_the_media_of_dropped_clips_and_keeps_their_scores(original, out):

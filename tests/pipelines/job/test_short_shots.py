@@ -2,7 +2,6 @@
 
 import shutil
 from pathlib import Path
-from unittest.mock import patch
 
 import av
 import pyarrow.parquet as pq
@@ -21,6 +20,8 @@ from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.kill_points import files_with, killed
 from tests.pipelines.many_files import table_sizes
 
+pytestmark = pytest.mark.usefixtures("without_reports")
+
 QUICK = "--set scores.text=off --set scores.motion=off"
 LOWER = "curate --add -o out --set clips.min=1s"
 SHOTS = {"mixed": [30, 55, 32, 12, 54], "short": [31, 33], "long": [56]}  # frames at 25 fps
@@ -31,12 +32,6 @@ def run(line, code=0):
     result = CliRunner().invoke(main, line.split(), catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result.output
-
-
-@pytest.fixture(scope="module", autouse=True)
-def without_reports():
-    with patch("pipelines.report.page.write_report"):  # they take longer than these jobs
-        yield
 
 
 @pytest.fixture(scope="module")

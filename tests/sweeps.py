@@ -1,0 +1,19 @@
+"""Sweeps over the combinations of two or more parameters, of which `make test` runs a few."""
+
+from collections.abc import Collection, Mapping
+from itertools import product
+from typing import Any
+
+import pytest
+
+
+def sweep(axes: Mapping[str, Collection[Any]]) -> pytest.MarkDecorator:
+    """Like a `parametrize` for each axis. `make test` has every value once or more, and `make test-long` the rest."""
+    names = [name for axis in axes for name in axis.split(", ")]
+    values = [[each if ", " in axis else (each,) for each in its] for axis, its in axes.items()]
+    diagonal = {tuple(step % len(its) for its in values) for step in range(max(map(len, values)))}
+    cases = []
+    for places in product(*(range(len(its)) for its in values)):
+        arguments = [each for its, place in zip(values, places, strict=True) for each in its[place]]
+        cases.append(pytest.param(*arguments, marks=() if places in diagonal else pytest.mark.long))
+    return pytest.mark.parametrize(names, cases)
