@@ -80,7 +80,6 @@ def run(*arguments: object) -> Any:
     return CliRunner().invoke(main, list(map(str, arguments)))
 
 
-@pytest.mark.usefixtures("without_reports")
 @examples(1, phases=[Phase.explicit, Phase.generate], suppress_health_check=list(HealthCheck))
 @example(places=[(0, 0), (1, 1), (2, 1), (2, 2), (2, 2)], total=3, kills=[4, 6, 0, 12, 25], copy=True, rows=2)
 @given(
