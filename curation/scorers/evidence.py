@@ -57,7 +57,8 @@ def evidence_of(clip: ClipInput) -> Evidence:
 
 def clean_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
     """A clip's clean rectangle in a frame of this size; None if it has none."""
-    return _box(row, "clean", height, width) if row.get("crop_area") else None
+    # Inward, because an edge at a bar may lie inside a pixel of this size.
+    return _box(row, "clean", height, width, inward=0.49) if row.get("crop_area") else None
 
 
 def picture_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
@@ -77,6 +78,6 @@ def in_clean_range(clip: ClipInput) -> LumaFrames:
     return LumaFrames(frames[is_inside], run) if is_inside.any() else clip.luma
 
 
-def _box(row: Mapping[str, Any], prefix: str, height: int, width: int) -> Box:
-    sides = zip(Box._fields, (width, height) * 2, strict=True)
-    return Box(*(round(row[f"{prefix}_{name}"] * side) for name, side in sides))
+def _box(row: Mapping[str, Any], prefix: str, height: int, width: int, inward: float = 0) -> Box:
+    sides = zip(Box._fields, (width, height) * 2, (inward, inward, -inward, -inward), strict=True)
+    return Box(*(round(row[f"{prefix}_{name}"] * side + shift) for name, side, shift in sides))

@@ -26,6 +26,7 @@ _OPEN = 0.05  # fraction of an image's rows that may be as plain as its bars
 _SEAM_PX = 3
 _EDGE_PX = 4  # black edges up to so wide are too close to the frame's border for `_seams`
 _LIT = 0.5  # fraction of a line beside a black edge that must be clearly brighter
+_VISIBLE, _SHARP = 8, 0.15  # a sharp seam's step in levels, and the fraction of it that those behind it may have
 
 
 class Box(NamedTuple):
@@ -77,6 +78,21 @@ def inside_bars(frames: Luma, of_source: Box | None = None) -> Box:
     """The image inside its bars. `of_source`, the result for the whole source, decides where a clip is too dark."""
     frames = evenly(frames, _FRAMES)
     return _inside_wide_bars(frames, of_source).within(_inside_black_edges(frames.max(axis=0)))
+
+
+def exact_edges(picture: Box, size: tuple[int, int], rows: Luma, columns: Luma) -> dict[str, float]:
+    """The image's edges at sharp bars, as fractions, from `ClipLuma.lines`. `picture` is in a frame of `size`."""
+    edges, views = {}, (rows, columns.mT, rows[..., ::-1], columns.mT[..., ::-1])
+    for name, at, side, lines in zip(Box._fields, picture, size * 2, views, strict=True):
+        is_end, length = name in ("right", "bottom"), lines.shape[-1]
+        bar = side - at if is_end else at
+        first, last = max(0, (bar - 1) * length // side - 1), (bar + 1) * length // side + 1
+        steps = np.abs(np.diff(lines[..., first : last + 1].mean(axis=(0, 1))))
+        seam = int(steps.argmax())
+        if bar and steps[seam] >= _VISIBLE and steps[seam + 1 :].max(initial=0) <= _SHARP * steps[seam]:
+            width = min((first + seam + 1) / length, (bar + 1) / side)
+            edges[name] = 1 - width if is_end else width
+    return edges
 
 
 def _inside_black_edges(brightest: Luma) -> Box:

@@ -73,7 +73,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 7
+    version = 8
     columns = (
         Column(
             "crop_area",
@@ -155,7 +155,7 @@ class Overlays(BuiltIn):
     def _score(self, clip: ClipInput) -> Any:
         from curation.scorers.evidence import evidence_of
         from curation.scorers.overlays._ends import AllFrames
-        from curation.scorers.overlays.bars import Box
+        from curation.scorers.overlays.bars import Box, exact_edges
         from curation.video.clip_frames import sample_luma
 
         seen = evidence_of(clip)
@@ -173,6 +173,10 @@ class Overlays(BuiltIn):
         safe = Box(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
         rectangle = found.rectangle.within(safe) if found.rectangle.area else found.rectangle
         columns: dict[str, Any] = seen.columns(rectangle, "crop_area", "clean") | found.kinds
+        if rectangle.area and "lines" in clip.source:  # CLIP notices a needless margin of even 2 px
+            for name, at in exact_edges(seen.picture, (width, height), *clip.source["lines"]).items():
+                if getattr(found.rectangle, name) == getattr(seen.picture, name):
+                    columns[f"clean_{name}"] = at
         if found.faces:
             edges = zip(Box._fields, found.faces, (width, height) * 2, strict=True)
             columns |= {f"face_{name}": at / side for name, at, side in edges}

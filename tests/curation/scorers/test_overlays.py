@@ -21,7 +21,7 @@ from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import WEIGHTS, Region
 from curation.scorers.overlays._repair import Timeline
 from curation.scorers.overlays._subject import subject_weights
-from curation.scorers.overlays.bars import Box, inside_bars
+from curation.scorers.overlays.bars import Box, exact_edges, inside_bars
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
@@ -415,3 +415,15 @@ def test_a_fixed_logo_has_the_same_box_in_all_shots_that_show_it() -> None:
     (box,) = {tuple(findings(frames, source).overlays) for frames in shots}
     assert len(box) == 1
     assert clean(luma(*SHOTS[1]), source) == FRAME
+
+
+@pytest.mark.parametrize(
+    ("seam", "bar_px"),
+    [((16, 120), 41), ((120, 120), 40), ((90, 120), None), ((18, 18), None)],
+    ids=["sharp", "sharp and earlier", "soft", "faint"],
+)
+def test_only_a_sharp_bar_has_an_exact_edge(seam: tuple[int, int], bar_px: int | None) -> None:
+    half = [16] * 40 + [*seam] + [seam[-1]] * 158
+    lines = np.tile(np.array(half + half[::-1], np.uint8), (2, 3, 1))
+    upright = exact_edges(Box(0, 20, 100, 180), (100, 200), np.full((2, 3, 200), 120, np.uint8), lines.mT)
+    assert upright == pytest.approx({"top": bar_px / 400, "bottom": 1 - bar_px / 400} if bar_px else {})

@@ -114,7 +114,8 @@ def test_the_same_shot_with_and_without_bars_has_the_same_embedding(videos, tmp_
     before = nearest()
     clips.filter({"crop": "auto"}).save("cropped")
     clipmill.score(tmp_path, decision="cropped")
-    assert cosine() >= 0.97  # the embedding depends on the CPU; 0.979 is the lowest that was seen
+    assert rows(tmp_path)[0]["embedding_scored_on"] == f"0,{BAR_PX},640,272"
+    assert cosine() > 0.98
     assert rows(tmp_path)[0]["embedding_scored_on"] in " ".join(row["nearest_by"] for row in rows(tmp_path))
     assert nearest() >= before
 
