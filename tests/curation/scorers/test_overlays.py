@@ -21,7 +21,7 @@ from curation.scorers.overlays._regions import WEIGHTS, Region
 from curation.scorers.overlays._repair import Timeline
 from curation.scorers.overlays._searched import AllFrames
 from curation.scorers.overlays._subject import subject_weights
-from curation.scorers.overlays.bars import Box, inside_bars
+from curation.scorers.overlays.bars import Box, exact_edges, inside_bars
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
@@ -424,3 +424,15 @@ def test_a_subtitle_between_the_evenly_searched_frames_of_a_long_clip_is_found()
     assert _search().search(frames, FRAME, None, timeline).rectangle == FRAME
     clip = AllFrames(np.stack([cv2.resize(frame, (128, 72)) for frame in frames]), frames.__getitem__)
     assert _search().search(frames, FRAME, None, timeline, clip).rectangle.bottom <= 252
+
+
+@pytest.mark.parametrize(
+    ("seam", "bar_px"),
+    [((16, 120), 41), ((120, 120), 40), ((90, 120), None), ((18, 18), None)],
+    ids=["sharp", "sharp and earlier", "soft", "faint"],
+)
+def test_only_a_sharp_bar_has_an_exact_edge(seam: tuple[int, int], bar_px: int | None) -> None:
+    half = [16] * 40 + [*seam] + [seam[-1]] * 158
+    lines = np.tile(np.array(half + half[::-1], np.uint8), (2, 3, 1))
+    upright = exact_edges(Box(0, 20, 100, 180), (100, 200), np.full((2, 3, 200), 120, np.uint8), lines.mT)
+    assert upright == pytest.approx({"top": bar_px / 400, "bottom": 1 - bar_px / 400} if bar_px else {})
