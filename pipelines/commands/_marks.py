@@ -7,9 +7,9 @@ import click
 from curation.fetch.member import file_name
 from pipelines.catalog.choices.video_choices import repairs_words
 from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.review.marks import find_marks, settle_mark
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.words.formatting import some_of
-from pipelines.changes.marks import find_marks, settle_mark
 from pipelines.commands.decide import plainly
 
 

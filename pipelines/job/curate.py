@@ -209,7 +209,7 @@ def _compact(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> No
 
 def _apply_marks(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> None:
     """Make the marks that recur in a dataset overlays where the search has missed them, if the decision repairs."""
-    from pipelines.changes.marks import apply_certain_marks
+    from pipelines.catalog.review.marks import apply_certain_marks
 
     def tell(done: int, videos: int) -> None:
         progress.stage = f"searching for marks ({done}/{videos})"

@@ -24,11 +24,11 @@ from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import SCORED, Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.footage.former_clips import forget_clips
 from pipelines.catalog.footage.record import write_records
+from pipelines.catalog.review import marks
 from pipelines.catalog.rows.journal import forget
 from pipelines.catalog.search.vectors import delete_cached
 from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.transaction import transaction
-from pipelines.changes import marks
 from pipelines.changes.removal import decisions, shards
 from pipelines.changes.removal.media import Show, moved_out
 from pipelines.changes.removal.parts import JOURNAL as JOURNAL

@@ -68,7 +68,7 @@ def paper(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
         ),
         (
             "embedding",
-            {"similarity", "similarity_spatial", "similarity_temporal", "aesthetic"},
+            {"similarity", "similarity_spatial", "similarity_temporal", "aesthetic", "frame_drift"},
             {"similarity", "aesthetic"},
         ),
         ("aesthetic", set(), {"similarity", "aesthetic"}),

@@ -8,12 +8,13 @@ import numpy as np
 import pytest
 
 from curation.dataset.segment import Segment
-from curation.decisions import presets
 from curation.source import SourceSettings, SourceStage
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.video.repeats import find_repeats, frame_changes, frames_to_keep, stutter, true_fps
 from tests.media import film
+
+STUTTERS = 0.08  # the manual's threshold for live action
 
 
 @cache
@@ -53,7 +54,7 @@ def test_where_the_cadence_falters_a_few_repeats_stay_and_every_real_frame_keeps
     cycle = (1, 1, 1, 1, 2)
     shown = held(*cycle * 8, *(1, 2) * 9, *cycle * 12)
     changes = changes_of(shown)
-    assert stutter(changes) > presets.read("clean")["rules"]["stutter"]["max"]
+    assert stutter(changes) > STUTTERS
     repeated = find_repeats(changes, 30)
     kept = np.flatnonzero(~repeated)
     assert set(np.diff(shown[kept])) == {0, 1}
@@ -124,7 +125,7 @@ def test_a_surplus_frame_goes_at_an_end_and_not_in_the_cadence() -> None:
 
 
 def test_single_repeats_stutter_and_held_drawings_do_not() -> None:
-    limit, rng = presets.read("clean")["rules"]["stutter"]["max"], np.random.default_rng(0)
+    limit, rng = STUTTERS, np.random.default_rng(0)
     assert stutter(changes_of(held(*np.concatenate([[2, *[1] * n] for n in rng.integers(2, 9, 30)])))) > limit
     for holds in ([1] * 100, [2] * 50, [3] * 40, [1] * 40 + [2] * 30 + [3] * 10, rng.choice([2, 3, 4], 50)):
         assert stutter(changes_of(held(*holds))) < limit / 4

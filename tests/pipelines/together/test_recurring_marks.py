@@ -9,7 +9,7 @@ from click.testing import CliRunner
 import clipmill
 from curation.clips.delivery import MAX_LOSS, plan_delivery
 from pipelines.catalog.dataset import Dataset
-from pipelines.changes.marks import FILE, find_marks
+from pipelines.catalog.review.marks import FILE, find_marks
 from pipelines.commands.main import main
 from tests.pipelines.together.recurring_logo import FAINT, LOGO, curate, logo_videos, write_video
 
