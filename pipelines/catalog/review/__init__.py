@@ -1,1 +1,1 @@
-"""Checking a decision: the queue of its most doubtful verdicts, and the audit of a random sample."""
+"""Checking a decision: its most doubtful verdicts, the audit of a random sample, and the marks that recur."""

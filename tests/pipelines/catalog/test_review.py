@@ -193,3 +193,13 @@ def test_the_interval_is_wider_where_the_flaws_share_a_video():
     apart = estimate(answers, [str(clip) for clip in range(100)])
     assert estimate_words(apart._asdict(), "clean") == "91 % clean (84 to 96), from 100 clips"
     assert estimate(answers, [str(clip // 10) for clip in range(100)]).low < 0.7
+
+
+def test_a_kept_clip_whose_embeddings_drift_is_the_most_doubtful(tmp_path):
+    def change(number, row):
+        row.update(frame_drift=0.3 if number == 2 else 0.02, text_area=[0.0] * 3)
+
+    clipmill.open(make_dataset(tmp_path, clips=4, sources=4, media=False, change=change)).save("default")
+    queue = queue_of(clipmill.open(tmp_path))
+    (place,) = queue.next(1)
+    assert queue.cue(place) == "another scene?"

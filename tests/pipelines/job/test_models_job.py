@@ -30,7 +30,7 @@ pytestmark = pytest.mark.timeout(900)  # wall seconds on a busy machine
 MEASURED = {"motion.coarse", "camera", "black", "frozen", "picture_area", "text_area", "watermark", "near_duplicate"}
 MEASURED |= {"scan", "crop_area", "overlay_area", "text_area.cropped", "sharpness", "exposure", "graphics"}
 MEASURED |= {"split_screen", "slideshow", "shake", "repeated_frames", "stutter", "true_fps", "continuity"}
-MEASURED |= {"fine_detail", "real_scale", "block_damage", "blended_frames", "flat_color"}
+MEASURED |= {"frame_drift", "fine_detail", "real_scale", "block_damage", "blended_frames", "flat_color"}
 MEASURED |= {"overlay_left", "title_card", "screen_recording", "inset", "animated_still", "text_area.masked"}
 
 
@@ -110,6 +110,8 @@ def test_the_offline_profile_fills_every_column_that_it_has_a_model_for(
     assert_every_column(dataset, MEASURED | {"motion.flow", "niqe", "nsfw"})
     rows = by_name(dataset)
     assert rows["a.mp4"]["motion_flow_model"] == "dis"
+    frames = np.reshape(rows["a.mp4"]["embedding"], (3, -1)).astype(float)
+    assert rows["a.mp4"]["frame_drift"] == pytest.approx(1 - (frames @ frames.T).min(), abs=0.002)
     assert rows["a.mp4"]["motion_flow"] > 0.1
     assert len(rows["a.mp4"]["niqe"]) == 3
     for column in ("motion_flow", "niqe", "nsfw", "near_duplicate", "embedding", "motion_coarse", "text_area"):
