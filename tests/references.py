@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
-import click
 import pyarrow as pa
 from pydantic import BaseModel
 
@@ -25,7 +24,7 @@ from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.scorer import SOURCE
-from pipelines.commands.main import main
+from pipelines.commands.main import _COMMANDS_BY_TASK
 from pipelines.job.spec import Spec
 from pipelines.job.spec.spec_template import sentences
 
@@ -33,6 +32,17 @@ ROOT = Path(__file__).parents[1]
 BLOCK = re.compile(r"(<!-- generated: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.S)
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.S | re.M)
 Rows = Iterable[Iterable[str]]
+ALIKE = {
+    # columns that share a row: its unit and meaning
+    r"crop_(left|top|right|bottom)": ("fraction of the width or height", "edges of the image inside its bars"),
+    r"clean_(left|top|right|bottom)": ("fraction of the width or height", "edges of the clean rectangle"),
+    r"face_(left|top|right|bottom)": ("fraction of the width or height", "edges of the box around the main faces"),
+    r"manual_(left|top|right|bottom)": ("fraction", "edges of a manual crop; null in the files"),
+    r"caption_\w+_flaw": ("", "what is wrong with that caption; null if nothing"),
+    r"caption_\w+_date": ("", "day on which a server wrote that caption (UTC)"),
+    r"cuts_\dfps": ("", "found by the pass at that rate; null unless the detector is paper"),
+    r"(flow|images|captions|text|speech)_s": ("s", "CPU time of that stage of models; null where it was off"),
+}
 
 
 def table(header: str, rows: Rows) -> str:
@@ -63,12 +73,17 @@ def scores(default: bool) -> str:
 
 
 def fields(found: Iterable[pa.Field]) -> str:
-    def row(field: pa.Field) -> list[str]:
-        doc, unit = ((field.metadata or {}).get(key, b"").decode() for key in (b"doc", b"unit"))
+    rows: dict[tuple[str, str, str, str], list[str]] = {}
+    for field in found:
+        key = next((each for each in ALIKE if re.fullmatch(each, field.name)), field.name)
+        unit, doc = ALIKE.get(key) or ((field.metadata or {}).get(each, b"").decode() for each in (b"unit", b"doc"))
         kind = re.sub(r"item: |[<>]", lambda part: {"<": " of "}.get(part[0], ""), str(field.type))
-        return [f"`{field.name}`", kind, unit, doc]
+        rows.setdefault((key, kind, unit, doc), []).append(field.name)
+    return table("Column, Type, Unit, Meaning", ([_names(names), *row[1:]] for row, names in rows.items()))
 
-    return table("Column, Type, Unit, Meaning", map(row, found))
+
+def _names(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
 
 
 def clip_columns() -> str:
@@ -146,20 +161,8 @@ def _sentence(text: str) -> str:
 
 
 def commands() -> str:
-    """The overview of `clipmill --help`, and the subcommands of each group."""
-    context = click.Context(main, info_name="clipmill", terminal_width=120)
-    overview = context.make_formatter()
-    main.format_commands(context, overview)
-    return f"\n```text\n{overview.getvalue()}```\n\n" + table("Command, Subcommands", _groups(context))
-
-
-def _groups(parent: click.Context) -> Iterator[list[str]]:
-    for name in parent.command.list_commands(parent):
-        command = parent.command.get_command(parent, name)
-        if isinstance(command, click.Group):
-            context = click.Context(command, parent=parent, info_name=name)
-            yield [f"`{context.command_path}`", ", ".join(f"`{each}`" for each in command.list_commands(context))]
-            yield from _groups(context)
+    """The names of the commands, under the headings of `clipmill --help`."""
+    return table("Task, Commands", ([task, _names(names)] for task, names in _COMMANDS_BY_TASK.items()))
 
 
 @functools.cache
