@@ -16,7 +16,7 @@ from pipelines.commands.decide import plainly
 @click.command("marks")
 @click.argument("dataset")
 @click.option("--confirm", type=int, metavar="NUMBER", help="Make this mark an overlay in all of its videos.")
-@click.option("--dismiss", type=int, metavar="NUMBER", help="This mark is no overlay, in any of its videos.")
+@click.option("--dismiss", type=int, metavar="NUMBER", help="This mark is no overlay in the videos that it has now.")
 @click.option("--learn", is_flag=True, help="Learn the marks again, as after you have drawn a box.")
 @plainly
 def command(dataset: str, confirm: int | None, dismiss: int | None, learn: bool) -> None:
@@ -32,17 +32,18 @@ def command(dataset: str, confirm: int | None, dismiss: int | None, learn: bool)
     if number is None:
         for number, mark in enumerate(marks, 1):
             box = ",".join(f"{side:.2f}" for side in mark.template.sides)
-            names = some_of([file_name(row["source_uri"]) for row in mark.clips])
-            click.echo(f"{number}  {box}  {mark.words} ({names})")
+            click.echo(f"{number}  {box}  {mark.words}")
+            for state, rows in mark.by_state.items():
+                click.echo(f"     {state}: {some_of([file_name(row['source_uri']) for row in rows])}")
         if not marks:
             click.echo("no mark recurs; to teach one, draw its box with `clipmill edit overlay` and give --learn")
     elif not 1 <= number <= len(marks):
-        raise DatasetError(f"{dataset} has {len(marks)} marks, and none has the number {number}; list them first")
+        raise DatasetError(f"no mark of {dataset} has the number {number}; list them first")
     elif change := settle_mark(place, marks[number - 1], present=confirm is not None):
         click.echo(f"change {change.number}: {change.words}")
         click.echo(repairs_words(Edits(place).refresh(), change, "default"))
     else:
-        click.echo("nothing to change")
+        click.echo(f"nothing to change; {marks[number - 1].words}")
 
 
 def _show(done: int, videos: int) -> None:

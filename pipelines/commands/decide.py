@@ -140,7 +140,7 @@ def _warn_if_incomplete(dataset: Dataset) -> None:
     if notice := partial_notice(dataset.storage):
         click.echo(f"warning: {dataset} {notice}", err=True)
     if live := read_live(dataset.storage):
-        state = "is still running" if live.running else "did not finish; run its command again"
+        state = "is still running, or has just been killed" if live.running else "did not finish; run its command again"
         click.echo(f"warning: the job that writes {dataset} {state}", err=True)
 
 

@@ -22,7 +22,7 @@ _UNEXPLAINED = 0.8  # the most by which its detail misses the mean, over the det
 
 def blends(thumbs: np.ndarray, rate_fps: float) -> list[Transition]:
     """Candidates among thumbs (N, THUMB_BYTES) of consecutive frames. Their confidence is the area that is blended."""
-    small, found = halved(thumbs), []
+    small, found = halved(thumbs), list[Transition]()
     pixels = small.reshape(len(small), -1)
     for half in sorted({max(2, round(each * rate_fps)) for each in _HALVES_S}):
         if len(pixels) <= 2 * half:

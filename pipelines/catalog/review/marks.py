@@ -66,10 +66,15 @@ class Mark(NamedTuple):
         return is_usual and self.template.scenes >= _CERTAIN_SCENES
 
     @property
+    def by_state(self) -> dict[str, list[Row]]:
+        """The lists that are not empty, by their plain words."""
+        states = {"an overlay": self.overlaid, "missed": self.missed, "dismissed": self.dismissed}
+        return {state: rows for state, rows in states.items() if rows}
+
+    @property
     def words(self) -> str:
         """Such as "18 videos: an overlay in 15, missed in 3"."""
-        states = {"an overlay": self.overlaid, "missed": self.missed, "dismissed": self.dismissed}
-        said = ", ".join(f"{state} in {len(rows)}" for state, rows in states.items() if rows)
+        said = ", ".join(f"{state} in {len(rows)}" for state, rows in self.by_state.items())
         return f"{len(self.clips)} video{'s' * (len(self.clips) != 1)}: {said}"
 
 
@@ -119,7 +124,7 @@ def apply_certain_marks(dataset: Dataset, show: Show) -> list[str]:
         missed = [row for row in mark.missed if row["crop_area_model"].startswith(version)]
         if missed and mark.is_certain:
             settle_mark(dataset, mark._replace(missed=missed), present=True)
-            lines.append(f"an overlay of {len(mark.overlaid)} videos was also found in {len(missed)} more")
+            lines.append(f"a mark of {len(mark.overlaid)} videos is now an overlay in {len(missed)} more")
         elif missed and not mark.dismissed:
             lines.append(f"a possible mark recurs in {len(mark.clips)} videos")
     return [f"{line}; see `clipmill marks {shlex.quote(str(dataset))}`" for line in lines]

@@ -5,6 +5,7 @@ new file takes over from the earlier file that showed most of its frames.
 """
 
 import hashlib
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -19,6 +20,7 @@ LEAVING = "leaving"
 """Marks a file in the record that the export is about to remove, so that it never counts as deleted by a person."""
 TRIMMED = "trimmed"
 """In a file's record, how many frames were trimmed off the start of its clip. Its name counts from there."""
+_BUCKET = re.compile(r"\d+x\d+x\d+")
 
 
 class _Frames(NamedTuple):
@@ -51,9 +53,19 @@ def mark(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
+def unused_captions(out: Destination, files: Files, plan: ExportPlan) -> list[str]:
+    """The names of the edited captions that earlier exports of these clips have left without a video."""
+    clip_ids = {clip.row["clip_id"] for clip in plan.clips}
+    buckets = [folder for folder in out.storage.folders("") if _BUCKET.fullmatch(folder)] if files else []
+    texts = (f"{folder}/{name}" for folder in buckets for name in out.storage.list(folder) if name.endswith(".txt"))
+    names = (text.removesuffix(".txt") for text in texts)
+    return sorted(name for name in names if name not in files and clip_id_of(name) in clip_ids)
+
+
 def inherited_captions(out: Destination, files: Files, plan: ExportPlan) -> dict[str, str]:
     """The edited captions that new files take over, by their names. One with spoken words fits only the same frames."""
     has_speech = plan.template is not None and plan.template.has_speech
+    files = {**files, **{name: {"caption": ""} for name in unused_captions(out, files, plan)}}
     texts = out.captions([name for name, file in files.items() if "caption" in file])
     edited = {name: text for name, text in texts.items() if mark(text.strip()) != files[name]["caption"]}
     return {
@@ -91,7 +103,7 @@ def leave_out_deleted(out: Destination, files: Files, plan: ExportPlan) -> None:
 def _predecessors(files: Files, plan: ExportPlan) -> Iterator[tuple[str, _Frames, str, _Frames]]:
     """Each planned file of a clip that was exported before, and the finished file that showed most of its frames."""
     by_clip: dict[str, list[str]] = defaultdict(list)
-    for name, file in files.items():
+    for name, file in files.items():  # unused captions come last, so they lose against an equal file
         if "caption" in file:  # it is written after the video
             by_clip[clip_id_of(name)].append(name)
     for clip in plan.clips:
@@ -105,4 +117,5 @@ def _predecessors(files: Files, plan: ExportPlan) -> Iterator[tuple[str, _Frames
 
 
 def _most_overlapping(frames: _Frames, others: Mapping[str, _Frames]) -> str:
-    return max(sorted(others), key=lambda name: frames.overlap(others[name]))
+    """Of equals, the shortest: its caption was written for no other frames."""
+    return max(others, key=lambda name: (frames.overlap(others[name]), others[name].start - others[name].end))

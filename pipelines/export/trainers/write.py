@@ -28,7 +28,14 @@ from pipelines.catalog.tables.media import stored_media
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.export.limits import rendering_limits
 from pipelines.export.trainers._destination import Destination
-from pipelines.export.trainers._folder_edits import LEAVING, TRIMMED, inherited_captions, mark, trimmed_frames
+from pipelines.export.trainers._folder_edits import (
+    LEAVING,
+    TRIMMED,
+    inherited_captions,
+    mark,
+    trimmed_frames,
+    unused_captions,
+)
 from pipelines.export.trainers._input_columns import write_input_columns
 from pipelines.export.trainers._masks import mask_name, write_masks
 from pipelines.export.trainers._owners import Owner, clip_id_of
@@ -218,8 +225,11 @@ def _write(
         _remove(out, name, record.files.pop(name), in_use)
     for name in plan.deleted:
         _remove(out, name, record.files[name], in_use)
+    unused = unused_captions(out, before, plan)
+    for name in set(unused) - record.files.keys():
+        _remove(out, name, {}, in_use)
     owner.delete_removed(out, out.storage.folders(""))
-    done.captions_unused = [f"{name}.txt" for name in out.captions(sorted(leaving))]
+    done.captions_unused = [f"{name}.txt" for name in out.captions(sorted({*leaving, *unused} - record.files.keys()))]
     done.of_others = len(record.files.keys() - planned.keys())
     _configure(out, record, trainer, plan, done)
     listed = record.files.keys() - plan.deleted.keys()

@@ -47,6 +47,10 @@ def test_each_piece_keeps_its_own_caption(dataset: Dataset, tmp_path: Path) -> N
     _, written = export_for(dataset, replace(THREE, lengths=(77,)), tmp_path)
     assert len(written.captions_unused) + written.captions_kept == 2
     assert {"better", "last"} <= {path.read_text() for path in tmp_path.glob("*/*.txt")}
+    assert export_for(dataset, replace(THREE, lengths=(77,)), tmp_path)[1].captions_unused == written.captions_unused
+    _, written = export_for(dataset, SMALLER, tmp_path)
+    assert (captions(tmp_path)[::2], written.captions_unused) == (["better", "last"], [])
+    assert len(list(tmp_path.glob("*/*.txt"))) == 3
 
 
 def test_a_deleted_video_stays_out_until_it_is_asked_for(dataset: Dataset, tmp_path: Path) -> None:

@@ -118,7 +118,7 @@ def test_lists_name_sources_relative_to_themselves(folder: Path) -> None:
         sources = found(str(folder / path), column="film")
         assert names(sources, folder) == ["b.mp4", "deep/c.webm", "gone.mp4"]
         assert sources[2].size is None  # missing: it becomes a row that says so
-        with pytest.raises(InputError, match=r"no column 'uri'; columns: .*film.* \(set input.column\)"):
+        with pytest.raises(InputError, match=r"no column 'uri'; columns: .*film.* \(set input.column\).*input.path"):
             found(str(folder / path))
 
 
