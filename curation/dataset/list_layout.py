@@ -339,8 +339,13 @@ def _required(name: str, header: Sequence[str], key: str) -> str:
 
 def _missing(name: str, header: Sequence[str], key: str) -> ValueError:
     there = ", ".join(each.strip() for each in header if each.strip()) or "none, the list is empty"
+    return ValueError(f"no column {name!r}; columns: {there} {way_out(key)}")
+
+
+def way_out(key: str) -> str:
+    """What to do about a list that lacks the column which this key of `input` names."""
     of_one_video = ". If it lists the cuts of one video, name that with input.path" if key == "column" else ""
-    return ValueError(f"no column {name!r}; columns: {there} (set input.{key}){of_one_video}")
+    return f"(set input.{key}){of_one_video}"
 
 
 Clip = ListedClip  # its released name

@@ -6,12 +6,14 @@ beside it lack: 15 % of the ends do, and 95 % of the frames in which an overlay 
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.errors import CannotDecode
 from curation.scorers.overlays._repair import Timeline
 from curation.scorers.overlays.bars import Luma, evenly
 
@@ -36,8 +38,9 @@ def searched_frames(frames: Luma, timeline: Timeline, clip: AllFrames | None) ->
         newest = sorted(novelty, key=novelty.__getitem__, reverse=True)[:_MOST_BETWEEN]
         chosen |= {int(timeline.numbers[at]): frames[at] for at in newest if novelty[at] > _NEW_LEVELS}
         ends = [end for end in _ends(timeline) if _novelty(clip.run, end, list(chosen)) > _NEW_LEVELS]
-        if ends and (decoded := clip.decode(np.array(ends))).shape == (len(ends), *frames.shape[1:]):
-            chosen |= zip(ends, decoded, strict=True)
+        with suppress(CannotDecode):  # the other frames still say much
+            if ends and (decoded := clip.decode(np.array(ends))).shape == (len(ends), *frames.shape[1:]):
+                chosen |= zip(ends, decoded, strict=True)
     numbers = sorted(chosen)
     return np.stack([chosen[number] for number in numbers]), timeline._replace(numbers=np.array(numbers))
 

@@ -14,6 +14,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 import numpy as np
+import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, PART
 from curation.clips.mask import OVERLAY_BOXES, stored_mask
@@ -117,11 +118,12 @@ def settle_mark(dataset: Dataset, mark: Mark, *, present: bool) -> Change | None
 def apply_certain_marks(dataset: Dataset, show: Show) -> list[str]:
     """Do what a job does without a person, and return a line for each mark that the search had missed somewhere.
 
-    Clips that an earlier release has scored keep their verdicts.
+    Clips that an earlier release has scored keep their verdicts. So do corrected ones, or a rerun would redo an undo.
     """
-    lines, version = [], f"crop_area@{Overlays.version}+"
+    lines, version, corrected = [], f"crop_area@{Overlays.version}+", Edits(dataset).refresh().corrected
     for mark in find_marks(dataset, show):
-        missed = [row for row in mark.missed if row["crop_area_model"].startswith(version)]
+        untouched = (row for row in mark.missed if row["clip_id"] not in corrected)
+        missed = [row for row in untouched if row["crop_area_model"].startswith(version)]
         if missed and mark.is_certain:
             settle_mark(dataset, mark._replace(missed=missed), present=True)
             lines.append(f"a mark of {len(mark.overlaid)} videos is now an overlay in {len(missed)} more")
@@ -133,7 +135,7 @@ def apply_certain_marks(dataset: Dataset, show: Show) -> list[str]:
 def _clip_of_each_video(dataset: Dataset, drawn: Collection[str]) -> dict[str, Row]:
     """Return by id one that was searched for overlays: one with a drawn box, or else the longest. Those come first."""
     clips = corrected_clips(dataset, _COLUMNS)
-    rows = clips.filter(clips[OVERLAY_BOXES].is_valid()).to_pylist()
+    rows = clips.filter(pc.field(OVERLAY_BOXES).is_valid() & pc.field("crop_left").is_valid()).to_pylist()
     chosen: dict[str, Row] = {}
     for row in sorted(rows, key=lambda row: (row["clip_id"] not in drawn, -row["duration_s"], row["clip_id"])):
         chosen.setdefault(row["source_id"], row)

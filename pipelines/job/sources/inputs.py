@@ -22,7 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.dataset.list_layout import header_names
+from curation.dataset.list_layout import header_names, way_out
 from curation.dataset.lists import ListError, NoColumn, suffix_of
 from curation.dataset.records import Records, read_records
 from curation.errors import CannotDecode
@@ -102,7 +102,7 @@ def find_described(reading: Reading, exclude: str | None) -> Iterator[pa.Table]:
             for found in _expand(uri, reading, metadata, skip):
                 yield found.filter(pc.invert(pc.starts_with(found["uri"], os.fsencode(skip)))) if skip else found
         except NoColumn as error:  # no header was found
-            raise InputError(f"input: {error} (set input.{'path' if reading.options.path else 'column'})") from None
+            raise InputError(f"input: {error} {way_out('path' if reading.options.path else 'column')}") from None
         except (Forbidden, ListError) as error:
             raise InputError(f"input: {error}") from None
 

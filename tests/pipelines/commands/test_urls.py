@@ -35,6 +35,7 @@ TAKES_URLS = {
     "dashboard": "datasets",
     "decide": "dataset",
     "diff": "names",
+    "marks": "dataset",
     **{f"edit {each}": "dataset" for each in ("caption", "drop", "history", "keep", "replace", "reset", "restore")},
     "edit overlay": "dataset",
     **{f"edit {each}": "dataset" for each in ("tag", "undo", "untag", "trim", "split", "join", "crop", "transcript")},
@@ -116,6 +117,7 @@ def test_commands_work_on_an_object_store(bucket: str, tmp_path: Path) -> None:
     (tmp_path / "rules.yaml").write_text("rules: {motion.coarse: {min: 0}}")
     clipmill(f"decide {out} --rules {tmp_path}/rules.yaml --name again")
     assert '"both": 3' in clipmill(f"diff {out} default again --json")
+    assert "no mark recurs" in clipmill(f"marks {out}")
     clipmill(f"export {out} --decision again")
     clipmill(f"export {out} --decision again --verify")
     assert "3 samples" in clipmill(f"train index {out}/shards/again")

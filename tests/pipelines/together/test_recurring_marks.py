@@ -56,6 +56,12 @@ def test_a_dismissed_mark_stays_dismissed_through_a_rerun_until_it_is_confirmed(
     assert uncropped(out) == {"plain"}
 
 
+def test_a_rerun_does_not_apply_again_what_a_person_has_undone(curated, out):
+    run("edit", "undo", out)
+    curate(curated.parent / "videos", out)
+    assert uncropped(out) == {"faint", "plain"}
+
+
 def test_an_added_video_gets_the_mark_and_a_removed_one_leaves_it(curated, out, tmp_path):
     write_video(tmp_path / "later.mp4", "carphone_pristine.mp4", 5, FAINT)
     curate(tmp_path / "later.mp4", out, add=True)
