@@ -42,7 +42,7 @@ class Match(NamedTuple):
 def lasting_detail(frames: Luma) -> Detail:
     """Return the median detail of these frames, in which whatever moves has faded."""
     details = [cv2.subtract(frame, cv2.blur(frame, _COARSE), dtype=cv2.CV_16S) for frame in evenly(frames, _FRAMES)]
-    for turn in range(len(details)):  # sorts each pixel's values; `np.median` takes ten times as long
+    for turn in range(len(details)):  # sorts each pixel's values; `np.median` is slow along this axis
         for at in range(turn % 2, len(details) - 1, 2):
             details[at : at + 2] = np.minimum(*details[at : at + 2]), np.maximum(*details[at : at + 2])
     return np.asarray(details[len(details) // 2], np.float32)
