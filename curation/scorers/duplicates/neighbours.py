@@ -25,7 +25,8 @@ PER_CLUSTER = 24  # training vectors; the clusters only have to be of similar si
 _MOST_CLUSTERS = 32_768
 _BLOCK = 2048
 _CANDIDATES = 3  # signatures that a clip is aligned with, however many takes of its scene there are
-_PAIR = np.dtype([("clip", np.int32), ("home", np.int32), ("cosine", np.float32)])
+_PAIR = np.dtype([("visitor", np.int64), ("home", np.int32), ("cosine", np.float32)])
+"""A visitor by its rank, and a home by its row."""
 
 
 def cluster_count(homes: int) -> int:
@@ -105,41 +106,76 @@ class Homes:
 
 
 class SignatureHomes(Homes):
-    """The same for signatures: their keys give each clip a few candidates, and `signature.similarity` decides."""
+    """The same for signatures: `compare` finds candidates by their keys, and no matches. `align` then decides.
+
+    Among a million clips, each has thousands of keys above the floor by chance. So only its closest are candidates,
+    of all clips that visit it. Copies may be more than these, so a clip also gets the earlier ones with the same key.
+    """
 
     _key = slice(signature.KEY_SIZE)
 
+    def __init__(self, homes: Records, floor: float) -> None:
+        super().__init__(homes, floor)
+        self._closest, self._same = [np.zeros(0, _PAIR)], [np.zeros(0, _PAIR)]
+
     def compare(self, clips: Records) -> np.ndarray:
-        """Return the matches between these clips and the homes, of which a clip may have several."""
-        self._pairs = [np.zeros(0, _PAIR)]
-        super().compare(clips)
-        pairs = np.concatenate(self._pairs)
-        found = np.zeros(len(pairs), MATCH)
-        found["other"], found["rank"] = np.sort([clips["rank"][pairs["clip"]], self._homes["rank"][pairs["home"]]], 0)
-        rows = np.unique(found, return_index=True)[1]  # both clips of a pair may have found it
-        rows = rows[np.lexsort((-pairs["cosine"][rows], found["rank"][rows]))]
-        ranks = found["rank"][rows]
-        closer_pairs = np.arange(len(rows)) - np.searchsorted(ranks, ranks)
-        for row in rows[closer_pairs < _CANDIDATES]:
-            both = clips[pairs["clip"][row]], self._homes[pairs["home"][row]]
-            first, second = sorted(both, key=itemgetter("rank"))  # the result must not depend on which was at home
-            found["cosine"][row] = signature.similarity(first["vector"], second["vector"])
+        """Note the candidates between these clips and the homes."""
+        none = super().compare(clips)
+        closest = np.concatenate(self._closest)
+        self._closest = [_candidates(closest, closest["home"])]
+        same = np.concatenate(self._same)
+        same = same[np.unique(self._as_matches(same), return_index=True)[1]]  # two homes find each other
+        self._same = [_candidates(same, self._as_matches(same)["rank"])]
+        return none
+
+    def align(self, clips: Records) -> np.ndarray:
+        """Return the matches of these clips, of which each may have several. Call it after the last `compare`."""
+        pairs = np.concatenate([*self._closest, *self._same])
+        pairs = pairs[np.isin(pairs["visitor"], clips["rank"])]
+        found, rows = np.unique(self._as_matches(pairs), return_index=True)
+        by_rank = np.argsort(clips["rank"])
+        visitors = by_rank[np.searchsorted(clips["rank"][by_rank], pairs["visitor"][rows])]
+        for match, visitor, home in zip(found, visitors, pairs["home"][rows], strict=True):
+            # The result must not depend on which was at home.
+            first, second = sorted((clips[visitor], self._homes[home]), key=itemgetter("rank"))
+            match["cosine"] = signature.similarity(first["vector"], second["vector"])
         return found[found["cosine"] > 0]
 
-    def _take(self, cosines: np.ndarray, clips: Records, here: np.ndarray, there: np.ndarray, best: np.ndarray) -> None:
-        behind = clips["rank"][here, None] - self._homes["rank"][there]
-        ours = self._closest(np.where(behind > 0, cosines, -1))
-        theirs = self._closest(np.where(behind < 0, cosines, -1).T)[::-1]
-        for rows, columns in (ours, theirs):
-            self._pairs.append(np.rec.fromarrays([here[rows], there[columns], cosines[rows, columns]], _PAIR))
+    def _as_matches(self, pairs: np.ndarray) -> np.ndarray:
+        found = np.zeros(len(pairs), MATCH)
+        found["other"], found["rank"] = np.sort([pairs["visitor"], self._homes["rank"][pairs["home"]]], axis=0)
+        return found
 
-    def _closest(self, cosines: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-        """Return the rows and columns of each row's highest cosines above the floor."""
-        rows, count = np.flatnonzero(cosines.max(axis=1) > self._floor), min(_CANDIDATES, cosines.shape[1])
-        columns = np.argpartition(cosines[rows], -count)[:, -count:].ravel()
-        rows = rows.repeat(count)
-        is_close = cosines[rows, columns] > self._floor
-        return rows[is_close], columns[is_close]
+    def _take(self, cosines: np.ndarray, clips: Records, here: np.ndarray, there: np.ndarray, best: np.ndarray) -> None:
+        ours, theirs = clips["rank"][here], self._homes["rank"][there]
+
+        def pairs(rows: np.ndarray, columns: np.ndarray) -> np.ndarray:
+            return np.rec.fromarrays([ours[rows], there[columns], cosines[rows, columns]], _PAIR)
+
+        cosines[ours[:, None] == theirs] = -1
+        self._closest.append(pairs(*_highest(cosines.T, self._floor)[::-1]))
+        same = cosines.max(axis=1) > signature.SAME_KEY
+        cosines, ours = cosines[same], ours[same]
+        if same.any():
+            is_later = ours[:, None] > theirs
+            self._same.append(pairs(*_highest(np.where(is_later, cosines, -1), signature.SAME_KEY)))
+            self._same.append(pairs(*_highest(np.where(is_later, -1, cosines).T, signature.SAME_KEY)[::-1]))
+
+
+def _highest(cosines: np.ndarray, floor: float) -> tuple[np.ndarray, np.ndarray]:
+    """Return the rows and columns of each row's `_CANDIDATES` highest cosines above the floor."""
+    rows, count = np.flatnonzero(cosines.max(axis=1) > floor), min(_CANDIDATES, cosines.shape[1])
+    columns = np.argpartition(cosines[rows], -count)[:, -count:].ravel()
+    rows = rows.repeat(count)
+    is_close = cosines[rows, columns] > floor
+    return rows[is_close], columns[is_close]
+
+
+def _candidates(pairs: np.ndarray, owners: np.ndarray) -> np.ndarray:
+    """Return each owner's `_CANDIDATES` closest pairs."""
+    order = np.lexsort((pairs["visitor"], -pairs["cosine"], owners))
+    closer_pairs = np.arange(len(order)) - np.searchsorted(owners[order], owners[order])
+    return np.asarray(pairs[order[closer_pairs < _CANDIDATES]])
 
 
 def _unmatched(clips: Records) -> np.ndarray:

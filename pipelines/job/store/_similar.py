@@ -148,16 +148,22 @@ def _search(root: str, space: Space, pieces: np.ndarray, dimensions: int) -> np.
         return found
 
     at_home = read([(batch, start, homes) for batch, (start, homes, _) in enumerate(pieces.tolist())])
+
+    def visitors() -> Iterator[np.ndarray]:
+        yield at_home
+        held: list[tuple[int, int, int]] = []
+        count = 0
+        for batch, (start, homes, records) in enumerate(pieces.tolist()):
+            held.append((batch, start + homes, records - homes))
+            count += records - homes
+            if count >= _VISITORS_AT_ONCE or batch == len(pieces) - 1:
+                yield read(held)
+                held, count = [], 0
+
     search = (neighbours.SignatureHomes if space == SIGNATURES else neighbours.Homes)(at_home, space.floor)
-    found = [search.compare(at_home)]
-    held: list[tuple[int, int, int]] = []
-    count = 0
-    for batch, (start, homes, records) in enumerate(pieces.tolist()):
-        held.append((batch, start + homes, records - homes))
-        count += records - homes
-        if count >= _VISITORS_AT_ONCE or batch == len(pieces) - 1:
-            found.append(search.compare(read(held)))
-            held, count = [], 0
+    found = [search.compare(clips) for clips in visitors()]
+    if isinstance(search, neighbours.SignatureHomes):
+        found = [search.align(clips) for clips in visitors()]
     return _best(np.concatenate([*found, search.best[search.best["other"] >= 0]]))
 
 

@@ -4,6 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
+from curation.scorers.duplicates import neighbours
 from curation.scorers.duplicates.signature import CERTAIN, KEY_SIZE, SIMILAR_KEY, signature, similarity
 from tests.media import film_frames
 
@@ -28,3 +29,29 @@ def test_a_pan_is_found_without_its_start_but_another_take_is_not(seed):
         assert original[:KEY_SIZE] @ copy[:KEY_SIZE] > SIMILAR_KEY
         assert similarity(original, copy) >= CERTAIN
     assert similarity(original, signed(pan(seed + 100))) == 0
+
+
+def searched(vectors, homes, at_once):
+    """Return the pairs that match, when the first clips are at home and all visit them so many at a time."""
+    ranks = np.arange(len(vectors))
+    clips = neighbours.records(np.array(vectors), ranks, ranks, ranks < homes, None)
+    search = neighbours.SignatureHomes(clips[:homes], SIMILAR_KEY)
+    groups = np.split(clips, range(at_once, len(clips), at_once))
+    for group in groups:
+        search.compare(group)
+    return {(rank, other) for group in groups for rank, other, _ in search.align(group).tolist()}
+
+
+@pytest.mark.parametrize("at_once", [10, 500])
+def test_keys_that_are_similar_by_chance_cost_three_alignments_a_clip(monkeypatch, at_once):
+    aligned = []
+    monkeypatch.setattr(neighbours.signature, "similarity", lambda *pair: aligned.append(pair) or 0)
+    keys = np.random.default_rng(0).normal(1, 1, (500, KEY_SIZE))  # any two have a cosine of about 0.5
+    assert searched(keys / np.linalg.norm(keys, axis=1, keepdims=True), 50, at_once) == set()
+    assert 50 < len(aligned) <= 3 * 50
+
+
+def test_a_new_clip_is_found_by_all_of_its_many_older_copies():
+    frames = pan(0)
+    copies = [signed(frames[start:]) for start in range(8)]
+    assert searched([*copies, signed(pan(100))], 1, 3) == {(rank, 0) for rank in range(1, 8)}
