@@ -135,9 +135,13 @@ def range_in(cell: Any) -> list[str] | None:
     return times if len(times) == 2 and all(is_time(each) for each in times if each) else None
 
 
-def likely_spans(cells: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
-    """The columns of a row that look like a time span: pairs, and single ones that hold a start and an end."""
+def likely_spans(cells: Mapping[str, Any], used: Sequence[str]) -> Iterator[tuple[str, ...]]:
+    """The columns of a row that look like a time span: pairs, and single ones that hold a start and an end.
+
+    Not those that repeat the span of the columns `used` in another unit, as PySceneDetect's do."""
     times = [name for name, cell in cells.items() if is_time(cell) and (_is_clock(cell) or _may_be_time(name))]
+    bounds = {name[:2] for name in map(_parsed, used) if name}
+    times = [name for name in times if (_parsed(name) or ())[:2] not in bounds]
     for pair in combinations(times, 2):
         first, second = (cells[name] for name in pair)
         are_clocks = _is_clock(first) and _is_clock(second)

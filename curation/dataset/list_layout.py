@@ -168,7 +168,7 @@ class Layout:
             raise ValueError(f"{error}; fix the row, or see input.span") from None
         self._rows += 1
         if clips and self._span == ["auto"] and self._rows <= _ROWS_CHECKED:
-            self.unused_times |= dict.fromkeys(likely_spans(clips[0].cells))
+            self.unused_times |= dict.fromkeys(likely_spans(clips[0].cells, self.used.get("spans", "").split(" and ")))
         return clips
 
     def check(self, header: Sequence[str]) -> None:

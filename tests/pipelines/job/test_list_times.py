@@ -198,3 +198,16 @@ def test_the_cut_list_of_one_video_needs_no_column_for_it(tmp_path: Path, name: 
     assert [span for span, _, _ in found[f"{tmp_path}/a.mp4"]] == [(0, 2.5), (3, 5)]
     with pytest.raises(InputError, match="has no header; add one"):
         described(tmp_path / "bare.txt", path="a.mp4")
+
+
+def test_columns_that_repeat_the_span_in_other_units_are_not_pointed_out(tmp_path: Path) -> None:
+    text = (
+        "Scene Number,Start Frame,Start Timecode,Start Time (seconds),End Frame,End Timecode,End Time (seconds),"
+        "Length (frames),Length (timecode),Length (seconds)\n"
+        "1,1,00:00:00.000,0.000,1638,00:01:08.318,68.318,1638,00:01:08.318,68.318\n"
+    )
+    found, said = read(tmp_path, text, path="a.mp4")
+    assert found["a.mp4"][0][0] == pytest.approx((0, 68.318))
+    assert "like times" not in said
+    _, said = read(tmp_path, "video,start,end,action_start,action_end\na.mp4,0,9,1,4\n")
+    assert "action_start and action_end look like times" in said
