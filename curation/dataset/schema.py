@@ -34,7 +34,7 @@ _COLUMNS = (
         "near_duplicate",
         "number",
         "cosine",
-        "similarity to the closest clip that ranks higher: of the embeddings, or above 0.95 for a copy",
+        "similarity to the closest clip that ranks higher: of the embeddings, or at least 0.95 for a copy",
         "low",
         beside=(
             _field("nearest_clip", pa.string(), "clip_id of the clip that near_duplicate is the similarity to"),
