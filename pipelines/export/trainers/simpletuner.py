@@ -35,7 +35,7 @@ from pipelines.export.trainers.target import (
 
 _BATCH_SIZE = 4  # its default train_batch_size
 _AUDIO: dict[str, dict[str, Any]] = {
-    "ltx-2": {"auto_split": True, "allow_zero_audio": True},  # the second: silence for a clip without audio
+    "ltx-2": {"auto_split": True},  # with allow_zero_audio, it fails on a batch that has a clip without audio
     "minimax-h3": {"auto_split": True, "sample_rate": 32000},  # that of its audio VAE; the default is 16000
 }
 _LTX_2 = replace(LTX_2, rate_fps=25, keeps_audio=True, label="-25fps")
@@ -74,7 +74,7 @@ def configure(
             "video": {"num_frames": bucket.frames, "min_frames": bucket.frames, "max_frames": bucket.frames},
         }
         if model is not None and model.keeps_audio:
-            audible = (name for name in videos if model.learns_silence or _has_audio(out, name))
+            audible = (name for name in videos if _has_audio(out, name))
             entries += _with_audio(entry, _AUDIO[model.name], len(list(islice(audible, batch_size))), batch_size)
         else:
             entries.append(entry)

@@ -163,7 +163,8 @@ def test_every_trainer_of_the_model_is_told_to_read_the_audio(tmp_path: Path) ->
     assert "examples/minimax_h3/model_training/train.py" in (tmp_path / "diffsynth/train.sh").read_text()
 
 
-def test_simpletuner_gets_audio_datasets_that_fill_a_batch(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("model", "rate_hz"), [("minimax-h3", 32000), ("ltx-2", 16000)])
+def test_simpletuner_gets_audio_datasets_that_fill_a_batch(tmp_path: Path, model: str, rate_hz: int) -> None:
     audible, mute = (video_with(audio, tmp_path / f"{audio}.mp4", 0.2).read_bytes() for audio in ("sine", None))
     buckets = {
         Bucket(64, 64, 124): [mute],
@@ -176,11 +177,12 @@ def test_simpletuner_gets_audio_datasets_that_fill_a_batch(tmp_path: Path) -> No
             (tmp_path / bucket.name / f"{number}.mp4").write_bytes(video)
             (tmp_path / bucket.name / f"{number}.txt").write_text("words")
     trainer = TRAINERS["simpletuner"]
-    (text,) = trainer.configure(tmp_path, list(buckets), trainer.model("minimax-h3")).values()
+    (text,) = trainer.configure(tmp_path, list(buckets), trainer.model(model)).values()
+    assert "allow_zero_audio" not in text
     silent, mixed, audio, full, _ = json.loads(text)
     assert "audio" not in silent
     assert (mixed["repeats"], mixed["s2v_datasets"], audio["repeats"]) == (1, [audio["id"]], 3)
-    assert (audio["source_dataset_id"], audio["audio"]["sample_rate"]) == (mixed["id"], 32000)
+    assert (audio["source_dataset_id"], audio["audio"]["sample_rate"]) == (mixed["id"], rate_hz)
     assert full["audio"]["auto_split"]
 
 

@@ -130,7 +130,7 @@ def test_simpletuner_gets_the_rate_that_it_assumes_and_audio_for_ltx_2(
         with av.open(path) as video:
             assert bool(video.streams.audio) == has_audio
     entry, *_ = json.loads((out / "multidatabackend.json").read_text())
-    assert entry.get("audio") == ({"auto_split": True, "allow_zero_audio": True} if has_audio else None)
+    assert entry.get("audio") == ({"auto_split": True} if has_audio else None)
 
 
 @pytest.mark.parametrize("model", ["wan", "wan-5b"])
