@@ -78,6 +78,15 @@ def test_a_checkpoint_with_a_normalized_first_layer_gives_the_same_weights(tmp_p
     np.testing.assert_equal(dict(np.load(tmp_path / "now.npz")), dict(np.load(tmp_path / "earlier.npz")))
 
 
+def test_boxed_faces_are_in_pixels_of_the_frame_at_their_time() -> None:
+    entries = [{"time_s": 0.5, "sure": []}, {"time_s": 2, "sure": [[25, 0, 50, 100]], "unsure": [[0, 0, 10, 10]]}]
+    empty, boxed = faces.boxed_frames(film("carphone_pristine.mp4"), {"faces": entries})
+    height, width = boxed.frame.shape
+    assert np.array_equal(boxed.frame, footage.decoded(film("carphone_pristine.mp4"), 2)[4])
+    assert (len(empty.boxes), boxed.sure.tolist()) == (0, [True, False])
+    assert boxed.boxes[0].tolist() == [width / 4, 0, width / 2, height]
+
+
 def test_training_resumes_and_scoring_computes_what_was_trained(
     tmp_path: Path, fonts: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

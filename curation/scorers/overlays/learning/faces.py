@@ -1,7 +1,10 @@
-"""Training examples for the face detector: mosaics of small tiles, half of them around a face that YuNet found."""
+"""Training examples for the face detector: mosaics of small tiles, half of them around a face.
+
+YuNet labels the frames. It misses most cartoon faces, so videos.json has boxes for those.
+"""
 
 import pickle
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -14,7 +17,8 @@ from curation.scorers.faces import SURE_FACE, YuNet
 from curation.scorers.overlays._face_network import HEIGHTS_PX, USUAL_PX
 from curation.scorers.overlays._network import CELL_PX
 from curation.scorers.overlays.bars import Box, Luma, evenly
-from curation.scorers.overlays.learning.footage import Shot
+from curation.scorers.overlays.learning.footage import FPS, Shot, decoded
+from curation.weights.training_videos import Video
 
 _TILE_PX, _TILES = 64, 4  # each way
 _FRAMES = 3  # of a shot
@@ -26,7 +30,7 @@ _NEAR, _UNSURE = 0.2, 0.45  # of a face's height: cells so near its centre find 
 
 
 class Labelled(NamedTuple):
-    """A frame with YuNet's (N, 4) boxes in pixels, and whether each is sure."""
+    """A frame with (N, 4) boxes in pixels, and whether each is sure."""
 
     frame: Luma
     boxes: NDArray[np.float64]
@@ -47,6 +51,16 @@ def labelled_frames(videos: Sequence[Sequence[Shot]], yunet: Path, cache: Path) 
         Labelled(frame, boxes * np.tile(frame.shape[::-1], 2), scores > SURE_FACE)
         for frame, (boxes, scores) in zip(frames, found, strict=True)
     ]
+
+
+def boxed_frames(path: Path, video: Video) -> Iterator[Labelled]:
+    """Yield the frames of a video for which its entry in videos.json has `faces`."""
+    frames = decoded(path, max(each["time_s"] for each in video["faces"]))
+    for each in video["faces"]:
+        frame = frames[round(each["time_s"] * FPS)].copy()
+        percent = np.reshape(each["sure"] + each.get("unsure", []), (-1, 4))
+        is_sure = np.arange(len(percent)) < len(each["sure"])
+        yield Labelled(frame, percent / 100 * np.tile(frame.shape[::-1], 2), is_sure)
 
 
 class Mosaics:

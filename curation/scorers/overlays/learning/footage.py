@@ -8,6 +8,8 @@ apply:
 - `unknown`: boxes that teach nothing.
 - `kind`: one of the network's `KINDS`.
 
+Animated videos also have `faces`: for the whole frame at a `time_s`, the boxes that are `sure` and `unsure`.
+
 Videos that are `held_out` are not trained on; tests/benchmarks/overlay_regions.py measures on them.
 
 Boxes are left, top, right and bottom in percent. All are model-labelled from contact sheets.

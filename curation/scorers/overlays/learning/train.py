@@ -31,11 +31,13 @@ from torch.nn import functional
 from curation.scorers.overlays import _face_network, _network
 from curation.scorers.overlays._planes import SIGNED_PLANES
 from curation.scorers.overlays.learning.compose import Composer, Example
-from curation.scorers.overlays.learning.faces import Mosaics, labelled_frames
-from curation.scorers.overlays.learning.footage import VIDEOS, Shot, read_shots
+from curation.scorers.overlays.learning.faces import Mosaics, boxed_frames, labelled_frames
+from curation.scorers.overlays.learning.footage import VIDEOS, Shot, read_shots, training_videos
 from curation.scorers.overlays.learning.torch_network import TorchNetwork, centred, centred_bytes, fold_patch_norm
+from curation.weights.training_videos import find_files
 
 _BATCH, _MOSAICS = 8, 4
+_ANIMATED_REPEATS = 3  # so that about a quarter of the faces are cartoons
 _WAITING = 100  # examples of a size, so that a batch is from different scenes
 _MOST_USES = 3  # an example that stays hard may have a wrong label
 _WORST_CELLS = 24
@@ -84,11 +86,15 @@ class Overlays:
 class Faces:
     """The face detector's task."""
 
-    steps, weights = 4500, _face_network.WEIGHTS
+    steps, weights = 14000, _face_network.WEIGHTS
 
     def __init__(self, videos: Sequence[Sequence[Shot]], options: argparse.Namespace, seed: int) -> None:
         self.network = TorchNetwork(_face_network.LAYERS, head="faces")
-        self._frames = labelled_frames(videos, options.yunet, options.work / "faces.pickle")
+        files = find_files(training_videos(), options.videos)
+        filmed = [shots for shots, video in zip(videos, files.values(), strict=True) if "faces" not in video]
+        animated = [frame for path, video in files.items() if "faces" in video for frame in boxed_frames(path, video)]
+        self._frames = labelled_frames(filmed, options.yunet, options.work / "faces.pickle")
+        self._frames += _ANIMATED_REPEATS * animated
         self.reseed(seed)
 
     def reseed(self, seed: int) -> None:
