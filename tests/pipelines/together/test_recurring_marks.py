@@ -72,6 +72,14 @@ def test_an_added_video_gets_the_mark_and_a_removed_one_leaves_it(curated, out, 
     assert {Path(row["source_uri"]).stem for row in mark.clips} == {"a", "b", "c", "later"}
 
 
+def test_a_mark_stays_applied_in_a_merge_and_can_be_dismissed_there(curated, tmp_path):
+    run("merge", curated, "-o", merged := tmp_path / "merged")
+    assert uncropped(merged) == {"plain"}
+    run("marks", merged, "--dismiss", 1)
+    assert uncropped(merged) == {"a", "b", "c", "faint", "plain"}
+    assert uncropped(curated) == {"plain"}
+
+
 def test_a_drawn_box_is_found_in_other_videos_and_waits_for_a_person(curated, tmp_path):
     out = curate([curated.parent / f"videos/{name}.mp4" for name in ("a", "faint")], tmp_path / "out")
     assert "no mark recurs" in run("marks", out)
