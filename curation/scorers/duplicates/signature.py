@@ -21,7 +21,7 @@ KEY_SIZE = 4 * _KEY_SIDE**2
 SIMILAR_KEY = 0.4
 """The cosine of two keys above which their signatures are worth aligning. An off-center crop lowers it to 0.45."""
 SAME_KEY = 0.75
-"""The cosine of two keys that unrelated clips rarely reach, even among a million."""
+"""The cosine of two keys that unrelated clips rarely reach; among a million synthetic ones, the closest has 0.6."""
 CERTAIN = 0.96
 """The lowest `similarity` of clips that are certainly copies."""
 

@@ -262,6 +262,14 @@ def test_captions_are_edited_with_the_keyboard_and_replaced_in_a_selection(
     expect(page.locator(".caption").nth(1)).to_have_text("A cat number 1. Grey.")
 
 
+def test_after_type_captions_a_click_on_a_clip_leads_to_its_caption(tab: Callable[..., Page], copy: Path) -> None:
+    page, order = tab("captioning=1"), ids(copy)
+    page.locator(".tile").nth(1).click()
+    page.keyboard.type(" a dog runs\n")
+    wait_in_browse(page, "!saving.pending && !keys.steps.length")
+    assert edited(copy) == {order[1]: "A cat number 1. a dog runs"}
+
+
 def test_transcripts_are_edited_replaced_and_restored_below_the_caption(tab: Callable[..., Page], copy: Path) -> None:
     order = ids(copy)
     page = tab(f"clip={order[0]}")

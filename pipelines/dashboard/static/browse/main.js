@@ -13,7 +13,7 @@ import { newScope, queue } from "./saving.js";
 import { startScoring } from "./scoring.js";
 import { startSearch } from "./search.js";
 import { select, selectAll, selectedCount } from "./selection.js";
-import { saveTexts, startTexts } from "./texts.js";
+import { editText, saveTexts, startTexts } from "./texts.js";
 import { grid, play } from "./tiles.js";
 import { startVideos } from "./videos.js";
 import { clips, go, load, refresh, setCurrent, update } from "./view.js";
@@ -21,7 +21,9 @@ import { fileName } from "./words.js";
 
 function start() {
   const tileOf = (event) => event.target.closest(".tile");
-  const openClicked = (id) => inOrder(() => openClip(clips.findIndex((clip) => clip.id === id)));
+  // Whoever came by "Type captions" types next, and those letters must not be shortcuts.
+  const open = (step, index) => (params().has("captioning") ? editText(step, index, $("caption")) : openClip(index));
+  const openClicked = (id) => inOrder((step) => open(step, clips.findIndex((clip) => clip.id === id)));
   const submitted = (id, key) => {
     const form = $(id), apply = () => go({ [key]: form[key].value.trim(), ...(key === "q" && { concept: null }) });
     form.onsubmit = (event) => { event.preventDefault(); form[key].blur(); apply(); };
