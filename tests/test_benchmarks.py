@@ -85,11 +85,9 @@ SMOKE_RUNS = {
     "time_flaws VIDEOS work": "rolling bands",
     "svd_directory work --tiny --size 64x64 --frames 2 --steps 1": "compare:",
     "training loader --repeats 1": "share_of_bare_decode",
-    "three_stages STAGES haar -o work --steps 2 2 2 --samples 1": "stage III against II",
     "training_feed loader DATASET/shards/default --clips 1": "| Clipmill |",
     "training_feed process DATASET/shards/default --clips 1": "in the training process",
     "training_feed bf16 DATASET/shards/default --clips 1": "| bf16 |",
-    "training_learns overfit --shards DATASET/shards/default --steps 2": "psnr_sampled",
     "unet --frames 2 --height 8 --width 8 --repeats 1 --dtype fp32 --tokens 1": "fp32",
 }
 # The role and implementation of the models that `make models` does not fetch.
@@ -175,16 +173,6 @@ class Inputs:
         subprocess.run(["ffmpeg", "-v", "error", "-i", self.path("SPEECH/a.mp4"), folder / "wavs/a.wav"], check=True)
         (folder / "metadata.csv").write_text(f"a|{' '.join(SENTENCES)}\n")
 
-    def stages(self, folder: Path) -> None:
-        """As much of a dataset as `clipmill train recipe` reads."""
-        from tests.model.training.test_training_recipe import decide, export
-        from tests.model.training.training_shards import clip
-
-        for name in ("default", "paper", "finetune"):
-            decide(folder, name)
-            export(folder, name, [clip(0)])
-        export(folder, "paper/validation", [clip(1), clip(2)])
-
     def middlebury(self, folder: Path) -> None:
         """A texture that moves two pixels to the right."""
         images, truth = folder / "other-data/shift", folder / "other-gt-flow/shift"
@@ -225,8 +213,7 @@ def test_a_benchmark_runs(command, inputs, tmp_path):
     program = [sys.executable, "-m", f"tests.benchmarks.{name}", *map(inputs.path, arguments)]
     done = subprocess.run(program, cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert SMOKE_RUNS[command] in done.stdout, done.stdout + done.stderr
-    # The exit code of `training_learns` is its verdict, and no model learns in two steps.
-    assert done.returncode == 0 or name == "training_learns", done.stderr
+    assert done.returncode == 0, done.stderr
 
 
 def test_every_benchmark_has_a_smoke_run():

@@ -59,10 +59,9 @@ from model.tasks.random_model import tiny_random_model
 from model.tasks.video_model import VideoModel
 from model.training.config_file import parse_config
 from model.training.run import run
-from model.video_io import from_bytes, to_bytes
+from model.video_io import contact_sheet, from_bytes, to_bytes, write_image
 from pipelines.ablation.verdict import judge
 from tests.benchmarks.harness import file_hash, new_parser, print_table
-from tests.benchmarks.training_learns import sheet
 from tests.model.training.training_shards import encode, write_shard
 
 SETS = ("unmasked", "dropped", "masked", "filled")
@@ -276,7 +275,8 @@ def main() -> None:
         random_model().save(start)
     base = train(options.output / "base", [Clip(frames) for frames in pretraining], start, options.base_steps, 0)
     seeds = [list(run_seed(options, pool, base, seed)) for seed in range(options.seeds)]
-    sheet(options.output / "samples.png", [found["from_noise"][:8, -1] for found in seeds[0]])
+    last_frames = from_bytes(np.concatenate([found["from_noise"][:8, -1] for found in seeds[0]]))
+    write_image(contact_sheet(last_frames, columns=8), options.output / "samples.png")
     report(seeds)
 
 
