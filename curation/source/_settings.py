@@ -7,6 +7,7 @@ from typing import cast
 from curation.clips import Mode
 from curation.cuts.ranges import RANGE_FRAMES
 from curation.decisions.rules import Rule
+from curation.scorers.built_in import SCORERS
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
 from curation.weights.registry import Choice
 
@@ -63,8 +64,13 @@ class SourceSettings:
 
     @property
     def decodes_key_frames(self) -> bool:
-        return self.key_frames and (self.exact_key_frames or not self.motion)
+        return self.key_frames and (self.exact_key_frames or not self._scores_luma)
 
     @property
     def collects_luma(self) -> bool:
-        return self.motion or self.rough_key_frames
+        return self._scores_luma or self.rough_key_frames
+
+    @property
+    def _scores_luma(self) -> bool:
+        needing = (column.column for scorer in SCORERS if scorer.needs_luma for column in scorer.columns)
+        return self.motion and (self.columns is None or not set(self.columns).isdisjoint(needing))

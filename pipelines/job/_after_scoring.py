@@ -52,7 +52,7 @@ def steps(
 ) -> list[Step]:
     """The steps that this job has. `pixels`: of the clips that `crop: auto` would re-encode."""
     partitions, shards = partitions_for(sources), spec.shards.write
-    has = {"fingerprint": spec.scores.motion != "off", "embedding": "similarity" in spec.choices()}
+    has = {"fingerprint": spec.scores.motion == "coarse", "embedding": "similarity" in spec.choices()}
     compared = [column for column in has if has[column] and spec.models.near_duplicates]
     # Each partition deduplicates and decides for itself, and the merge does so again.
     sizes = [clips] if partitions == 1 else [clips / partitions, clips]

@@ -17,9 +17,10 @@ import numpy as np
 from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import WEIGHTS, Region
 from curation.scorers.overlays._repair import CERTAIN
+from curation.scorers.overlays._searched import _EVEN
 from curation.scorers.overlays.bars import Box, evenly, inside_bars
 from curation.scorers.overlays.learning.footage import FPS, VIDEOS, decoded
-from curation.scorers.overlays.overlays import _FRAMES, OverlaySearch, source_layout
+from curation.scorers.overlays.overlays import OverlaySearch, source_layout
 from tests.benchmarks import clean_labels
 from tests.benchmarks.harness import file_hash, new_parser
 
@@ -53,7 +54,7 @@ def labelled_regions(
     scale = np.tile(frames.shape[:0:-1], 2) / 100
     for clip in clips:
         first, stop = (math.ceil(time_s * FPS) for time_s in clip["span_s"])
-        shown = evenly(frames[first:stop], _FRAMES)
+        shown = evenly(frames[first:stop], _EVEN)
         if len(shown) < 2:
             continue
         true = [Box(*(scale * box[:4]).round()) for name in ("logo", "subtitles") for box in clip.get(name, ())]

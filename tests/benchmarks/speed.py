@@ -39,6 +39,7 @@ from tests.media import Shot, make_film
 
 _HOUR_S = 3600
 _SHARDS_A_PROCESS = 4  # video2dataset starts a new process after five, which would hide more starts in its time
+_SAME_WORK = ("clips.mode=keyframe", "scores.motion=only", "scores.text=off")
 _HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "delivered, s", "clock s an hour delivered, no start"]
 
 
@@ -54,15 +55,19 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--python", help="of the environment that holds video2dataset")
     parser.add_argument("--data-juicer", metavar="PYTHON", help="of the environment that holds Data-Juicer")
+    parser.add_argument("--same-work", action="store_true", help="only the rows of cuts, keyframe clips and flow")
     options = parser.parse_args()
     jobs: dict[str, Callable[[Path], Run]] = {
         "clipmill curate": _ours,
         "clipmill curate --preset clean": partial(_ours, options=("--preset", "clean")),
+        "clipmill curate, video2dataset's work": partial(_ours, options=[f"--set={each}" for each in _SAME_WORK]),
     }
     for precision in ("keyframe_adjusted", "exact") if options.python else ():
         jobs[f"video2dataset, {precision}"] = partial(_peer, python=options.python, precision=precision)
     if options.data_juicer:
         jobs["Data-Juicer"] = partial(_data_juicer, python=options.data_juicer)
+    if options.same_work:
+        jobs = {name: job for name, job in jobs.items() if name.endswith(("work", "keyframe_adjusted"))}
     folder = options.folder.absolute()
     decode = of_decoding(sorted(folder.iterdir()))
     print(f"one single-threaded decode: {decode.wall_s:.1f} s by the clock, {decode.cpu_s:.1f} s of CPU time")

@@ -22,6 +22,7 @@ _SAME = 0.3  # of the motion: frames that differ less are one image
 _LEAST_IMAGES = 8  # an animated mouth goes back and forth between fewer
 _SEAM = 1.5  # how much more a seam changes than any frame near it
 _STILL, _KEYFRAME = 0.25, 2.0  # gray levels by which a frozen frame changes, and one that is coded afresh
+_COPIED = 0.04  # gray levels by which most frozen frames change at most; a real scene at rest has more noise
 _LEAST_FREEZE_S, _MOVING_S = 1.0, 1.0
 _MOVING = 0.3  # gray levels in half a moment
 _SUDDEN = 0.25  # of the usual motion before a freeze: the least that is left right before it
@@ -92,6 +93,8 @@ def _freezes(distances: _Distances) -> Iterator[range]:
     speeds = distances.between.diagonal(lag)
     for held in runs_of(is_still):
         if len(held) < distances.frames(_LEAST_FREEZE_S) or distances.between[held.start, held.stop] > _KEYFRAME:
+            continue
+        if np.median(steps[held.start : held.stop]) > _COPIED:
             continue
         before, after = speeds[: max(0, held.start - lag)][-span:], speeds[held.stop + 1 :][:span]
         if any(len(side) == span and side.min() > max(_MOVING, _SUDDEN * np.median(side)) for side in (before, after)):

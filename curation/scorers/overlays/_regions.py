@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from curation.scorers.overlays._network import CELL_PX
 from curation.scorers.overlays._planes import Edges
 from curation.scorers.overlays._repair import CERTAIN
-from curation.scorers.overlays._temporal_cues import changes_alone, detail_of, is_in_other_shots, moves
+from curation.scorers.overlays._temporal_cues import changes_alone, detail_of, is_fixed_camera, is_in_other_shots, moves
 from curation.scorers.overlays.bars import Box, Luma
 
 FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
@@ -39,6 +39,7 @@ WEIGHTS = {
 _OUTLINE, _FAINT_OUTLINE = 0.5, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
 _GONE, _ALIKE = 0.25, 0.5  # below this peak, and this correlation with its clearest frame, a region has gone
 _MOST_REGIONS = 12
+_SURE = 0.9  # the peak that a region needs before a fixed camera
 _AROUND_PX = 48, 16
 _CORNER, _OFF_CENTRE = 0.325, 0.04  # of the side
 _CHANGE_LEVELS = 25  # of the scene behind a faint line, over the clip
@@ -89,6 +90,9 @@ def find_regions(
         if not _touches(box, (other for other, _ in found)):
             found.append((box, peaks))
     found = sorted(found, key=lambda patch: -patch[1].max())[:_MOST_REGIONS]
+    # Before a fixed camera, labels on objects last and are shared just like overlays, so the network must be sure.
+    if is_fixed_camera(frames, shared, picture, (box for box, _ in found)):
+        found = [(box, peaks) for box, peaks in found if peaks.max() >= _SURE]
     found += [(line, np.zeros(1, np.float32)) for line in wide if not _touches(line, (box for box, _ in found))]
     regions = [Region(each.box.within(picture), each.cues, np.ones(len(frames), bool)) for each in fixed]
     for box, peaks in found:

@@ -1,11 +1,13 @@
 """An overlay stays in its place, changes while the scene does not, and shows in other shots too."""
 
-from collections.abc import Callable, Sequence
+import itertools
+from collections.abc import Callable, Iterable, Sequence
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scorers.overlays._planes import Edges
 from curation.scorers.overlays.bars import Box, Luma, evenly
 
 _AROUND_PX = 24
@@ -17,6 +19,8 @@ _LEAST_CHANGE = 0.08  # of a text's pixels
 _TIMES_THE_SCENE = 4  # what moves in the scene changes its surroundings too
 _THUMBNAIL = (16, 16)
 _SAME_SCENE = 0.5  # correlation of thumbnails
+_MARK_PX = 8  # around a region or beside a bar, which may belong to it
+_SAME_SCENERY = 0.35  # correlation of detail; tuning videos with faint marks stay below 0.15
 _READ_FRAMES, _ENOUGH_FRAMES = 4, 2  # of other shots
 
 
@@ -46,6 +50,15 @@ def changes_alone(box: Box, frame: Luma, frames: Luma, picture: Box) -> bool:
     return bool((inside / box.area > needed).any())
 
 
+def is_fixed_camera(frames: Luma, shared: Edges | None, picture: Box, boxes: Iterable[Box]) -> bool:
+    """Return whether the scenery outside the boxes stays in place: in the whole source, if its detail is `shared`."""
+    first, lasting = detail_of(frames[0]), detail_of(frames[-1]) if shared is None else shared.astype(np.float32)
+    for box in boxes:
+        box.grown(_MARK_PX, _MARK_PX).of(first)[:] = box.grown(_MARK_PX, _MARK_PX).of(lasting)[:] = 0
+    first, lasting = (picture.grown(-_MARK_PX, -_MARK_PX).of(each) for each in (first, lasting))
+    return bool((first * lasting).sum() > _SAME_SCENERY * np.linalg.norm(first) * np.linalg.norm(lasting))
+
+
 def is_in_other_shots(
     box: Box, frame: Luma, source_frames: Luma, picture: Box, read_lines: Callable[[Luma], Sequence[Box]]
 ) -> bool:
@@ -59,7 +72,8 @@ def is_in_other_shots(
         return any(box.top < (line.top + line.bottom) / 2 < box.bottom for line in read_lines(other))
 
     is_other = [_likeness(picture.of(frame), picture.of(each)) < _SAME_SCENE for each in source_frames]
-    return sum(map(has_line, evenly(source_frames[is_other], _READ_FRAMES))) >= _ENOUGH_FRAMES
+    with_line = filter(has_line, evenly(source_frames[is_other], _READ_FRAMES))
+    return len(list(itertools.islice(with_line, _ENOUGH_FRAMES))) == _ENOUGH_FRAMES
 
 
 def detail_of(image: Luma) -> NDArray[np.float32]:

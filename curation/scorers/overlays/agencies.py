@@ -4,6 +4,7 @@ One frame hardly shows such a mark, but it is the same in all frames and all vid
 Effectiveness of Visible Watermarks"). Every agency centres its mark sideways, so only its size and height are sought.
 """
 
+import math
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -28,15 +29,18 @@ _WIDTHS = np.geomspace(0.3, 0.98, 44)  # of a template, in fractions of the imag
 _TOP, _BOTTOM = 0.3, 0.8  # of the image: between these, marks are sought
 _SHIFTS = 3  # columns of a template over which the middle is uncertain
 _SMALLEST = 0.9  # pixels of the image to one of a template; smaller text looks like any mark
+_FFT_ROWS = 32  # a band is padded to a multiple
 _SMOOTHING = 0.4  # pixels of a template
 _FOUND = 0.22  # correlation; title cards come close, and other tuning videos stay below 0.17
+_OUTSTANDING = 8  # deviations; a detailed scene lowers all correlations, and other tuning videos stay near 7 or below
 
 
 class Match(NamedTuple):
-    """Where an image looks most like a template, and their correlation there."""
+    """Where an image is most like a template, their correlation, and by how many standard deviations it stands out."""
 
     correlation: float
     box: Box
+    deviations: float = 0.0
 
 
 def lasting_detail(frames: Luma) -> Detail:
@@ -68,32 +72,38 @@ def agency_mark(frames: Luma, picture: Box) -> Box | None:
         top=picture.top + round(_TOP * picture.height), bottom=picture.top + round(_BOTTOM * picture.height)
     )
     match = best_match(lasting_detail(middle.of(frames)))
-    return match.box.moved(middle.left, middle.top) if match.correlation >= _FOUND else None
+    is_found = match.correlation >= _FOUND or match.deviations >= _OUTSTANDING
+    return match.box.moved(middle.left, middle.top) if is_found else None
 
 
 def best_match(detail: Detail) -> Match:
     """Return the best match of any template at any size that is centred in this `lasting_detail`."""
-    templates, boxes = _templates()
-    best, middle = Match(0.0, Box(0, 0, 0, 0)), detail.shape[1] / 2
-    for scale in _WIDTHS * detail.shape[1] / _WIDTH:
-        if scale < _SMALLEST or scale * _HEIGHT > len(detail):
-            continue
-        band = reduced(detail, scale, 0.0, (_WIDTH + _SHIFTS - 1, int(len(detail) / scale)))
-        correlations = _correlations(band, templates)
-        if correlations.max() > best.correlation:
-            top, which = np.unravel_index(correlations.argmax(), correlations.shape)
-            sides = (boxes[which] + (-_WIDTH / 2, top) * 2) * scale + (middle, 0) * 2
-            best = Match(float(correlations.max()), Box(*np.rint(sides).astype(int).tolist()))
-    return best
+    scales = [scale for scale in _WIDTHS * detail.shape[1] / _WIDTH if _SMALLEST <= scale <= len(detail) / _HEIGHT]
+    if not scales:
+        return Match(0.0, Box(0, 0, 0, 0))
+    bands = (reduced(detail, scale, 0.0, (_WIDTH + _SHIFTS - 1, int(len(detail) / scale))) for scale in scales)
+    by_scale = [_correlations(band) for band in bands]
+    scale, best = max(zip(scales, by_scale, strict=True), key=lambda each: each[1].max())
+    which, top = np.unravel_index(best.argmax(), best.shape)
+    sides = (_templates()[1][which] + (-_WIDTH / 2, top) * 2) * scale + (detail.shape[1] / 2, 0) * 2
+    everywhere = np.concatenate([each[which] for each in by_scale])
+    deviations = (best.max() - everywhere.mean()) / (everywhere.std() + 1e-6)
+    return Match(float(best.max()), Box(*np.rint(sides).astype(int).tolist()), float(deviations))
 
 
-def _correlations(band: Detail, templates: Detail) -> Detail:
-    """Return (rows, templates) at the best sideways shift. `cv2.matchTemplate` takes four times as long."""
-    shifted = np.concatenate([band[:, shift : shift + _WIDTH] for shift in range(_SHIFTS)])
-    by_row = (shifted @ templates.reshape(-1, _WIDTH).T).reshape(_SHIFTS, len(band), len(templates), _HEIGHT)
-    products = np.trace(sliding_window_view(by_row, _HEIGHT, axis=1), axis1=-2, axis2=-1).max(axis=0)
+def _correlations(band: Detail) -> Detail:
+    """Return (templates, rows) at the best sideways shift. `cv2.matchTemplate` takes many times as long."""
+    rows = _FFT_ROWS * math.ceil(len(band) / _FFT_ROWS)
+    shifted = sliding_window_view(np.fft.rfft(band, rows, axis=0), _WIDTH, axis=1)
+    products = np.fft.irfft(np.ascontiguousarray(shifted) @ _spectra(rows), rows, axis=0).max(axis=1)
     energies = np.convolve(np.square(band).sum(axis=1), np.ones(_HEIGHT), "valid")
-    return np.asarray(products / np.sqrt(energies + 1)[:, None])
+    return np.asarray(products[: len(energies)].T / np.sqrt(energies + 1))
+
+
+@cache
+def _spectra(rows: int) -> NDArray[np.complexfloating]:
+    """Return (frequencies, columns, templates), by which the spectra of a band's columns are multiplied."""
+    return np.ascontiguousarray(np.fft.rfft(_templates()[0], rows, axis=1).conj().transpose(1, 2, 0))
 
 
 @cache

@@ -14,6 +14,7 @@ import numpy as np
 from curation.scorers.flaws.ranges import Flaw
 from curation.scorers.overlays._crop import best_rectangle, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
+from curation.scorers.overlays._insets import corner_inset
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
@@ -25,13 +26,15 @@ from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.text_area import PPOCRTextArea
 
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
-_AGENCY = 0.99  # the probability of a stock agency's mark that matches its template
+_MATCHED = 0.99  # the probability of an agency's mark, an inset or a logo on black that its own test has found
 _CHECKED_FRAMES, FACE_FRAMES = 3, 4
 _MARGIN_PX = 3
 _CROPS = 2  # a crop that still shows a likely overlay is made once more
 _SURE_TEXT = 0.6
 _LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken for an inset
 _LARGEST_FIXED = 0.15  # of the image; a larger region has joined the titles of several shots
+_PURE_BLACK = 20  # gray levels; twice-converted black is 16
+_LARGEST_LOGO, _OFF_CENTRE = 0.5, 0.05  # of the image, and of its width
 _SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
 
 
@@ -101,8 +104,8 @@ class OverlaySearch:
         others, fixed = (source.frames, self._fixed_in(source)) if source else (None, [])
         seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
-        if mark := agency_mark(frames, picture):
-            found.append(Overlay(mark.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _AGENCY, (timeline.whole,)))
+        for box in filter(None, (agency_mark(frames, picture), corner_inset(frames, picture))):
+            found.append(Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _MATCHED, (timeline.whole,)))
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
 
@@ -130,6 +133,8 @@ class OverlaySearch:
 
         kinds = _kinds(seen.kinds[is_kept] if is_kept.any() else seen.kinds)
         kinds["inset"] = kinds["inset"] if inset is None else inset
+        if is_on_black(picture.of(frames[is_kept] if is_kept.any() else frames)):
+            kinds["title_card"] = max(kinds["title_card"], _MATCHED)
         rectangle, kept = repair
         return Findings(
             _certain(found), rectangle, repair.left_of(found), kinds, _around_main(faces), kept, found, timeline.flawed
@@ -163,6 +168,19 @@ class OverlaySearch:
 
     def _faces(self, frame: Luma, picture: Box, overlays: Sequence[Box]) -> list[Face]:
         return faces_of_scene([Face(box.within(picture), p) for box, p in self._face_network.find(frame)], overlays)
+
+
+def is_on_black(frames: Luma) -> bool:
+    """Return whether most frames show only something in the middle of pure black, as an animated logo does."""
+
+    def shows_logo(frame: Luma) -> bool:
+        is_lit = frame[::2, ::2] > _PURE_BLACK
+        left, _, width, _ = cv2.boundingRect(is_lit.view(np.uint8))
+        is_centred = abs((left + width / 2) / is_lit.shape[1] - 0.5) < _OFF_CENTRE
+        is_framed = not (is_lit[[0, -1]].any() or is_lit[:, [0, -1]].any())
+        return is_framed and is_centred and bool(is_lit.mean() < _LARGEST_LOGO)
+
+    return 2 * sum(map(shows_logo, frames)) > len(frames)
 
 
 def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Box]) -> list[Face]:

@@ -74,7 +74,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 7
+    version = 8
     columns = (
         Column(
             "crop_area",
@@ -109,7 +109,7 @@ class Overlays(BuiltIn):
             "title_card",
             "number",
             "probability",
-            "a title card or slide",
+            "a title card, a slide or a logo on black",
             "low",
             words=Words("title card", high="title card"),
         ),

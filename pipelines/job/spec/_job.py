@@ -27,6 +27,7 @@ from curation.scorers.captions import fields
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.concepts.column import concept_column
 from curation.scorers.concepts.scorer import ROLE, Question, prompt_for
+from curation.scorers.motion.scorer import Motion
 from curation.scoring.column import Column, all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import Task, given_by, plan, uses
@@ -189,9 +190,9 @@ class Spec(_Section):
         if column is None or column.column in (on := given_by(self.scoring_tasks())):
             return None
         if column.role is None and not column.made_of:  # of the source stage, where overlays need OCR
-            return f"scores.{'motion' if self.scores.motion == 'off' else 'text'} is off"
+            return "scores.text is off" if self.scores.motion == "coarse" else f"scores.motion is {self.scores.motion}"
         if column.role == "text":
-            return f"scores.{'motion' if 'text_area' in on else 'text'} is off"
+            return f"scores.motion is {self.scores.motion}" if "text_area" in on else "scores.text is off"
         if column.made_of and not on.intersection(column.made_of):
             lacking = [each for each in column.made_of if each in known and not known[each].made_of]
             return f"models has no {' and no '.join(lacking)}"
@@ -209,6 +210,8 @@ class Spec(_Section):
             choices["text"] = replace(choices["text"], batch=self.scores.text.batch)
         motion = self.scores.motion != "off" if motion is None else motion
         built_in = [each.asking(self.asked_columns()) if isinstance(each, Captions) else each for each in SCORERS]
+        if self.scores.motion == "only":
+            built_in = [each for each in built_in if each.stage != SOURCE or isinstance(each, Motion)]
         tasks = plan(built_in, choices, motion=motion, custom=list(self.imported_scorers.values()), stored=stored)
         return [task for task in tasks if task.choices or not any(column.role for column in task.scorer.columns)]
 

@@ -190,8 +190,8 @@ class TextStage(_Section):
 
 
 class Scores(_Section):
-    motion: Annotated[Literal["off", "coarse"], Off] = "coarse"
-    """`coarse`: motion, camera, bars and image quality, all from the shared decode. Or `off`."""
+    motion: Annotated[Literal["off", "only", "coarse"], Off] = "coarse"
+    """`coarse`: motion, camera, bars and image quality, from the shared decode. `only`: the first two. Or `off`."""
     text: TextStage = TextStage()
     """Text detection. Short form: the implementation alone, as in `text: ppocr`."""
     expensive: Literal["auto", "kept", "all"] = "auto"

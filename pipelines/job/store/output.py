@@ -131,7 +131,7 @@ def _scoring_command(spec: Spec, theirs: Any, differing: list[str]) -> str | Non
         return None
     if (their := _parsed(theirs)) is None:
         return None
-    loses_motion = spec.scores.motion == "off" and their.scores.motion != "off"
+    loses_motion = spec.scores.motion != "coarse" and their.scores.motion not in ("off", spec.scores.motion)
     if loses_motion or their.choices().keys() - spec.choices().keys():
         return None
     arguments = ["clipmill", "score", spec.output]

@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.scorers.overlays.agencies import TEMPLATES, agency_mark
+from curation.scorers.overlays.agencies import TEMPLATES, agency_mark, best_match, lasting_detail
 from curation.scorers.overlays.bars import Box
 from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
 from tests.curation.scorers.test_quality import SHOTS, luma
@@ -44,3 +44,12 @@ def test_a_centred_title_is_no_agency(text):
     write(frames, text, 256 - 8 * len(text), 170, size=1.0)
     assert agency_mark(frames, FRAME) is None
     assert agency_mark(frames[:, :20, :20], Box(0, 0, 20, 20)) is None
+
+
+def test_a_mark_on_a_detailed_scene_stands_out_although_its_correlation_is_low():
+    frames, _ = marked(6, 290, 146)
+    detail = np.random.default_rng(0).normal(0, 27, frames.shape[1:])
+    crowded = (frames + detail).clip(0, 255).astype(np.uint8)
+    assert best_match(lasting_detail(crowded[:, 86:230])).correlation < 0.22
+    assert agency_mark(crowded, FRAME) == pytest.approx(agency_mark(frames, FRAME), abs=4)
+    assert agency_mark((STILL + detail).clip(0, 255).astype(np.uint8), FRAME) is None

@@ -70,6 +70,12 @@ def test_what_only_resembles_a_flaw_is_none(shot, look_alike):
     assert measured(shot, **look_alike).flawed == []
 
 
+def test_a_scene_that_comes_to_rest_before_a_fixed_camera_is_no_freeze_frame():
+    frames = luma(*SHOTS[0], 1, (128, 72))[ALL + [49] * 40]
+    noisy = frames + np.random.default_rng(0).normal(0, 0.3, frames.shape)
+    assert time_flaws(noisy.clip(0, 255).round().astype(np.uint8), FPS).flawed == []
+
+
 def test_a_job_trims_a_freeze_frame_and_drops_a_short_boomerang(tmp_path):
     frames = luma("bigbuckbunny.mp4", 30, 1), luma("bigbuckbunny.mp4", 80, 1), luma("bikes.mp4", 137, 1)
     videos = {

@@ -59,7 +59,7 @@ def test_the_agencies_correlations_are_those_of_opencv(shift: int) -> None:
     band[-36:, shift : shift + 128] += 30 * templates[-1]
     expected = np.stack([cv2.matchTemplate(band, each, cv2.TM_CCORR_NORMED).max(axis=1) for each in templates], axis=1)
     assert expected[-1, -1] > 0.5
-    assert agencies._correlations(band, templates) == pytest.approx(expected, abs=0.01)
+    assert pytest.approx(expected, abs=0.01) == agencies._correlations(band).T
 
 
 @pytest.mark.parametrize("count", [2, 3, 6, 7])

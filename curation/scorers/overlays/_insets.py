@@ -1,0 +1,86 @@
+"""A second video in a corner, square or round. The network misses many that are small, round or have no rim.
+
+Its outline is a seam: an edge that is exact to the pixel and stays in place, while the image inside it changes.
+The constants were chosen on insets that were composed on the tuning part of tests/benchmarks/clean.py.
+"""
+
+import itertools
+
+import cv2
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+from numpy.typing import NDArray
+
+from curation.scorers.overlays.bars import Box, Luma, evenly
+
+Seams = NDArray[np.uint8]
+Outline = tuple[float, int, int]
+"""Of a shape at the top left: in how many frames its mean pixel is a seam, and its right and bottom edges."""
+
+_FRAMES = 5
+_MARGIN, _SMALLEST, _LARGEST = 0.08, 0.22, 0.5  # of the short side: the widest gap to the border, and an inset's size
+_SEAM_LEVELS = 3
+_SQUARE, _ROUND = 0.67, 0.47  # the least of an outline that is a seam; other tuning clips stay below 0.64 and 0.43
+_CHANCE = 0.7  # of the mean of all circles is taken off, since in a static texture some circle has seams all around
+_BEYOND_PX = 16  # an inset's sides end at its corner, and those of shelves and tiles go on
+_CHANGE_LEVELS, _CHANGED = 20, 0.1  # at least this fraction of an inset changes by so much
+_ANGLES = np.linspace(0, 2 * np.pi, 48, endpoint=False)  # times `_FRAMES`, they fit into a byte
+
+
+def corner_inset(frames: Luma, picture: Box) -> Box | None:
+    """Return the box from a corner to the far sides of an inset, if this part of a clip's frames has one."""
+    frames, width, height = picture.of(evenly(frames, _FRAMES)), picture.width, picture.height
+    if min(width, height) * _SMALLEST < _BEYOND_PX:
+        return None
+    across, down = _seams(frames), _seams(np.stack([cv2.transpose(frame) for frame in frames])).T
+    shapes = (_rectangle, _SQUARE), (_circle, _ROUND)
+    for y_step, x_step, (best_outline, least) in itertools.product((1, -1), (1, -1), shapes):
+        seams, x, y = best_outline(across[::y_step, ::x_step], down[::y_step, ::x_step])
+        box = Box(0, 0, x, y).moved(0 if x_step > 0 else width - x, 0 if y_step > 0 else height - y)
+        if seams > least * len(frames) and (np.ptp(box.of(frames), axis=0) > _CHANGE_LEVELS).mean() > _CHANGED:
+            return box.moved(picture.left, picture.top)
+    return None
+
+
+def _seams(frames: Luma) -> Seams:
+    """Return for each pixel in how many frames the step from above is far larger than one two rows away."""
+    counts = np.zeros(frames.shape[1:], np.uint8)
+    for frame in frames:
+        steps = cv2.absdiff(frame[1:], frame[:-1])
+        counts[3:-2] += steps[2:-2] > cv2.convertScaleAbs(np.minimum(steps[:-4], steps[4:]), alpha=2, beta=_SEAM_LEVELS)
+    return counts
+
+
+def _rectangle(across: Seams, down: Seams) -> Outline:
+    """Only the weaker of the two inner sides counts, since the outer ones may lie on the border."""
+    margin, least = (round(each * min(across.shape)) for each in (_MARGIN, _SMALLEST))
+    quarter = np.s_[: across.shape[0] // 2 + _BEYOND_PX, : across.shape[1] // 2 + _BEYOND_PX]
+
+    def sides(seams: Seams) -> NDArray[np.float32]:
+        sums = seams[margin:, least:-_BEYOND_PX].cumsum(axis=0, dtype=np.float32)
+        ends = np.arange(least - margin, len(sums) - _BEYOND_PX)
+        beyond = (sums[ends + _BEYOND_PX] - sums[ends + 1]) / _BEYOND_PX
+        return np.asarray(sums[ends] / (ends[:, None] + 1).astype(np.float32) - beyond / 2)
+
+    both = np.minimum(sides(across[quarter].T).T, sides(down[quarter]))
+    y, x = np.unravel_index(both.argmax(), both.shape)
+    return float(both.max()), least + int(x) + 1, least + int(y) + 1
+
+
+def _circle(across: Seams, down: Seams) -> Outline:
+    short = min(across.shape)
+    margin, reach = round(_MARGIN * short), round((_MARGIN + _LARGEST) * short) + 2
+    # A circle's edge lies between pixels, so either of two counts.
+    thick = [np.maximum(across[:reach, :reach], across[1 : reach + 1, :reach])]
+    thick.append(np.maximum(down[:reach, :reach], down[:reach, 1 : reach + 1]))
+    shifted = sliding_window_view(np.stack(thick), (margin, margin), axis=(1, 2))
+    radii = np.arange(_SMALLEST * short / 2, _LARGEST * short / 2)
+    rows, columns = (np.rint(np.outer(1 + wave(_ANGLES), radii)).astype(int) for wave in (np.sin, np.cos))
+    is_upright = np.abs(np.cos(_ANGLES)) > np.abs(np.sin(_ANGLES))
+    sums = shifted[is_upright.astype(int)[:, None], rows, columns].sum(axis=0, dtype=np.uint8)
+    which, y, x = np.unravel_index(sums.argmax(), sums.shape)
+    return (
+        (sums.max() - _CHANCE * sums.mean()) / len(_ANGLES),
+        int(x + 2 * radii[which]) + 1,
+        int(y + 2 * radii[which]) + 1,
+    )

@@ -1,0 +1,83 @@
+"""An inset in a corner and a logo on black are found, and an object before a fixed camera is no overlay."""
+
+import cv2
+import numpy as np
+import pytest
+
+from curation.scorers.overlays._insets import corner_inset
+from curation.scorers.overlays._planes import shared_edges
+from curation.scorers.overlays._regions import find_regions
+from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.overlays import is_on_black
+from tests.curation.scorers.test_overlays import FRAME, findings, is_kept
+from tests.curation.scorers.test_quality import SHOTS, luma, warped
+
+
+def with_inset(box, *, is_round, moves=True):
+    frames, other = luma(*SHOTS[0]).copy(), luma(*SHOTS[1])[0]
+    shape = np.ones((box.height, box.width), np.uint8)
+    if is_round:
+        shape = cv2.circle(0 * shape, (box.width // 2,) * 2, box.width // 2, 1)
+    for number, frame in enumerate(frames):
+        shown = cv2.resize(np.roll(other, 40 * number * moves, axis=1), shape.shape[::-1], interpolation=cv2.INTER_AREA)
+        np.copyto(box.of(frame), shown, where=shape > 0)
+    return frames
+
+
+@pytest.mark.parametrize(
+    ("box", "is_round"),
+    [(Box(362, 198, 502, 278), False), (Box(0, 0, 100, 76), False), (Box(10, 192, 98, 280), True)],
+)
+def test_an_inset_is_cropped_away(box, is_round):
+    frames = with_inset(box, is_round=is_round)
+    found = corner_inset(frames, FRAME)
+    assert box.within(found.grown(2, 2)) == box
+    assert found.area < 1.5 * box.area
+    assert not findings(frames).rectangle.within(box).area
+
+
+def test_an_inset_is_found_between_bars_and_a_tiny_image_has_none():
+    frames = with_inset(Box(362, 198, 502, 278), is_round=False)
+    padded = np.pad(frames, ((0, 0), (40, 40), (0, 0)))
+    assert corner_inset(padded, FRAME.moved(0, 40)) == corner_inset(frames, FRAME).moved(0, 40)
+    assert corner_inset(frames, Box(0, 0, 512, 20)) is None
+
+
+def test_a_painting_or_a_texture_before_a_fixed_camera_is_no_inset():
+    painting = with_inset(Box(362, 198, 502, 278), is_round=False, moves=False)[[0] * 4]
+    assert corner_inset(painting, FRAME) is None
+    texture = np.random.default_rng(0).integers(0, 256, (1, 288, 512), np.uint8).repeat(4, axis=0)
+    texture[2:] //= 2  # the light changes
+    assert corner_inset(texture, FRAME) is None
+
+
+def glowing_emblem(middle=256):
+    frames = np.zeros((6, 288, 512), np.uint8)
+    for number, frame in enumerate(frames):
+        disc = cv2.GaussianBlur(cv2.circle(frame.copy(), (middle, 144), 90 + 3 * number, 255, -1), (0, 0), 8)
+        frame[:] = cv2.multiply(disc, warped(luma(*SHOTS[0])[0], 9 * number, 0), scale=1 / 160)
+    return frames
+
+
+def test_an_animated_logo_on_black_is_a_title_card():
+    found = findings(glowing_emblem())
+    assert found.kinds["title_card"] > 0.9
+    assert not is_kept(found)
+
+
+def test_a_dark_scene_is_no_logo():
+    assert not is_on_black(glowing_emblem(middle=150))
+    assert not is_on_black(luma(*SHOTS[0]) // 6)
+    assert not is_on_black(np.zeros((4, 288, 512), np.uint8))
+
+
+@pytest.mark.parametrize(("is_fixed", "peak", "regions"), [(True, 0.7, 0), (True, 0.99, 1), (False, 0.7, 1)])
+def test_before_a_fixed_camera_only_what_the_network_is_sure_of_counts(is_fixed, peak, regions):
+    scene, label = luma(*SHOTS[0])[0], Box(400, 224, 464, 256)
+    frames = np.stack([np.roll(scene, 0 if is_fixed else 30 * number, axis=1) for number in range(6)])
+    label.of(frames)[:] = label.of(scene)
+    masks = np.zeros((6, 36, 64), np.float32)
+    masks[:, 28:32, 50:58] = peak
+    for shared in (None, shared_edges(frames)):
+        found = find_regions(masks, frames, shared, FRAME, lambda image: [], None)
+        assert sum(region.box.within(label).area > 0 for region in found) == regions
