@@ -102,7 +102,7 @@ def _in_clean_range(score: str) -> Column:
 
     plain = next(each for each in schema.SCORES if each.name == score)
     inputs = (score, f"clean_{score}", "clean_start_s")
-    doc = f"{score} after `crop: auto`"
+    doc = f"{score} after trimming"
     return Column(f"{score}.cropped", "number", plain.unit, doc, plain.better, inputs=inputs, formula=values)
 
 
@@ -137,7 +137,7 @@ def _of_rectangle(
         sides = (width, left, right), (height, top, bottom)
         return formula(*(np.fmin(side[0], even_span(*side)[1]) for side in sides))
 
-    twin, prefix, doc = ("masked", "crop", "inside the bars") if masked else ("cropped", "clean", "after `crop: auto`")
+    twin, prefix, doc = ("masked", "crop", "inside the bars") if masked else ("cropped", "clean", "after cropping")
     sides = (f"{prefix}_{side}" for side in ("left", "top", "right", "bottom"))
     inputs = ("width", "height", *sides, *MANUAL_CROP)
     return Column(f"{name}.{twin}", "number", unit, f"{name} {doc}", inputs=inputs, formula=values)
@@ -151,9 +151,9 @@ _SIZES: tuple[tuple[str, str, Callable[[np.ndarray, np.ndarray], np.ndarray]], .
 )
 CROPPED = (
     *(_of_rectangle(*size) for size in _SIZES),
-    Column("rate_fps.cropped", "number", "1/s", "rate_fps after `crop: auto`", inputs=("rate_fps", "true_fps"),
+    Column("rate_fps.cropped", "number", "1/s", "rate_fps without repeats", inputs=("rate_fps", "true_fps"),
            formula=delivered_rate),
-    Column("duration_s.cropped", "number", "s", "duration_s after `crop: auto`",
+    Column("duration_s.cropped", "number", "s", "duration_s after trimming",
            inputs=("duration_s", "clean_start_s", "clean_end_s"), formula=_trimmed),
     Column("frames.cropped", "number", "", "frames in the clean range",
            inputs=("frames", "clean_start_frame", "clean_end_frame"), formula=_trimmed),

@@ -52,7 +52,7 @@ _QUERY = [
         help="Such as 'height>=720', 'camera=static', 'caption~dog', 'tag=blurry' or 'edited=true'; repeatable.",
     ),
     click.option("--source", default="", metavar="NAME", help="A source's id, URI or file name."),
-    click.option("--verdict", default="", help="kept, dropped, repaired, masked, or a reason: 'text_area above'."),
+    click.option("--verdict", default="", help="kept, dropped, repaired, trimmed, masked, or e.g. 'black above'."),
     click.option("--search", default="", metavar="TEXT", help="Clips that match, as in `clipmill find`."),
     _MIN_PROBABILITY,
     _MIN_SIMILARITY,

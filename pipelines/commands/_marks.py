@@ -38,7 +38,7 @@ def command(dataset: str, confirm: int | None, dismiss: int | None, learn: bool)
             for state, rows in mark.by_state.items():
                 click.echo(f"     {state}: {some_of([file_name(row['source_uri']) for row in rows])}")
         if not marks:
-            click.echo("no mark recurs; to add one, draw its box with `clipmill edit overlay` and give --learn")
+            click.echo("no mark recurs; to add one, draw its box with `clipmill edit overlay`, then add --learn")
     elif not 1 <= number <= len(marks):
         raise DatasetError(f"no mark of {dataset} has the number {number}; list them first")
     elif change := settle_mark(place, marks[number - 1], present=confirm is not None):

@@ -56,7 +56,7 @@ _GREYS = {
     "auto_trimmed": 76,
 }
 """How dark each loss is that no filter causes, in percent."""
-_VERDICTS = {"candidates": "", "kept_by_hand": KEPT_BY_HAND, "kept": "kept"}
+_VERDICTS = {"candidates": "", "kept_by_hand": KEPT_BY_HAND, "auto_trimmed": "trimmed", "kept": "kept"}
 
 
 def step_name(step: dict[str, Any], known: Sequence[Score] = ()) -> str:

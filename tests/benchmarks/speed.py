@@ -40,7 +40,8 @@ from tests.media import Shot, make_film
 _HOUR_S = 3600
 _SHARDS_A_PROCESS = 4  # video2dataset starts a new process after five, which would hide more starts in its time
 _SAME_WORK = ("clips.mode=keyframe", "scores.motion=only", "scores.text=off")
-_HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "delivered, s", "clock s an hour delivered, no start"]
+_HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "of it start", "delivered, s"]
+_HEADER += ["clock s an hour delivered, no start"]
 
 
 class Run(NamedTuple):
@@ -73,19 +74,19 @@ def main() -> None:
     print(f"one single-threaded decode: {decode.wall_s:.1f} s by the clock, {decode.cpu_s:.1f} s of CPU time")
     with tempfile.TemporaryDirectory() as tiny:
         make_film(Path(tiny) / "tiny.mp4", [Shot("bunny", 75)], [], size=(128, 72), gop=12)
-        print_table(_HEADER, (_row(name, _start_s(job, Path(tiny)), job(folder), decode) for name, job in jobs.items()))
+        print_table(_HEADER, (_row(name, _start(job, Path(tiny)), job(folder), decode) for name, job in jobs.items()))
 
 
-def _start_s(job: Callable[[Path], Run], tiny: Path) -> float:
-    """The time of a job on one tiny video. The first of two runs fills the file cache."""
-    return min(job(tiny).cost.wall_s for _ in range(2))
+def _start(job: Callable[[Path], Run], tiny: Path) -> Cost:
+    """The cost of a job on one tiny video. The first of two runs fills the file cache."""
+    return min((job(tiny).cost for _ in range(2)), key=lambda cost: cost.wall_s)
 
 
-def _row(name: str, start_s: float, run: Run, decode: Cost) -> list[str]:
-    working_s = run.cost.wall_s - start_s
+def _row(name: str, start: Cost, run: Run, decode: Cost) -> list[str]:
+    working_s = run.cost.wall_s - start.wall_s
     an_hour = f"{_HOUR_S * working_s / run.delivered_s:.0f}" if run.delivered_s else "-"
-    decodes = f"{run.cost.cpu_s / decode.cpu_s:.1f}"
-    return [name, f"{run.cost.wall_s:.1f}", f"{start_s:.1f}", decodes, f"{run.delivered_s:.0f}", an_hour]
+    decodes = (f"{cost.cpu_s / decode.cpu_s:.2f}" for cost in (run.cost, start))
+    return [name, f"{run.cost.wall_s:.1f}", f"{start.wall_s:.1f}", *decodes, f"{run.delivered_s:.0f}", an_hour]
 
 
 def _ours(videos: Path, options: Sequence[str] = ()) -> Run:

@@ -79,8 +79,5 @@ def _circle(across: Seams, down: Seams) -> Outline:
     is_upright = np.abs(np.cos(_ANGLES)) > np.abs(np.sin(_ANGLES))
     sums = shifted[is_upright.astype(int)[:, None], rows, columns].sum(axis=0, dtype=np.uint8)
     which, y, x = np.unravel_index(sums.argmax(), sums.shape)
-    return (
-        (sums.max() - _CHANCE * sums.mean()) / len(_ANGLES),
-        int(x + 2 * radii[which]) + 1,
-        int(y + 2 * radii[which]) + 1,
-    )
+    seams = (sums.max() - _CHANCE * sums.mean()) / len(_ANGLES)
+    return seams, int(x + 2 * radii[which]) + 1, int(y + 2 * radii[which]) + 1

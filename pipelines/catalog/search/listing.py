@@ -328,6 +328,8 @@ def _with_verdict(scores: ScoreTable, bounds: Sequence[Bound], verdict: str) -> 
             return np.asarray(marks.keeps == (verdict == "kept"))
         if verdict == "repaired":
             return np.asarray(marks.keeps & (_repaired(scores, bounds) | _masked(scores, bounds)))
+        if verdict == "trimmed":
+            return np.asarray(marks.keeps & repairs(scores)["trimmed"] & any(bound.crop for bound in bounds))
         if verdict == "masked":
             return np.asarray(marks.keeps & _masked(scores, bounds))
         if verdict.startswith((FIRST, ONLY)):
@@ -343,7 +345,7 @@ def with_any_reason(marks: Marked, verdict: str) -> np.ndarray:
         if text in reasons:
             found |= marks.has(reasons[text])
         elif text not in OCCASIONAL:
-            known = ", ".join(["kept", "dropped", "repaired", "masked", *reasons])
+            known = ", ".join(["kept", "dropped", "repaired", "trimmed", "masked", *reasons])
             raise DatasetError(f"verdict: there is no {text!r}; there are: {known}")
     return found
 

@@ -4,11 +4,13 @@ import subprocess
 
 import numpy as np
 import pytest
+from click.testing import CliRunner
 
 import clipmill
 from curation.decisions import presets
 from curation.scorers.flaws.flicker import MAX_FLICKER
 from curation.scorers.flaws.playback import time_flaws
+from pipelines.commands.main import main
 from tests.curation.scorers.test_quality import SHOTS, luma
 from tests.pipelines.job.in_process import in_process
 
@@ -92,3 +94,6 @@ def test_a_job_trims_a_freeze_frame_and_drops_a_short_boomerang(tmp_path):
     assert [clip.clip_id for clip in clipmill.open(tmp_path / "out", "default")] == [freeze.clip_id]
     assert (freeze.clean_start_frame, freeze.clean_reason, freeze.replayed) == (0, "a freeze frame", 0)
     assert freeze.clean_end_frame == pytest.approx(60, abs=1)
+    listed = CliRunner().invoke(main, ["browse", str(tmp_path / "out"), "--verdict", "trimmed"]).output
+    assert "freeze.mp4" in listed
+    assert "boomerang.mp4" not in listed
