@@ -2,11 +2,14 @@
 
 The steps after scoring use it (packing, deduplication, shards, trainer folders). Their functions read and write the
 storage themselves and return little, so no media passes through the driver. A task whose worker dies runs again, so a
-function must be safe to repeat. One that raises is tried once more on another node, if there is one.
+function must be safe to repeat. One that raises is tried once more on another node, if there is one. So is one that
+a much slower node holds while other CPUs are idle.
 """
 
+import math
 import socket
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
@@ -14,6 +17,7 @@ from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import chain, islice
+from statistics import median
 from typing import Any, NamedTuple, TypeVar
 
 from curation.dataset.storage import Storage
@@ -43,6 +47,9 @@ _abandoned: ContextVar[threading.Event | None] = ContextVar("abandoned", default
 _SETTLE_S = 1.0
 _SHARE_S = 2.0  # between two looks at the job's share of the cluster
 _MOST_CPUS = 8  # of one task; a larger one would wait long for room on a shared cluster
+_SLOW, _SLOW_S = 4.0, 30.0  # a task is late after so many times the usual time, and so many seconds
+_USUAL = 1000  # the last tasks, whose median is the usual time
+_NODES_OF_TASKS = b"clipmill-tasks"  # in Ray's key-value store; Ray itself tells them only through its dashboard
 
 
 @contextmanager
@@ -88,7 +95,7 @@ def each(
         with ExitStack() as stack:
             trust = _trust.get()()
             markers = [*trust.markers, *(stack.enter_context(marked(writes_to)) if writes_to else ())]
-            yield from _on_ray(function, chain(first, calls), number, trust._replace(markers=markers))
+            yield from _RayTasks(function, number, trust._replace(markers=markers)).results(chain(first, calls))
     else:
         yield from in_threads(local or function, chain(first, calls), local_threads)
 
@@ -122,88 +129,148 @@ def stop_if_abandoned() -> None:
         raise CancelledError
 
 
-class _Failure(NamedTuple):
-    error: Exception
+class _Attempt(NamedTuple):
     node: str
     host: str
+    seconds: float
+    error: Exception | None
 
 
 @dataclass(eq=False)
 class _Task:
-    """One call. `failures` are those of its earlier attempts, and the last of them is final if it has no `result`."""
+    """One call. `failures` are those of its earlier attempts, and the last of them is final if it has no `result`.
+
+    `since` is when it was submitted, and infinite while it is being cancelled in order to move.
+    """
 
     call: tuple[Any, ...]
     result: Any = None
-    failures: tuple[_Failure, ...] = ()
+    failures: tuple[_Attempt, ...] = ()
+    since: float = 0.0
+    is_moved: bool = False
     is_over: bool = False
 
 
-def _on_ray(
-    function: Callable[..., _T], calls: Iterator[tuple[Any, ...]], number: int | None, trust: Trust
-) -> Iterator[_T]:
-    import ray
-    from ray.exceptions import RayError
+class _RayTasks:
+    """The calls of one function on Ray. Each has `_width` CPUs."""
 
-    def cpus_by_node() -> dict[str, float]:
-        return {node["NodeID"]: node["Resources"].get("CPU", 0) for node in ray.nodes() if node["Alive"]}
+    def __init__(self, function: Callable[..., Any], number: int | None, trust: Trust) -> None:
+        import ray
 
-    def share() -> int:
-        return max(1, int(_connect.get()() or 1))
+        self._function, self._trust = function, trust
+        self._nodes, unfit = _cpus_by_node(), trust.unfit()
+        largest = max((cpus for node, cpus in self._nodes.items() if node not in unfit), default=1)
+        self._width = max(1, int(min(_share() // number, largest, _MOST_CPUS))) if number else 1
+        self._remote = ray.remote(num_cpus=self._width, num_returns=2)(_call)
+        self._running: dict[Any, _Task] = {}
+        self._blamed: set[str] = set()
+        self._seconds: deque[float] = deque(maxlen=_USUAL)
+        self._fastest_s: dict[str, float] = {}  # by node
 
-    def submit(task: _Task) -> None:
-        avoided = {*trust.unfit(), *(failure.node for failure in task.failures)}
-        if any(cpus >= width and node not in avoided | blamed for node, cpus in there.items()):
-            avoided |= blamed
-        status, task.result = remote.options(**avoiding(avoided)).remote(function, task.call, width, trust.markers)
-        running[status] = task
+    def results(self, calls: Iterator[tuple[Any, ...]]) -> Iterator[Any]:
+        import ray
+        from ray.exceptions import RayError
 
-    def settle(task: _Task, failure: _Failure | None) -> None:
-        if failure is None:
-            for each_failure in task.failures:
-                if each_failure.node not in blamed:
-                    trust.warn(f"{each_failure.host} gets no more tasks; one succeeded elsewhere: {each_failure.error}")
-                blamed.add(each_failure.node)
+        ordered: deque[_Task] = deque()
+        try:
+            while True:
+                # Results that wait behind a slow task do not count as running, or that task would idle the cluster.
+                at_once = max(1, _share() // self._width)
+                for call in islice(calls, max(0, min(at_once - len(self._running), 8 * at_once - len(ordered)))):
+                    ordered.append(_Task(call))
+                    self._submit(ordered[-1])
+                if not ordered:
+                    return
+                if not ordered[0].is_over:
+                    self._wait(is_idle=len(self._running) < at_once)
+                elif (first := ordered.popleft()).result is not None:
+                    yield ray.get(first.result)
+                elif error := first.failures[-1].error:
+                    raise error
+        except RayError as error:
+            raise OSError(f"a Ray worker died repeatedly; is memory short? ({str(error).splitlines()[0]})") from error
+        finally:
+            if self._running and ray.is_initialized():
+                # Ray still runs a task that is cancelled right after its submission, and its answer aborts the driver.
+                for status in ray.wait(list(self._running), num_returns=len(self._running), timeout=_SETTLE_S)[1]:
+                    ray.cancel(status, force=True)  # the next run must find nobody writing
+
+    def _has_node_beyond(self, nodes: Collection[str]) -> bool:
+        return any(cpus >= self._width and node not in nodes for node, cpus in self._nodes.items())
+
+    def _submit(self, task: _Task) -> None:
+        avoided = {*self._trust.unfit(), *(failure.node for failure in task.failures)}
+        if self._has_node_beyond(avoided | self._blamed):
+            avoided |= self._blamed
+        remote = self._remote.options(**avoiding(avoided))
+        status, task.result = remote.remote(self._function, task.call, self._width, self._trust.markers)
+        self._running[status], task.since = task, time.monotonic()
+
+    def _wait(self, *, is_idle: bool) -> None:
+        import ray
+        from ray.exceptions import RayError
+
+        if not ray.wait(list(self._running), num_returns=1, timeout=_SHARE_S)[0]:
+            self._nodes = _cpus_by_node()
+            if is_idle and self._seconds:
+                self._leave_slow_nodes()
+        for status in ray.wait(list(self._running), num_returns=len(self._running), timeout=0)[0]:
+            task = self._running.pop(status)
+            try:
+                self._settle(task, ray.get(status))
+            except RayError:
+                if task.since < math.inf:
+                    raise
+                self._submit(task)  # only now, so that two attempts never write at once
+
+    def _settle(self, task: _Task, attempt: _Attempt) -> None:
+        if attempt.error is None:
+            for failure in task.failures:
+                self._blame(
+                    failure.node, f"{failure.host} gets no more tasks; one succeeded elsewhere: {failure.error}"
+                )
+            self._seconds.append(attempt.seconds)
+            self._fastest_s[attempt.node] = min(attempt.seconds, self._fastest_s.get(attempt.node, math.inf))
             task.is_over = True
             return
-        task.failures, task.result = (*task.failures, failure), None
-        tried = {*trust.unfit(), *(each_failure.node for each_failure in task.failures)}
-        is_confirmed = sum(not isinstance(each_failure.error, NotShared) for each_failure in task.failures) > 1
-        if is_confirmed or not any(cpus >= width and node not in tried for node, cpus in cpus_by_node().items()):
+        task.failures, task.result, self._nodes = (*task.failures, attempt), None, _cpus_by_node()
+        is_confirmed = sum(not isinstance(failure.error, NotShared) for failure in task.failures) > 1
+        if is_confirmed or not self._has_node_beyond({*self._trust.unfit(), *(each.node for each in task.failures)}):
             task.is_over = True
         else:
-            submit(task)
+            self._submit(task)
 
-    there, unfit = cpus_by_node(), trust.unfit()
-    largest = max((cpus for node, cpus in there.items() if node not in unfit), default=1)
-    width = max(1, int(min(share() // number, largest, _MOST_CPUS))) if number else 1
-    remote = ray.remote(num_cpus=width, num_returns=2)(_call)
-    ordered: deque[_Task] = deque()
-    running: dict[Any, _Task] = {}
-    blamed: set[str] = set()
-    try:
-        while True:
-            # Results that wait behind a slow task do not count as running, or that task would idle the cluster.
-            at_once = max(1, share() // width)
-            for call in islice(calls, max(0, min(at_once - len(running), 8 * at_once - len(ordered)))):
-                ordered.append(_Task(call))
-                submit(ordered[-1])
-            if not ordered:
-                return
-            if not ordered[0].is_over:
-                ray.wait(list(running), num_returns=1, timeout=_SHARE_S)
-                for status in ray.wait(list(running), num_returns=len(running), timeout=0)[0]:
-                    settle(running.pop(status), ray.get(status))
-            elif (first := ordered.popleft()).result is None:
-                raise first.failures[-1].error
-            else:
-                yield ray.get(first.result)
-    except RayError as error:
-        raise OSError(f"a Ray worker died repeatedly; is memory short? ({str(error).splitlines()[0]})") from error
-    finally:
-        if running and ray.is_initialized():
-            # Ray still runs a task that is cancelled right after its submission, and its answer then aborts the driver.
-            for each_task in ray.wait(list(running), num_returns=len(running), timeout=_SETTLE_S)[1]:
-                ray.cancel(each_task, force=True)  # the next run must find nobody writing
+    def _leave_slow_nodes(self) -> None:
+        """Cancel the late tasks of nodes that have done none in good time. Each moves once: it may just be long."""
+        import ray
+        from ray.experimental import internal_kv as store
+
+        late_s = _SLOW * median(self._seconds)
+        for status, task in self._running.items():
+            if task.is_moved or time.monotonic() - task.since < max(_SLOW_S, late_s):
+                continue
+            place = store._internal_kv_get(status.task_id().hex(), namespace=_NODES_OF_TASKS) or b""
+            node, _, host = place.decode().partition(" ")
+            is_slow = node and self._fastest_s.get(node, math.inf) > late_s
+            if is_slow and self._has_node_beyond({node, *self._blamed, *self._trust.unfit()}):
+                self._blame(node, f"{host} gets no more tasks: it takes over {_SLOW:g} times as long as the others")
+                task.is_moved, task.since = True, math.inf
+                ray.cancel(status, force=True)
+
+    def _blame(self, node: str, message: str) -> None:
+        if node not in self._blamed:
+            self._blamed.add(node)
+            self._trust.warn(message)
+
+
+def _share() -> int:
+    return max(1, int(_connect.get()() or 1))
+
+
+def _cpus_by_node() -> dict[str, float]:
+    import ray
+
+    return {node["NodeID"]: node["Resources"].get("CPU", 0) for node in ray.nodes() if node["Alive"]}
 
 
 def avoiding(nodes: Collection[str]) -> dict[str, Any]:
@@ -213,9 +280,13 @@ def avoiding(nodes: Collection[str]) -> dict[str, Any]:
 
 def _call(
     function: Callable[..., _T], call: tuple[Any, ...], cpus: int, markers: Sequence[str]
-) -> tuple[_Failure | None, _T | None]:
+) -> tuple[_Attempt, _T | None]:
     import ray
+    from ray.experimental import internal_kv as store
 
+    context, began = ray.get_runtime_context(), time.monotonic()
+    node, host = context.get_node_id(), socket.gethostname()
+    store._internal_kv_put(context.get_task_id(), f"{node} {host}", namespace=_NODES_OF_TASKS)
     _threads.set(cpus)
     try:
         if problem := unseen(markers):
@@ -224,5 +295,7 @@ def _call(
         if problem := unseen(markers):
             raise NotShared(problem)
     except Exception as error:  # the driver raises it, unless another node does better
-        return _Failure(error, ray.get_runtime_context().get_node_id(), socket.gethostname()), None
-    return None, result
+        return _Attempt(node, host, time.monotonic() - began, error), None
+    finally:
+        store._internal_kv_del(context.get_task_id(), namespace=_NODES_OF_TASKS)
+    return _Attempt(node, host, time.monotonic() - began, None), result
