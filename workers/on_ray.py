@@ -1,6 +1,7 @@
 """A stage's object as a Ray actor, which the driver advances one step at a time."""
 
 import os
+import socket
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -14,7 +15,7 @@ from curation.scoring.prefetch import Prefetch
 from workers import watchdog
 from workers.child import why_not_started
 from workers.node_check import missing_weights, unseen
-from workers.wire import Size, _blocks, messages, size_of
+from workers.wire import Size, _blocks, messages, size_of, with_host
 
 _Step = tuple[tuple[list[Any], Size | Literal[False], bool], pa.Table | None]
 
@@ -115,7 +116,7 @@ class Worker:
             ((kind, uri, note, clips),) = messages(part)
             if clips is not None:
                 size = self._size(clips) if self._counts_clips or self._scored else Size(1, clips.size)
-                return (said, size, self._single), part
+                return (said, size, self._single), self._signed(part, size)
             said.append((kind, uri, note))
             if kind == "progress" and not self._single:
                 return (said, False, False), None
@@ -127,6 +128,12 @@ class Worker:
         if size.failure and self._gpu_problem():
             os._exit(1)
         return size
+
+    def _signed(self, block: pa.Table, size: Size) -> pa.Table:
+        """Where there are several nodes, a score's failure is stored with its host."""
+        if size.failure and len(ray.nodes()) > 1:
+            return with_host(block, self._scored, socket.gethostname())
+        return block
 
     def _gpu_problem(self) -> str | None:
         return gpu.device_problem(0) if self._has_gpu else None
@@ -157,7 +164,7 @@ class BatchWorker(Worker):
         costs = self._model_thread.submit(self._score, batch).result()
         answers = self._work.pack(batch)
         sizes = [self._size(answer["clips"][0].as_buffer()) for answer in answers]
-        return Scored(sizes, *costs), *answers
+        return Scored(sizes, *costs), *map(self._signed, answers, sizes)
 
     def _score(self, batch: Any) -> tuple[float, float, float]:
         before_s, tokens = self._waited_s(), self._work.tokens

@@ -6,6 +6,7 @@ from shared memory without copying them. A source's report and every receipt are
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import product
 from typing import Any, Literal, NamedTuple
 
 import numpy as np
@@ -70,6 +71,16 @@ def size_of(clips: pa.Buffer, scored: Iterable[str] = ()) -> Size:
     errors = (error for column in columns for error in column.to_pylist() if error)
     failure = next((error for error in errors if error.startswith(_NODE_ERRORS)), None)
     return Size(table["gate"].null_count if "gate" in table.column_names else len(table), clips.size, failure)
+
+
+def with_host(block: pa.Table, scored: Iterable[str], host: str) -> pa.Table:
+    """Return a segment's block with the host's name in those errors of its scores that a node could have caused."""
+    ((kind, uri, note, clips),) = messages(block)
+    segment = unpack(uri, 0, clips)
+    for clip, column in product(segment.clips, scored):
+        if (clip.row.get(f"{column}_error") or "").startswith(_NODE_ERRORS):
+            clip.row[f"{column}_error"] += f" (on {host})"
+    return message(kind, uri, note, pack(segment))
 
 
 def message(kind: Kind, uri: str, note: dict[str, Any], clips: pa.Buffer | None = None) -> pa.Table:

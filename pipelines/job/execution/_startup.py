@@ -77,9 +77,9 @@ class Startup:
         pool, place = actor.pool, actor.place
         pool.failed_starts[place] += 1
         if pool.failed_starts[place] >= _STARTS * sum(other.place == place for other in pool.actors):
-            pool.failed_starts[place], why = 0, str(error).strip().splitlines()[-1][:300]
+            pool.failed_starts[place], why = 0, str(error).strip().splitlines()[-1].strip()[:300]
             if any(node.id == actor.node and not node.is_draining for node in view.live_nodes()):
-                self._cannot_start(actor, f"its workers end while they start; is memory short? ({why})")
+                self._cannot_start(actor, f"its workers end while they start; is it lost, or memory short? ({why})")
                 return
         self._launcher.remove(actor)
 
