@@ -2,7 +2,8 @@
 
 import shlex
 import sys
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from math import ceil
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ from pipelines.catalog.words.formatting import clock, count
 from pipelines.commands.decide import ablate_command, as_table, plainly
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.cluster.connection import ClusterError, cluster
+from pipelines.job.resources.share import NOTHING, Claim, Need
 
 
 @click.command("ablate", context_settings={"help_option_names": ["-h", "--help"]})
@@ -104,6 +106,7 @@ def command(
             if options["on_ray"] or options["address"]:
                 open_things.enter_context(cluster(options["address"]))
                 start = start_on_ray(options["gpus"])
+                open_things.enter_context(_fair_share(options["gpus"]))
             study = prepare(asked, folder, start, lambda text: click.echo(f"{text} ...", err=True))
             at_once = len(study.trials()) if start is not start_here else options["jobs"] or study.at_once
             click.echo(_planned(study, at_once))
@@ -112,6 +115,16 @@ def command(
     except (StudyError, TrialError, ClusterError) as error:
         click.echo(f"error: {error}", err=True)
         sys.exit(2)
+
+
+@contextmanager
+def _fair_share(gpus: int) -> Iterator[None]:
+    """Make running jobs leave room for trials with so many GPUs each."""
+    from pipelines.job.cluster.membership import Membership
+
+    with Membership(None, click.echo) as member:
+        member.negotiate(Claim(Need(1), Need(gpus) if gpus else NOTHING))
+        yield
 
 
 def _planned(study: Study, at_once: int) -> str:

@@ -1,12 +1,19 @@
-"""The claims of the jobs on a cluster. They are kept in Ray's key-value store, so they need no service."""
+"""The claims of the jobs on a cluster. They are kept in Ray's key-value store, so they need no service.
+
+A placement group counts as a claim too. That is how Ray Train asks for the workers of `clipmill train --ray`.
+"""
 
 import json
 import time
 import uuid
+from collections.abc import Mapping
 from itertools import count
+from typing import Any
 
 from ray.experimental import internal_kv as store
+from ray.util import placement_group_table
 
+from pipelines.job.resources.nodes import total
 from pipelines.job.resources.share import Claim, Need
 
 _NAMESPACE, _PREFIX = b"clipmill", "claim/"
@@ -39,8 +46,20 @@ class Claims:
                 data = json.loads(value)
                 claims[key] = Claim(Need(*data["cpus"]), Need(*data["gpus"]), data["owner"])
         self._heard = heard
-        return dict(sorted(claims.items()))
+        groups = placement_group_table()
+        return _of_groups(groups, "CREATED") | dict(sorted(claims.items())) | _of_groups(groups, "PENDING")
 
     def withdraw(self) -> None:
         """Leave this job's share to the others."""
         store._internal_kv_del(self.key, namespace=_NAMESPACE)
+
+
+def _of_groups(groups: Mapping[str, Any], state: str) -> dict[str, Claim]:
+    """Return the claims of the placement groups in this state. Each needs all that it asks for, or nothing."""
+    claims = {}
+    for name, group in sorted(groups.items()):
+        if group["state"].replace("RESCHEDULING", "PENDING") == state:
+            asked = total(group["bundles"].values())
+            cpus, gpus = (Need(asked[key], asked[key], asked[key]) for key in ("CPU", "GPU"))
+            claims[name] = Claim(cpus, gpus, name)
+    return claims

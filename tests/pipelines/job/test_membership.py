@@ -1,10 +1,12 @@
 """Jobs on a real Ray hear of each other, check their nodes, and keep work off a bad one."""
 
+import socket
 import subprocess
 import sys
 import time
 
 import pytest
+import ray
 from click.testing import CliRunner
 
 from pipelines.commands.main import main
@@ -42,6 +44,19 @@ def test_a_share_follows_the_other_jobs_also_one_that_was_killed(ray_cluster, mo
 
 
 @on_ray
+def test_a_job_makes_room_for_a_placement_group_as_of_a_training_run(ray_cluster, monkeypatch):
+    monkeypatch.setattr(membership, "_EVERY_S", 0.1)
+    with Membership(None, print) as member:
+        wait_for_cpus(member, 2)
+        group = ray.util.placement_group([{"CPU": 1}])
+        try:
+            wait_for_cpus(member, 1)
+        finally:
+            ray.util.remove_placement_group(group)
+        wait_for_cpus(member, 2)
+
+
+@on_ray
 def test_a_job_is_refused_if_no_node_has_its_version(ray_cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(membership, "code_digest", lambda: "another")
     with pytest.raises(Refused, match=r"no node can run stage source; \S+: runs another version of Clipmill"):
@@ -60,7 +75,7 @@ def test_doctor_checks_every_node(ray_cluster, tmp_path):
 
 
 _ONE_BAD_NODE = """
-import os, sys, clipmill
+import os, sys, time, clipmill, workers.tasks
 from ray.cluster_utils import Cluster
 from curation.ray_usage import no_usage_requests
 from pipelines.job.cluster.connection import cluster
@@ -71,9 +86,13 @@ def healthy(*_):
         raise OSError("the disk is failing")
     return 1
 
+def slow():
+    time.sleep(600 if "IS_BAD" in os.environ else 0.1)
+    return 1
+
 class Fussy(clipmill.Scorer):
     columns, timeout_s = [clipmill.Column("fussy", "number")], None
-    def score(self, clips): return [healthy() for _ in clips]
+    def score(self, clips): return [healthy() / (clip.row["frames"] - 30) for clip in clips]
 
 def small():
     # A node ends if its agents take over 15 s to choose their ports, as they can on a busy machine.
@@ -88,9 +107,11 @@ with no_usage_requests():
     del os.environ["IS_BAD"]
 try:
     job = dict(scorers=[Fussy], address=nodes.address, clips={"min": "1 s"}, scores={"text": "off"})
-    print(clipmill.curate("videos", "out", **job).to_arrow()["fussy"].to_pylist())
+    print(clipmill.curate("videos", "out", **job).to_arrow().select(["fussy", "fussy_error"]).to_pylist())
     with cluster(nodes.address), using(lambda: 4, lambda: Trust(warn=print)):
         print(sum(each(healthy, [()] * 12)), "tasks")
+        workers.tasks._SLOW_S = 3
+        print(sum(each(slow, [()] * 6)), "tasks")
 finally:
     nodes.shutdown()
 """
@@ -100,12 +121,14 @@ finally:
 @pytest.mark.timeout(900)
 def test_what_fails_on_one_node_is_done_on_the_other(tmp_path, monkeypatch):
     monkeypatch.setenv("RAY_AUTH_MODE", "disabled")
-    write_short_films(tmp_path / "videos", 2)
+    write_short_films(tmp_path / "videos", 3)
     ports = set()
     while len(ports) < 8:
         ports.add(str(free_port()))
     done = subprocess.run([sys.executable, "-c", _ONE_BAD_NODE, *ports], cwd=tmp_path, capture_output=True, text=True)
-    assert "[1.0, 1.0]" in done.stdout, done.stderr
+    assert all(f"'fussy': {value}," in done.stdout for value in (1.0, 0.5)), done.stdout + done.stderr
+    assert f"(on {socket.gethostname()})" in done.stdout, "the clip that fails everywhere"
+    assert "times as long as the others\n6 tasks" in done.stdout, done.stderr
     assert "failed in stage fussy where another succeeded: internal_error: OSError: the disk is failing" in done.stderr
     assert "gets no more tasks; one succeeded elsewhere: the disk is failing\n12 tasks" in done.stdout, done.stderr
     assert "failed attempt" in (tmp_path / "out/report.html").read_text()
