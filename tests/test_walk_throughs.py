@@ -19,6 +19,7 @@ import av
 import pytest
 
 from pipelines.commands.demo import write_films
+from tests.pipelines.hosts import KEYS, STORE, Hosts
 from tests.pipelines.service.service_rig import free_port
 from tests.references import FENCED, ROOT
 
@@ -70,6 +71,36 @@ class Reader:
         done = subprocess.run(line, stdout=subprocess.PIPE, text=True, **options)
         assert done.returncode == 0, f"{line}\n{done.stdout}"
         return done.stdout
+
+
+class ReaderOnHosts(Reader):
+    """Follows the corpus page on a head without CPUs and two workers, with all data in a shared folder or on S3."""
+
+    def __init__(self, hosts: Hosts, *, on_s3: bool) -> None:
+        self.folder, self._on_s3 = hosts.shared, on_s3
+        self.head, *self._workers = (hosts.add(name, **STORE, **KEYS) for name in ("head", "one", "two"))
+        if on_s3:
+            self.head.start_store()
+
+    def run(self, line: str) -> str:
+        command = shlex.split(line)[1]
+        if command == "cluster":
+            self.head.start_head(0)
+            return "".join(worker.join(self.head, 2).output for worker in self._workers)
+        if self._on_s3:
+            line = re.sub(r" (datasets|demo-out-films)\b", r" s3://data/\1", line)
+        if self._on_s3 and command == "spec":
+            spec = self.folder / "job.yaml"
+            spec.write_text(spec.read_text().replace("[demo-out-films]", "[s3://data/demo-out-films]"))
+        line += " --address auto" * (command in ("decide", "report", "export"))
+        words = ["env", "-C", self.folder, *shlex.split(line.removesuffix("&"))]
+        if command == "serve":
+            self.head.start(*words).wait_for("Ctrl-C")
+            return ""
+        printed = self.head.run(*words)
+        if self._on_s3 and command == "demo":
+            self.head.copy(self.folder / "demo-out-films", "s3://data/demo-out-films")
+        return printed
 
 
 @pytest.fixture
@@ -124,6 +155,20 @@ def test_a_corpus_on_a_cluster_and_training_on_its_shards(reader):
         assert lines[-1]["held_out_ema/loss"] < lines[0]["held_out_ema/loss"]
     with av.open(reader.folder / "video.mp4") as container:
         assert len(list(container.decode(video=0))) == 4
+
+
+@pytest.mark.parametrize("on_s3", [False, True])
+def test_a_corpus_on_separate_hosts(tmp_path, on_s3):
+    with Hosts(tmp_path) as hosts:
+        reader = ReaderOnHosts(hosts, on_s3=on_s3)
+        printed = reader.follow("corpus.md") + reader.run("clipmill verify datasets/corpus")
+        if on_s3:
+            reader.head.copy("s3://data/datasets", hosts.shared / "datasets")
+    assert "succeeded" in printed
+    assert not re.search("gets no|gets only|set aside|Traceback", printed), printed
+    for split in ("train", "validation"):
+        with tarfile.open(hosts.shared / f"datasets/corpus/shards/moving/{split}/000000.tar") as shard:
+            assert {Path(name).suffix for name in shard.getnames()} == {".mp4", ".json", ".txt"}
 
 
 def test_the_python_page(reader):

@@ -6,8 +6,9 @@ Profiles, clusters and videos are those of `gpu_costs`, with all costs scaled so
 second. Models on one card divide its time. In the cluster `unlike`, the last node is away for the second of three
 periods. Ray Data does not know a card's memory, so it is told that of the smallest: `autoscaling` has pools from 1 up
 with GPU fractions by memory. `tuned` has one actor with all models on every card if they fit, which can reach the
-optimum; else the cheap models share one card, and the captioner has the others. With --bad-gpu, one GPU fails every
-call, and the optimum is that of the others. Left out: real kernels, the size of frames, the network and storage.
+optimum; else the cards are divided between the captioner and the other models, as their costs suggest. With --bad-gpu,
+one GPU fails every call, and the optimum is that of the others. Left out: real kernels, the size of frames, the network
+and storage.
 """
 
 import math
@@ -91,10 +92,10 @@ def run_ray_data(models: dict[str, Model], feed: Iterator, folder: str, system: 
     elif sum(model.memory_gb for model in models.values()) <= card_gb:
         stages = [(list(models.values()), cards)]
     else:
-        stages = [
-            ([model for name, model in models.items() if name != "captions"], 1),
-            ([models["captions"]], cards - 1),
-        ]
+        cheap, captioner = [model for name, model in models.items() if name != "captions"], models["captions"]
+        cheap_s = sum(model.clip_s for model in cheap)
+        best = max(range(1, cards), key=lambda number: min(number / cheap_s, (cards - number) / captioner.clip_s))
+        stages = [(cheap, best), ([captioner], cards - best)]
     for stage, actors in stages:
         if actors:
             graph = graph.repartition(target_num_rows_per_block=stage[0].batch, strict=True)  # so that batches are full

@@ -29,6 +29,8 @@ from tests.pipelines.service.service_rig import QUICK_TO_NOTICE
 PROJECT = Path(__file__).parents[2]
 HOME = "/srv/home"
 TOKEN = f"{HOME}/.ray/auth_token"
+STORE = {"AWS_ENDPOINT_URL": "http://head:8333", "AWS_DEFAULT_REGION": "us-east-1"}
+KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
 _OWN_FOLDERS = ("/srv", "/tmp")
 _ENVIRONMENT = {name: value for name, value in QUICK_TO_NOTICE.items() if name != "RAY_AUTH_MODE"} | {
     "HOME": HOME,
@@ -128,6 +130,18 @@ class Host:
         command = self.start("clipmill", "cluster", "--cpus", cpus, "--gpus", gpus)
         command.wait_for("clipmill cluster --join")
         return command
+
+    def start_store(self) -> None:
+        """Start the S3 server that `STORE` names."""
+        weed = shutil.which("weed", path=f"{sys.prefix}/seaweedfs/bin") or "weed"
+        options = ["-s3", "-dir=/srv", f"-ip={self.address}", "-master.telemetry=false", "-master.peers=none"]
+        self.start(weed, "server", *options, "-volume.max=100", "-volume.minFreeSpace=0", "-volume.port=8088")
+
+    def copy(self, source: object, target: object) -> None:
+        """Copy a folder to or from the bucket s3://data."""
+        code = "import s3fs, sys; fs = s3fs.S3FileSystem(); fs.exists('data') or fs.mkdir('data'); "
+        code += f"fs.{'get' if str(source).startswith('s3:') else 'put'}(*sys.argv[1:], recursive=True)"
+        self.run("python", "-c", code, f"{source}/", target)
 
     def join(self, head: "Host", cpus: int, gpus: int = 0) -> Command:
         """Copy the head's token, start `clipmill cluster --join`, and wait until this host has joined."""

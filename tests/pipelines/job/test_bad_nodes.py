@@ -3,22 +3,26 @@
 import os
 import random
 import shutil
-import sys
+import threading
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+import psutil
 import pytest
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import curate
-from tests.pipelines.hosts import PROJECT, Hosts
+from tests.benchmarks.sleeping_models import NVML
+from tests.media import Shot, make_film
+from tests.pipelines.hosts import KEYS, PROJECT, STORE, Hosts
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 VIDEOS = 8
+SHORT, WITH_LONG = "0*.mp4", "*.mp4"
 OPTIONS = ["--set", "scores.text=off", "--set", "clips.min=1 s", "--set", "clips.max=4 s"]
 HUB = os.environ.get("HF_HOME", str(Path.home() / ".cache/huggingface"))
 SCORER = '''
@@ -31,32 +35,56 @@ class Probe(clipmill.Scorer):
             raise RuntimeError("CUDA error: unspecified launch failure")
         time.sleep(5 if os.path.exists("/srv/slow") else 0.5)
         return [1.0] * len(clips)
+class OnGpu(Probe):
+    name, gpu_memory_gb = "probe", 20
 '''
 
 
+@contextmanager
+def repeating(action):
+    over = threading.Event()
+
+    def repeat():
+        while not over.is_set():
+            action()
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        over.set()
+        thread.join()
+
+
 class Rig:
-    """A head, a good worker and the worker `bad`, which is the largest. Each has its own copy of the videos."""
+    """A head, a good worker and the worker `bad`, which is the largest. Each has its own copy of the videos.
+
+    Each worker has a simulated GPU.
+    """
 
     def __init__(self, hosts, videos):
         self.hosts, self.videos, self.runs = hosts, videos, 0
-        own = {"TMPDIR": "/srv/scratch", "RAY_TMPDIR": "/tmp", "PYTHONPATH": f"{PROJECT}:{hosts.shared}"}
+        own = {"TMPDIR": "/srv/scratch", "RAY_TMPDIR": "/tmp", "PYTHONPATH": f"{PROJECT}:{hosts.shared}:/srv"}
+        own |= {"SLEEPING_GPUS": "1", "SLEEPING_GB": "24"}
         self.head, self.good = (hosts.add(name, HF_HOME=HUB, **own) for name in ("head", "good"))
         self.bad = hosts.add("bad", **own)
         (hosts.shared / "probe.py").write_text(SCORER)
         for host in (self.head, self.good, self.bad):
             host.file("/srv/scratch").mkdir()
+            host.file("/srv/pynvml.py").write_text(NVML)
             shutil.copytree(videos, host.file("/srv/videos"))
         self.head.start_head(1)
-        self.good.join(self.head, 1)
-        self.bad.join(self.head, 3)
+        self.good.join(self.head, 1, gpus=1)
+        self.joining = self.bad.join(self.head, 3, gpus=1)
 
     def clipmill(self, *words, code=0):
         return self.head.run("clipmill", *words, "--address", "auto", code=code)
 
-    def curate(self, *options):
+    def curate(self, *options, videos=SHORT):
         self.runs += 1
         out = self.hosts.shared / f"out{self.runs}"
-        return out, self.clipmill("curate", "/srv/videos", "-o", out, *OPTIONS, *options)
+        return out, self.clipmill("curate", f"/srv/videos/{videos}", "-o", out, *OPTIONS, *options)
 
     @contextmanager
     def covered(self, path, *mount):
@@ -65,6 +93,24 @@ class Rig:
             yield
         finally:
             self.bad.run("umount", "--lazy", path)
+
+    def kill_at_work(self):
+        """Kill the raylet of `bad` if it has work, and wait until that host has rejoined by itself."""
+        if self.bad.processes("Worker.score") or self.bad.processes("Worker.step"):
+            joined = self.joining.output.count("Joined")
+            for raylet in self.bad.processes("raylet/raylet"):
+                raylet.kill()
+            self.joining.wait_for("Joined", joined + 1)
+        time.sleep(0.1)
+
+    def throttle(self):
+        """Let the actors of `bad` run for a tenth of a second in one."""
+        actors = self.bad.processes("Worker")
+        for action, seconds in ((psutil.Process.suspend, 0.9), (psutil.Process.resume, 0.1)):
+            for actor in actors:
+                with suppress(psutil.Error):
+                    action(actor)
+            time.sleep(seconds)
 
     @contextmanager
     def fault(self, name):
@@ -85,6 +131,8 @@ class Rig:
                 for old, new in zip(names, [*names[1:], names[0]], strict=True):
                     shutil.copy(self.videos / old, self.bad.file(f"/srv/stale/{new}"))
                 stack.enter_context(self.covered("/srv/videos", "--bind", "/srv/stale"))
+            elif name in ("killed", "throttled"):
+                stack.enter_context(repeating(self.kill_at_work if name == "killed" else self.throttle))
             else:
                 self.bad.file(f"/srv/{name}").touch()
                 stack.callback(self.bad.file(f"/srv/{name}").unlink)
@@ -93,7 +141,9 @@ class Rig:
 
 @pytest.fixture(scope="module")
 def videos(tmp_path_factory):
-    return write_short_films(tmp_path_factory.mktemp("videos") / "videos", VIDEOS)
+    folder = write_short_films(tmp_path_factory.mktemp("videos") / "videos", VIDEOS)
+    make_film(folder / "long.mp4", [Shot("bikes.1", 400), Shot("bikes.2", 400)] * 6, size=(64, 36), rate=100)
+    return folder
 
 
 @pytest.fixture(scope="module")
@@ -104,6 +154,15 @@ def rig(videos, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def local(videos, tmp_path_factory):
+    return local_result(videos / SHORT, tmp_path_factory)
+
+
+@pytest.fixture(scope="module")
+def local_with_long(videos, tmp_path_factory):
+    return local_result(videos, tmp_path_factory)
+
+
+def local_result(videos, tmp_path_factory):
     with in_process():
         return result_of(curate(job(videos, tmp_path_factory.mktemp("local") / "out")).storage.root)
 
@@ -137,8 +196,23 @@ def test_one_fault_costs_nothing_and_is_named(rig, local, fault):
     assert "bad (" in (out / "report.html").read_text()
 
 
+def test_a_gpu_that_fails_every_call_costs_nothing_and_is_named(rig, local_with_long):
+    with rig.fault("failing"):
+        out, said = rig.curate("--scorer", "probe:OnGpu", "--set", "resources.scorers.probe.actors=2", videos=WITH_LONG)
+    assert "bad, GPU 0, failed in stage probe where another succeeded" in said, said
+    assert result_of(out) == local_with_long
+
+
+def test_a_node_that_is_ten_times_slower_is_left_and_named(rig, local_with_long):
+    with rig.fault("throttled"):
+        out, said = rig.curate(videos=WITH_LONG)
+    assert "bad is set aside" in said, said
+    assert "times as long as the others" in said, said
+    assert result_of(out) == local_with_long
+
+
 def test_an_output_on_the_heads_own_disk_gets_every_clip(rig, local):
-    said = rig.clipmill("curate", "/srv/videos", "-o", "/srv/own", *OPTIONS, "--set", "shards.clips=2")
+    said = rig.clipmill("curate", f"/srv/videos/{SHORT}", "-o", "/srv/own", *OPTIONS, "--set", "shards.clips=2")
     assert "does not see the folder /srv/own" in said
     assert result_of(rig.head.file("/srv/own")) == local
     rig.clipmill("export", "/srv/own", "--shard-clips", "3")
@@ -149,7 +223,7 @@ def test_an_output_on_the_heads_own_disk_gets_every_clip(rig, local):
 
 def test_a_node_without_weights_scores_nothing(rig):
     out, _ = rig.curate()
-    said = rig.clipmill("score", out, "--set", "models.roles.similarity=conse")
+    said = rig.clipmill("score", out, "--set", "models.roles.similarity=conse", "--set=resources.images.gpus=0")
     assert "bad is set aside for stage images, and tried again later: lacks weights" in said, said
     assert Dataset(out).clips()["embedding"].null_count == 0
 
@@ -166,7 +240,7 @@ def test_a_job_from_a_fourth_host_gives_a_local_runs_clips_although_one_node_lac
     token = rig.head.run("clipmill", "token", "make", "ann").strip()
     service = rig.head.start("clipmill", "serve", datasets, "--input", "/srv/videos", "--host", "0.0.0.0")
     service.wait_for("Ctrl-C")
-    laptop.file("/srv/home/job.yaml").write_text("{input: {uris: [/srv/videos]}, output: corpus}")
+    laptop.file("/srv/home/job.yaml").write_text(f"input: {{uris: [/srv/videos/{SHORT}]}}\noutput: corpus")
     with rig.fault("no input mount"):
         submit = ["clipmill", "submit", "job.yaml", *OPTIONS, "--wait", "--address", "http://head:8080"]
         said = laptop.run(*submit, CLIPMILL_TOKEN=token)
@@ -176,21 +250,22 @@ def test_a_job_from_a_fourth_host_gives_a_local_runs_clips_although_one_node_lac
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", 3))))
-def test_random_combinations_of_faults_lose_nothing(rig, local, seed):
+def test_random_combinations_of_faults_lose_nothing(rig, local, local_with_long, seed):
     draw = random.Random(seed)
-    faults = draw.sample([*(name for name in FAULTS if name != "no output mount"), "slow"], 2)
+    faults = draw.sample([*(name for name in FAULTS if name != "no output mount"), "slow", "throttled", "killed"], 2)
+    videos, expected = (WITH_LONG, local_with_long) if draw.random() < 0.3 else (SHORT, local)
     coordinators = ["--set", f"resources.coordinators={draw.choice([1, 2])}"]
     with ExitStack() as stack:
         for name in [*faults, *["no output mount"] * (draw.random() < 0.2)]:
             stack.enter_context(rig.fault(name))
-        out, _ = rig.curate("--scorer", "probe:Probe", *coordinators)
+        out, _ = rig.curate("--scorer", draw.choice(["probe:Probe", "probe:OnGpu"]), *coordinators, videos=videos)
         command = draw.choice(["score", "decide", "export", "merge"])
         if command == "merge":
             rig.clipmill("merge", out, "-o", out := out.with_suffix(".merged"), "--shards")
         else:
             options = {"score": ["--set=scores.text=fast"], "decide": ["--preset=paper"], "export": ["--shard-clips=2"]}
             rig.clipmill(command, out, *options[command])
-    assert result_of(out) == local, (faults, command)
+    assert result_of(out) == expected, (faults, command)
     rig.head.run("clipmill", "verify", out)
 
 
@@ -198,26 +273,19 @@ def test_random_combinations_of_faults_lose_nothing(rig, local, seed):
     ("fault", "words"), [("credentials", "cannot use the dataset"), ("clock", "has a clock that is 12")]
 )
 def test_a_node_that_the_store_refuses(videos, local, tmp_path, fault, words):
-    weed = shutil.which("weed", path=f"{sys.prefix}/seaweedfs/bin") or "weed"
-    store = {"AWS_ENDPOINT_URL": "http://head:8333", "AWS_DEFAULT_REGION": "us-east-1"}
-    keys = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
     (library,) = Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
     ahead = {"LD_PRELOAD": str(library), "FAKETIME": "+2h"}
     with Hosts(tmp_path) as hosts:
-        head, bad = (
-            hosts.add("head", **store, **keys),
-            hosts.add("bad", **store, **(keys | ahead if fault == "clock" else {})),
-        )
-        options = ["-s3", "-dir=/srv", f"-ip={head.address}", "-master.telemetry=false", "-master.peers=none"]
-        head.start(weed, "server", *options, "-volume.max=100", "-volume.minFreeSpace=0", "-volume.port=8088")
+        head = hosts.add("head", **STORE, **KEYS)
+        bad = hosts.add("bad", **STORE, **(KEYS | ahead if fault == "clock" else {}))
+        head.start_store()
         head.start_head(1)
         bad.join(head, 3)
         shutil.copytree(videos, hosts.shared / "videos")
-        copy = "import s3fs, sys; fs = s3fs.S3FileSystem(); fs.exists('data') or fs.mkdir('data'); "
-        copy += "fs.{}(*sys.argv[1:], recursive=True)"
-        head.run("python", "-c", copy.format("put"), f"{hosts.shared}/videos/", "data/videos")
-        said = head.run("clipmill", "curate", "s3://data/videos", "-o", "s3://data/out", *OPTIONS, "--address", "auto")
-        head.run("python", "-c", copy.format("get"), "data/out/", f"{hosts.shared}/out")
+        head.copy(hosts.shared / "videos", "s3://data/videos")
+        curating = ["curate", f"s3://data/videos/{SHORT}", "-o", "s3://data/out", *OPTIONS, "--address", "auto"]
+        said = head.run("clipmill", *curating)
+        head.copy("s3://data/out", hosts.shared / "out")
         assert "bad" in next(line for line in said.splitlines() if words in line)
         assert result_of(hosts.shared / "out") == local
 
@@ -227,7 +295,7 @@ def test_a_node_that_is_killed_again_and_again_costs_no_attempt(videos, local, t
         rig, kills = Rig(hosts, videos), 0
         rig.bad.file("/srv/slow").touch()
         options = [*OPTIONS, "--scorer", "probe:Probe", "--set", "resources.attempts=1", "--address", "auto"]
-        running = rig.head.start("clipmill", "curate", "/srv/videos", "-o", hosts.shared / "out", *options)
+        running = rig.head.start("clipmill", "curate", f"/srv/videos/{SHORT}", "-o", hosts.shared / "out", *options)
         while running.poll() is None:
             if rig.bad.processes("Worker.score") or rig.bad.processes("Worker.step"):
                 rig.bad.reboot()
