@@ -52,16 +52,20 @@ def haar_join(low: Tensor, details: Tensor) -> Tensor:
 
 
 class HaarAutoencoder(nn.Module):
-    """The pyramid of 1 to 3 levels; no parameters."""
+    """The pyramid of 1 to 3 levels; no parameters.
+
+    With a `scaling_factor` above 1, the network's target is mostly the clean latent. A narrow network learns that
+    sooner than it learns to pass on the noise.
+    """
 
     kind = "haar"
     scaling_factor = 1.0
 
-    def __init__(self, levels: int = 2) -> None:
+    def __init__(self, levels: int = 2, scaling_factor: float = 1.0) -> None:
         super().__init__()
         if not 1 <= levels <= len(DETAIL_GAINS):
             raise ValueError(f"a Haar pyramid of {levels} levels: 1 to {len(DETAIL_GAINS)} are supported")
-        self.levels = levels
+        self.levels, self.scaling_factor = levels, scaling_factor
         self.factor = 2**levels
         self.channels = 3 * 4**levels
 

@@ -130,7 +130,7 @@ class WordsTextEncoder(nn.Module):
             return self.zeros
         digests = [list(hashlib.blake2b(word.encode(), digest_size=self.dim).digest()) for word in words]
         signs = torch.tensor(digests) % 2 * 2 - 1
-        return (signs.sum(dim=0) / len(words) ** 0.5).to(self.zeros)
+        return signs.sum(dim=0).to(self.zeros)
 
 
 class TransformersTextEncoder(nn.Module):

@@ -80,6 +80,8 @@ class VideoUNet(nn.Module):
         self.conv_in = nn.Conv2d(config.in_channels, channels[0], 3, padding=1)
         self.time_embedding = EmbeddingMLP(channels[0], emb_channels)
         self.add_embedding = EmbeddingMLP(config.projection_class_embeddings_input_dim, emb_channels)
+        if config.pooled_context:
+            self.context_embedding = nn.Linear(config.cross_attention_dim, emb_channels)
 
         def resnet(c_in: int, c_out: int, block_type: str | None) -> VideoResBlock:
             return VideoResBlock(c_in, c_out, emb_channels, config.group_norm_eps(block_type), config.norm_groups)
@@ -167,6 +169,8 @@ class VideoUNet(nn.Module):
         c_noise = torch.as_tensor(c_noise, device=sample.device).expand(b)
         emb = self.time_embedding(sinusoid(c_noise, self.config.block_out_channels[0]).to(dtype))
         emb = emb + self.add_embedding(sinusoid(vector_ids, self.config.addition_time_embed_dim).flatten(1).to(dtype))
+        if self.config.pooled_context:
+            emb = emb + self.context_embedding(context.flatten(1, -2).mean(dim=1))
 
         def residual(block: nn.Module, x: Tensor) -> Tensor:
             return self._run(block, x, emb, image_only)

@@ -50,6 +50,8 @@ class UNetConfig:
     norm_groups: int = 32
     """Groups of each group norm. diffusers runs only 32. A group of one channel loses whatever is the same all over a
     frame, such as the noise level, the frame rate and the motion bucket, so narrow networks need fewer."""
+    pooled_context: bool = False
+    """Add the mean context token to the embedding of every residual block, as SDXL does. diffusers cannot run it."""
 
     def __post_init__(self) -> None:
         for field in dataclasses.fields(self):
@@ -150,18 +152,17 @@ class UNetConfig:
 
     @classmethod
     def mini(cls, **changes: Any) -> UNetConfig:
-        """For frames of about 16x16 pixels, on which it is faster than `tiny` and learns where things go.
+        """For frames of about 16x16 pixels, on which it is faster than `tiny` and learns short prompts."""
+        plain = {"down_block_types": (PLAIN_DOWN,) * 2, "up_block_types": (PLAIN_UP,) * 2}
+        narrow = {"block_out_channels": (32, 32), "num_attention_heads": (2, 2), "norm_groups": 4}
+        return cls.tiny(**{**plain, **narrow, "pooled_context": True, **changes})
 
-        Its one transformer reads the prompt at the third level, where each of 2x2 latents is a corner of its own.
-        """
-        mini: dict[str, Any] = {
-            "block_out_channels": (32, 32, 32),
-            "down_block_types": (PLAIN_DOWN,) * 3,
-            "up_block_types": (PLAIN_UP,) * 3,
-            "num_attention_heads": (2, 2, 2),
-            "norm_groups": 4,
-        }
-        return cls.tiny(**{**mini, **changes})
+    def stored_fields(self) -> dict[str, Any]:
+        """The fields as files name them: those that earlier releases lack only where they are used."""
+        unused = [
+            name for name in ("norm_groups", "pooled_context") if getattr(self, name) == getattr(UNetConfig, name)
+        ]
+        return {name: value for name, value in dataclasses.asdict(self).items() if name not in unused}
 
     # ---- diffusers' config.json ----------------------------------------------------------------------------------
 
@@ -195,9 +196,7 @@ class UNetConfig:
 
     def to_diffusers(self) -> dict[str, Any]:
         """The dictionary for `unet/config.json`, which diffusers' `from_pretrained` reads."""
-        values = {k: list(v) if isinstance(v, tuple) else v for k, v in dataclasses.asdict(self).items()}
+        values = {k: list(v) if isinstance(v, tuple) else v for k, v in self.stored_fields().items()}
         if self.norm_eps == "diffusers":
             del values["norm_eps"]
-        if self.norm_groups == UNetConfig.norm_groups:
-            del values["norm_groups"]
         return {"_class_name": DIFFUSERS_CLASS, "_diffusers_version": "0.35.0", **values}

@@ -106,7 +106,7 @@ def _write(model: ModelParts, directory: Path) -> None:
     if isinstance(model.autoencoder, HaarAutoencoder):
         levels = model.autoencoder.levels
         stored = {"_class_name": "HaarAutoencoder", "levels": levels, "detail_gains": DETAIL_GAINS[:levels]}
-        _write_json(directory / "vae" / "config.json", stored)
+        _write_json(directory / "vae" / "config.json", stored | {"scaling_factor": model.autoencoder.scaling_factor})
         index["vae"] = ["clipmill", "HaarAutoencoder"]
     elif isinstance(model.autoencoder, KLAutoencoder):
         model.autoencoder.model.save_pretrained(directory / "vae")
@@ -133,6 +133,7 @@ def _write(model: ModelParts, directory: Path) -> None:
         and isinstance(model.image_encoder, TransformersImageEncoder)
         and model.input_scale is None
         and model.unet.config.norm_groups == UNetConfig.norm_groups
+        and not model.unet.config.pooled_context
     )
     if opens_in_diffusers:
         index |= {"_class_name": "StableVideoDiffusionPipeline", "_diffusers_version": "0.35.0"}
@@ -219,7 +220,7 @@ def _load_autoencoder(folder: Path, dtype: torch.dtype, allow_pickle: bool = Fal
                 f"{folder / 'config.json'}: detail_gains {config.get('detail_gains')}; they are "
                 f"{list(DETAIL_GAINS[:levels])} in this version of Clipmill: train, or `clipmill sample init`, again"
             )
-        return HaarAutoencoder(levels)
+        return HaarAutoencoder(levels, float(config.get("scaling_factor", 1)))
     from curation.weights.compat import ensure_torchvision
 
     ensure_torchvision()

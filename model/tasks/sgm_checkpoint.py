@@ -118,6 +118,8 @@ def write_checkpoint(model: ModelParts, path: Path) -> None:
         raise ModelDirectoryError(f"{path}: an sgm checkpoint holds a KL autoencoder, not {model.autoencoder.kind!r}")
     if model.input_scale is not None:
         raise ModelDirectoryError(f"{path}: an sgm checkpoint has no place for a learned c_in (input_scale)")
+    if model.unet.config.pooled_context:
+        raise ModelDirectoryError(f"{path}: an sgm checkpoint has no place for pooled_context")
     vision, open_clip_config = _vision_of(model.image_encoder, path)
     unet = model.unet.state_dict()
     names = sgm_keys(unet, model.unet.config)

@@ -72,8 +72,10 @@ class StageConfig:
     """Updates."""
     global_batch: int = 768
     """Samples per update, over all ranks and accumulation steps."""
+    optimizer: Literal["adamw", "muon"] = "adamw"
+    """The paper's is AdamW. With Muon, a network as small as `mini` learns its prompts sooner."""
     learning_rate: float = 1e-4
-    """Of AdamW, after warm-up."""
+    """After warm-up."""
     warmup_steps: int = 1000
     """Updates over which the learning rate grows linearly to its value. The paper does not say; Vista uses 1000."""
     schedule: Literal["constant", "cosine", "linear"] = "constant"
@@ -179,7 +181,8 @@ class ModelConfig:
     """Channels per level instead of those of the size (each a multiple of 32)."""
     autoencoder: str = "from start"
     """`haar` (invertible wavelet, no weights: 48 channels at a quarter of the size), `haar-1` (12 channels at half the
-    size: what a network of 32 channels can learn), a directory with `vae/`, or the one in `start`."""
+    size: what a network of 32 channels can learn), `haar-1x4` (the same, four times as strong against the noise), a
+    directory with `vae/`, or the one in `start`."""
     text_encoder: str = "from start"
     """`untrained` (a small frozen random network: text acts as a label), `words` (one token, the sum of a random vector
     for each word: short captions are learned much sooner), a directory with `text_encoder/`, or the one in `start`."""

@@ -27,7 +27,7 @@ from model.training.stage_data import stage_data, wanted_of
 from model.training.stage_shards import held_out_shards
 
 _ENOUGH = 0.9  # of the clips are to suit a stage; else it is fitted to them
-_SIZE_MULTIPLE, _TINY_SIZE_MULTIPLE, _MINI_SIZE_MULTIPLE = 64, 4, 8
+_SIZE_MULTIPLE, _TINY_SIZE_MULTIPLE = 64, 4
 _NO_FILTERS = ("by_hand", "balance", "validation_split")
 _FEW_CLIPS, _MANY_CLIPS = 100, 10_000  # between these, 10 % of the videos are held out
 
@@ -52,12 +52,11 @@ class _Part(NamedTuple):
 
 # Shorter and at 0.3 of the learning rate, as in the paper. With the settings of stage II, it memorizes its few clips.
 _TINY_FINETUNING = {"steps": 60, "learning_rate": 3e-4, "schedule": "cosine"}
-# More noise than the paper's: a prompt's direction helps only where the noise hides the shape, at sigma 10 to 30.
-_MINI_STAGE = {"height": 16, "width": 16, "global_batch": 8, "learning_rate": 2e-3, "beta2": 0.99, "fps": [3, 4]}
-_MINI_STAGE |= {"ema_decay": 0.99, "p_std": 1.3}
-_MINI_IMAGES = _MINI_STAGE | {"steps": 300, "p_mean": 2.0}
-_MINI_VIDEOS = _MINI_STAGE | {"steps": 700, "p_mean": 2.2}
-_MINI_FINETUNING = _MINI_STAGE | {"steps": 900, "p_mean": 1.5, "schedule": "linear"}
+# More noise than the paper's: a prompt helps only where the noise hides the frames, so it is learned only there.
+_MINI_STAGE = {"height": 16, "width": 16, "fps": [3, 4], "optimizer": "muon", "beta2": 0.99, "schedule": "linear"}
+_MINI_IMAGES = _MINI_STAGE | {"steps": 400, "global_batch": 16, "learning_rate": 8e-3, "p_mean": 2.9}
+_MINI_VIDEOS = _MINI_STAGE | {"steps": 400, "global_batch": 8, "learning_rate": 6e-3, "p_mean": 3.3}
+_MINI_FINETUNING = _MINI_STAGE | {"steps": 200, "global_batch": 8, "learning_rate": 3e-3, "p_mean": 2.3}
 _PARTS = (
     _Part("I", "default", frozenset(), ("image-noise-schedule", "image-finetune"), _MINI_IMAGES),
     _Part("II", "paper", frozenset({"motion.coarse"}), ("video-256", "video-320"), _MINI_VIDEOS),
@@ -77,9 +76,9 @@ _TINY = {
 _MINI = {
     "output": "runs/mini",
     "data": {"workers": 1},
-    "model": {"size": "mini", "autoencoder": "haar-1", "text_encoder": "words"},
+    "model": {"size": "mini", "autoencoder": "haar-1x4", "text_encoder": "words"},
     "compute": {"precision": "fp32", "checkpointing": "none", "micro_batch": 8, "exact": False},
-    "saving": {"every": 250, "log_every": 100, "held_out_every": 500, "held_out_clips": 16, "validate_every": 0},
+    "saving": {"every": 200, "log_every": 50, "held_out_every": 200, "held_out_clips": 16, "validate_every": 0},
 }
 
 
@@ -109,7 +108,7 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
         raise ConfigError(f"{dataset}: no dataset with a decision; name the output of `clipmill curate`")
     tiny = tiny or mini
     head = {"output": "runs/three-stages"} | (_MINI if mini else _TINY if tiny else _FULL)
-    multiple = _MINI_SIZE_MULTIPLE if mini else _TINY_SIZE_MULTIPLE if tiny else _SIZE_MULTIPLE
+    multiple = _TINY_SIZE_MULTIPLE if tiny else _SIZE_MULTIPLE
     lines = [yaml.safe_dump(head, sort_keys=False, default_flow_style=None, width=120) + "stages:"]
     earlier = ""
     for part in _PARTS:

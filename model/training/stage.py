@@ -22,7 +22,6 @@ from model.data.loader import load_batches
 from model.data.sample import TrainingSample
 from model.diffusion.loss import DiffusionLoss
 from model.network.key_layouts import is_temporal
-from model.network.unet_config import UNetConfig
 from model.tasks.camera_lora import add_lora
 from model.tasks.video_model import VideoModel
 from model.training._output import Folder, log_folder, upload_logs
@@ -45,6 +44,7 @@ from model.training.gradients import Gradients
 from model.training.held_out import HeldOutLoss
 from model.training.launch import Ranks
 from model.training.metrics import Metrics, SigmaBuckets, peak_memory, peak_tflops
+from model.training.muon import Muon
 from model.training.parallelize import device_mesh, parallelize
 from model.training.stage_data import StageData
 from model.training.stalls import StallWatch
@@ -125,10 +125,8 @@ class StageTrainer:
         self.trained |= replicated
         betas = (stage.beta1, stage.beta2)
         settings: dict[str, Any] = {"lr": stage.learning_rate, "betas": betas, "weight_decay": stage.weight_decay}
-        parameters = self.trained.values()
-        self.optimizer: torch.optim.Optimizer = (
-            ExactAdamW(parameters, **settings) if exact else ShardedAdamW(parameters, fused=True, **settings)
-        )
+        kind = Muon if stage.optimizer == "muon" else ExactAdamW if exact else ShardedAdamW
+        self.optimizer = kind(self.trained.values(), **settings, **({} if exact else {"fused": True}))
         self.ema = Ema(self.trained, stage.ema_decay) if stage.ema_decay else None
         self.denoiser = model.denoiser
         self.loss = DiffusionLoss()
@@ -365,10 +363,7 @@ class StageTrainer:
         return run_settings(self.config, self.stage, self.data.settings) | self._network_settings()
 
     def _network_settings(self) -> dict[str, Any]:
-        network = asdict(self.model.unet.config)
-        if network["norm_groups"] == UNetConfig.norm_groups:  # the checkpoints of earlier releases do not name it
-            del network["norm_groups"]
-        return {"network": network}
+        return {"network": self.model.unet.config.stored_fields()}
 
     def state(self, names: set[str] | None = None) -> dict[str, Tensor]:
         """Every tensor that training changes: weights, AdamW's moments, averages.

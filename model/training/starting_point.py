@@ -33,7 +33,7 @@ from model.training.config import ModelConfig, StageConfig, TrainConfig
 from model.training.config_file import ConfigError
 
 SCALARS = {"orbit": 4}
-HAAR_LEVELS = {"haar": 2, "haar-1": 1}
+HAAR_LEVELS = {"haar": 2, "haar-1": 1, "haar-1x4": 1}
 
 
 def starting_point(config: TrainConfig, stage: StageConfig, previous: VideoModel | None) -> VideoModel:
@@ -68,8 +68,11 @@ def starting_point(config: TrainConfig, stage: StageConfig, previous: VideoModel
         kind = learned_c_in(stage, scale.kind if scale else None)
         if scale is None and kind is not None:
             scale = LearnedInputScale(kind)
+        description = _describe(stage, start.description.motion if start else None, scale)
+        if model.size == "mini":  # its short run seldom sees low noise, and strong guidance distorts its few pixels
+            description = replace(description, steps=12, sigma_min=1.0, max_guidance=2.5)
         return VideoModel(
-            description=_describe(stage, start.description.motion if start else None, scale),
+            description=description,
             unet=unet.train().requires_grad_(True),
             autoencoder=autoencoder,
             image_encoder=image,
@@ -200,7 +203,7 @@ def _shape(
 
 def _autoencoder(model: ModelConfig) -> Autoencoder:
     if model.autoencoder in HAAR_LEVELS:
-        return HaarAutoencoder(levels=HAAR_LEVELS[model.autoencoder])
+        return HaarAutoencoder(HAAR_LEVELS[model.autoencoder], 4.0 if model.autoencoder == "haar-1x4" else 1.0)
     source = model.start if model.autoencoder == "from start" else model.autoencoder
     if source == "random":
         raise ConfigError(

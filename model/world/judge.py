@@ -150,7 +150,7 @@ def judge(config: TrainConfig, model: VideoModel, folder: Path, *, repeats: int,
 
 def _sheet(samples: Sequence[Sample]) -> list[Image.Image]:
     """Frames that show the videos in a grid, above their prompts."""
-    rows, font = -(-len(samples) // _ANIMATED_COLUMNS), ImageFont.load_default(11)
+    rows, font = -(-len(samples) // _ANIMATED_COLUMNS), ImageFont.load_default(10)
     sheets = []
     for time in range(len(samples[0].video)):
         sheet = Image.new("RGB", (_ANIMATED_COLUMNS * (_TILE_PX + 2), rows * (_TILE_PX + _CAPTION_PX)), "white")

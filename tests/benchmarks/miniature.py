@@ -46,7 +46,7 @@ from tests.benchmarks.harness import new_parser, of_command, print_table
 from tests.model.training.training_shards import encode, write_shard
 
 RULES = "{extends: clean, rules: {sharpness: null, block_damage: null, copies: null}}"
-TASK_STEPS, LORA_STEPS = 600, 300
+TASK_STEPS, LORA_STEPS = 200, 120
 IN_PLACE = 1 / 16  # of the side: how far the first frame's shape may be from the image's
 VIEWS, BOXES = 8, 128
 TEST_SEED = 10**6  # of the shots and boxes that are measured on; no corpus has them
@@ -82,8 +82,9 @@ class Trial:
         return self.train("base", self.stages)
 
     def task(self, preset: str, **changes: Any) -> dict[str, Any]:
-        """A stage of another task, with the settings and the clips of stage III."""
-        return self.stages[2] | {"preset": preset, "steps": TASK_STEPS} | changes
+        """A stage of another task, with the settings of stage III and the learning rate of stage II."""
+        own = {"preset": preset, "steps": TASK_STEPS, "learning_rate": self.stages[1]["learning_rate"]}
+        return self.stages[2] | own | changes
 
     def samples(self, stage: Path, **asked: Any) -> list[Sample]:
         return sample_subjects(load(stage), self.subjects, self.seed, **asked)

@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import torch
 from safetensors.torch import load_file
 
 from model.training.checkpoint import steps_in
-from tests.model.training.training_runs import STEPS, chain, finish, same_bits, signal_when, start
+from tests.model.training.training_runs import STEPS, chain, finish, result, same_bits, signal_when, start, write_config
 
 pytestmark = [pytest.mark.xdist_group("ranks"), pytest.mark.timeout(1500)]
 
@@ -72,6 +73,15 @@ def test_a_run_stopped_and_killed_ends_on_the_same_bits_whatever_the_number_of_r
     for weights in (UNET, LORA):
         assert same_bits(load_file(one_rank / weights), load_file(output / weights)) == []
     assert not list(checkpoints.glob("*.tmp"))
+
+
+def test_muon_resumes_on_another_number_of_ranks(tmp_path: Path, several_shards: Path) -> None:
+    for name, ranks, steps in [("whole", 1, 3), ("resumed", 2, 2), ("resumed", 1, 3)]:
+        options = {"steps": steps, "every": 100, "more": "optimizer: muon"}
+        config = write_config(tmp_path / "c.yaml", tmp_path / name, several_shards, **options)
+        assert finish(start(config, ranks, tmp_path / "log")) == [0] * ranks, _logs(tmp_path)
+    assert "resumes from step 2" in (tmp_path / "log.0.log").read_text()
+    torch.testing.assert_close(result(tmp_path / "resumed"), result(tmp_path / "whole"))
 
 
 def test_replicas_of_shards_train_alike(tmp_path: Path, several_shards: Path, one_rank: Path) -> None:

@@ -102,4 +102,4 @@ def test_the_mini_recipe_fits_its_own_network(tmp_path):
         export(tmp_path, name, [clip(0)])
     config = parse_config(CliRunner().invoke(train, ["recipe", str(tmp_path), "--mini"]).stdout)
     assert [(stage.frames, stage.width) for stage in config.stages] == [(1, 16), (4, 16), (4, 16)]
-    assert starting_point(config, config.stages[0], None).size_multiple == 8
+    assert starting_point(config, config.stages[0], None).size_multiple == 4

@@ -16,6 +16,7 @@ from model.training.adamw import ExactAdamW
 from model.training.config import ComputeConfig
 from model.training.cost import MemoryEstimate, Shape, activation_bytes, estimate_memory, forward_flops
 from model.training.ema import Ema
+from model.training.muon import Muon
 from model.training.parallelize import checkpoint_blocks
 from model.training.run import memory_of, run
 from model.training.starting_point import starting_point
@@ -44,6 +45,26 @@ def test_exact_adamw_is_adamw() -> None:
         ours.step()
         theirs.step()
     torch.testing.assert_close(a, b, rtol=1e-5, atol=1e-6)
+
+
+def test_muon_is_pytorchs_on_flattened_weights_and_adamw_on_biases() -> None:
+    torch.manual_seed(0)
+    shapes, settings = [(8, 4, 3, 3), (8, 4, 3, 3), (20, 6), (8,)], {"lr": 1e-2, "weight_decay": 0.1}
+    ours = [torch.nn.Parameter(torch.randn(shape)) for shape in shapes]
+    theirs = [torch.nn.Parameter(each.detach().reshape(len(each), -1).squeeze(1).clone()) for each in ours]
+    optimizers = [
+        Muon(ours, **settings),
+        torch.optim.Muon(theirs[:-1], momentum=0.9, adjust_lr_fn="match_rms_adamw", **settings),
+        torch.optim.AdamW(theirs[-1:], **settings),
+    ]
+    for _ in range(10):
+        for a, b in zip(ours, theirs, strict=True):
+            a.grad = torch.randn_like(a)
+            b.grad = a.grad.reshape(b.shape).clone()
+        for optimizer in optimizers:
+            optimizer.step()
+    for a, b in zip(ours, theirs, strict=True):
+        torch.testing.assert_close(a.reshape(b.shape), b, rtol=0, atol=1e-3)  # PyTorch's computes in bfloat16
 
 
 def test_averages_follow_the_published_warm_up() -> None:

@@ -89,17 +89,29 @@ def test_a_narrow_network_hears_the_frame_rate_only_with_fewer_groups(groups, is
     assert ((slow - fast).abs().max() > 1e-4) == is_heard
 
 
+def test_the_mini_network_hears_the_prompt_without_its_transformer():
+    torch.manual_seed(0)
+    unet = VideoUNet(UNetConfig.mini())
+    for name, parameter in unet.named_parameters():
+        if parameter.ndim > 1 and "attentions" not in name:  # whose last layer stays zero
+            torch.nn.init.normal_(parameter, std=0.05)
+    latents, scalars = torch.randn(1, 2, 8, 8, 8), torch.tensor([[3.0, 127.0, 0.0]])
+    one, other = (unet(latents, 0.0, torch.randn(1, 1, 32), scalars) for _ in range(2))
+    assert (one - other).abs().max() > 1e-4
+
+
 def test_the_judge_credits_an_untrained_model_with_nothing_and_knows_a_copy(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     clips = [(f"clip{n}", encode(shot(each, n)), {}, each.caption) for n, each in enumerate([RED, RED, SEEN[0]])]
     write_shard(tmp_path / "0.tar", clips)
     text = r"""{output: run, data: {shards: [0.tar], workers: 0}, saving: {validate_every: 0},
-        model: {size: mini, autoencoder: haar-1, text_encoder: words}, compute: {precision: fp32},
+        model: {size: mini, autoencoder: haar-1x4, text_encoder: words}, compute: {precision: fp32},
         stages: [{preset: video-320, frames: 4, height: 16, width: 16, fps: [3, 4], steps: 1, global_batch: 1,
                   trainable: conv_out\..*}]}"""
     (tmp_path / "run.yaml").write_text(text)
     assert "run `clipmill train run.yaml` first" in CliRunner().invoke(world, "judge run.yaml").stderr
     model = VideoModel.load(directory := run(parse_config(text)))
+    assert (model.autoencoder.scaling_factor, model.unet.config.pooled_context) == (4, True)
     replace(model.description, steps=1).save(directory)
     done = CliRunner().invoke(world, "judge run.yaml --repeats 1")
     assert done.exit_code == 0, done.output
