@@ -123,10 +123,10 @@ class StageTrainer:
         self.trained_share = sum(p.numel() for p in self.trained.values()) / count
         self.gradients = Gradients(list(self.trained.values()), list(replicated.values()), reductions, exact=exact)
         self.trained |= replicated
-        betas = (stage.beta1, stage.beta2)
-        settings: dict[str, Any] = {"lr": stage.learning_rate, "betas": betas, "weight_decay": stage.weight_decay}
+        settings: dict[str, Any] = {} if exact else {"fused": True}
+        settings |= {"lr": stage.learning_rate, "betas": (stage.beta1, stage.beta2), "weight_decay": stage.weight_decay}
         kind = Muon if stage.optimizer == "muon" else ExactAdamW if exact else ShardedAdamW
-        self.optimizer = kind(self.trained.values(), **settings, **({} if exact else {"fused": True}))
+        self.optimizer = kind(self.trained.values(), **settings)
         self.ema = Ema(self.trained, stage.ema_decay) if stage.ema_decay else None
         self.denoiser = model.denoiser
         self.loss = DiffusionLoss()

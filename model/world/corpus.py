@@ -45,8 +45,6 @@ class EditedVideo(NamedTuple):
     frames: np.ndarray
     shots: list[Shot]
     rows: list[Row]
-    has_bars: bool
-    has_logo: bool
 
 
 def edited_video(seed: int, number: int) -> EditedVideo:
@@ -73,7 +71,7 @@ def edited_video(seed: int, number: int) -> EditedVideo:
         frames = list(map(_with_logo, frames))
     if has_bars:
         frames = list(map(_with_bars, frames))
-    return EditedVideo(np.stack(frames), shots, rows, has_bars, has_logo)
+    return EditedVideo(np.stack(frames), shots, rows)
 
 
 def write_corpus(folder: Path, videos: int, seed: int) -> Iterator[Path]:

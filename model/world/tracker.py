@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cache
-from itertools import pairwise
 
 import cv2
 import numpy as np
@@ -78,28 +77,6 @@ def track(video: np.ndarray) -> Track:
         has_bars=bool(max(np.median(gray[:bar_px]), np.median(gray[-bar_px:])) < _BLACK),
         has_logo=bool(np.quantile(gray[top:bottom, left:right], 0.85) > _WHITE),
     )
-
-
-def camera_move(video: np.ndarray) -> tuple[float, float]:
-    """The pan to the right, as a fraction of the side, and the zoom (0: none), from the first frame to the last.
-
-    Each step is the shift and the scale at which the gray parts of two frames differ least.
-    """
-    frames = np.stack([_resized(frame) for frame in video])
-    ground = np.where(np.ptp(frames, axis=-1) < _SATURATED / 3, frames.mean(axis=-1), np.nan).astype(np.float32)
-    moves = [(shift, 1.0) for shift in range(-12, 13)] + [(0, 1.03**power) for power in range(-7, 8)]
-    moves.sort(key=lambda move: abs(move[0]) + abs(move[1] - 1))  # of equal ones, the smallest wins
-
-    def error(before: np.ndarray, after: np.ndarray, shift: float, scale: float) -> float:
-        offset = (1 - scale) * (_SIDE_PX - 1) / 2
-        matrix = np.array([[scale, 0, offset - shift], [0, scale, offset]])
-        difference = cv2.warpAffine(before, matrix, before.shape, borderValue=(np.nan,)) - after
-        known = difference[np.isfinite(difference)]
-        return float(known.std()) if known.size else np.inf
-
-    pairs = pairwise(ground)
-    shifts, scales = np.array([min(moves, key=lambda move: error(*pair, *move)) for pair in pairs]).T
-    return float(shifts.sum() / _SIDE_PX), float(scales.prod() - 1)
 
 
 def _resized(frame: np.ndarray) -> np.ndarray:

@@ -18,6 +18,7 @@ same command resumes. Both sides of a comparison get the same steps and the same
 import csv
 import json
 from collections.abc import Callable, Iterator, Sequence
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -41,7 +42,7 @@ from model.video_io import film_frames, from_bytes, to_bytes
 from model.world.corpus import LIST
 from model.world.judge import Sample, rendered_like, right_fractions, sample_subjects
 from model.world.scenes import COLORS, FPS, SEEN, SHOT_FRAMES, SIDE_PX, Shot
-from model.world.tracker import camera_move, track
+from model.world.tracker import _SATURATED, _SIDE_PX, _resized, track
 from tests.benchmarks.harness import new_parser, of_command, print_table
 from tests.model.training.training_shards import encode, write_shard
 
@@ -167,6 +168,28 @@ def image_to_video(trial: Trial) -> Comparisons:
 
     rising, constant = kept(LinearPredictionGuider(2.5, 1.0)), kept(VanillaCFG(2.5))
     return {f"{word} is kept, rising against constant guidance": (rising[word], constant[word]) for word in rising}
+
+
+def camera_move(video: np.ndarray) -> tuple[float, float]:
+    """The pan to the right, as a fraction of the side, and the zoom (0: none), from the first frame to the last.
+
+    Each step is the shift and the scale at which the gray parts of two frames differ least.
+    """
+    frames = np.stack([_resized(frame) for frame in video])
+    ground = np.where(np.ptp(frames, axis=-1) < _SATURATED / 3, frames.mean(axis=-1), np.nan).astype(np.float32)
+    moves = [(shift, 1.0) for shift in range(-12, 13)] + [(0, 1.03**power) for power in range(-7, 8)]
+    moves.sort(key=lambda move: abs(move[0]) + abs(move[1] - 1))  # of equal ones, the smallest wins
+
+    def error(before: np.ndarray, after: np.ndarray, shift: float, scale: float) -> float:
+        offset = (1 - scale) * (_SIDE_PX - 1) / 2
+        matrix = np.array([[scale, 0, offset - shift], [0, scale, offset]])
+        difference = cv2.warpAffine(before, matrix, before.shape, borderValue=(np.nan,)) - after
+        known = difference[np.isfinite(difference)]
+        return float(known.std()) if known.size else np.inf
+
+    pairs = pairwise(ground)
+    shifts, scales = np.array([min(moves, key=lambda move: error(*pair, *move)) for pair in pairs]).T
+    return float(shifts.sum() / _SIDE_PX), float(scales.prod() - 1)
 
 
 def camera(trial: Trial) -> Comparisons:
