@@ -12,6 +12,7 @@ from curation.fetch.signature import VIDEO_SUFFIXES
 
 _INSIDE = '[^"]*(?:""[^"]*)*'
 _VIDEO_FILE = re.compile(rf"(?i)\S\.({'|'.join(VIDEO_SUFFIXES)})\b")
+_BEFORE_TAB = re.compile(rf'(?i)[^\t"]*(\.({"|".join(VIDEO_SUFFIXES)})|://[^\s"]+)\t')  # begins a row that is short
 
 
 def with_literal_quotes(lines: Iterable[str], separator: str, width: int, warn: Callable[[int], None]) -> Iterator[str]:
@@ -25,7 +26,8 @@ def with_literal_quotes(lines: Iterable[str], separator: str, width: int, warn: 
     left, ahead, number = iter(lines), deque[str](), 0
 
     def is_row(line: str) -> bool:
-        return line.count(separator) >= width - 1 and bool(is_tsv or _VIDEO_FILE.search(line))
+        is_full = line.count(separator) >= width - 1
+        return bool(is_full or _BEFORE_TAB.match(line)) if is_tsv else is_full and bool(_VIDEO_FILE.search(line))
 
     while (line := ahead.popleft() if ahead else next(left, None)) is not None:
         record, size, has_rows = [line], len(line), False

@@ -8,6 +8,8 @@ from curation.dataset._times import literal
 
 _VIDEO_TOKEN, _END_TOKEN = "<__dj__video>", "<|__dj__eoc|>"
 _TOKENS = re.compile(r"\s*(?:<\|?__dj__\w+\|?>\s*)+")
+_TUPLE = re.compile(r"""\((np\.str_\()?['"]""")
+_NUMPY_TEXT = re.compile(r"\bnp\.str_\(")  # as NumPy 2 prints a string
 _SENTENCE = re.compile(r"[^\W\d]+,? [^\W\d]+,? [^\W\d]+|[\u3040-\u9fff]{6}")  # three words, or Chinese or Japanese
 _LIKE_CAPTION = re.compile(r"(?i)caption|prompt|desc|sentence|summary|narration")  # in a column's name
 _OTHER_TEXT = re.compile(r"(?i)licen[cs]e|rights|credit|attribution|author|creator|uploader|channel|path|file|url|tags")
@@ -22,8 +24,8 @@ def likely_captions(cells: Mapping[str, Any]) -> list[str]:
 
 def caption_in(cell: Any) -> Any:
     """Return the first of several captions, also of a list that pandas wrote as text, without special tokens."""
-    if isinstance(cell, str) and cell.lstrip().startswith("["):
-        items = literal(cell)
+    if isinstance(cell, str) and (cell.lstrip().startswith("[") or _TUPLE.match(cell)):
+        items = literal(_NUMPY_TEXT.sub("(", cell))
         if isinstance(items, list) and all(isinstance(each, str) for each in items):
             cell = items
     if isinstance(cell, list):

@@ -5,16 +5,14 @@ with its line.
 """
 
 import csv
-import gzip
 import io
 import json
 import logging
 import re
 import unicodedata
 import zipfile
-import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import reduce
 from itertools import chain, islice
 from typing import IO, Any, NamedTuple
@@ -25,25 +23,21 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from python_calamine import CalamineError, load_workbook
 
-from curation.dataset._list_limits import EXPANSION, LINE_BYTES, Limited, TooLarge, expanded_limit
+from curation.dataset._list_files import SUFFIXES as SUFFIXES
+from curation.dataset._list_files import ListError as ListError
+from curation.dataset._list_files import open_list
+from curation.dataset._list_files import suffix_of as suffix_of
+from curation.dataset._list_limits import EXPANSION, LINE_BYTES, expanded_limit
 from curation.dataset._open_quotes import with_literal_quotes
 from curation.dataset._time_columns import span_columns
 from curation.dataset._times import is_time
-from curation.dataset.encodings import code_page, likely_code_page, unicode_encoding
 
 logger = logging.getLogger(__name__)
 csv.field_size_limit(max(csv.field_size_limit(), LINE_BYTES))  # one cell of Panda-70M holds all captions of a video
 
-_JSON = ("json", "jsonl", "ndjson")
-_PLAYLISTS = ("m3u", "m3u8")
-_WORKBOOKS = ("xlsx", "xlsm", "xlsb", "xls", "ods")
-SUFFIXES = frozenset(("csv", "tsv", "tab", "txt", "parquet", *_JSON, *_PLAYLISTS, *_WORKBOOKS))
-"""Of lists; `.gz` may follow."""
-
 _AT_ONCE = 10_000
 _TITLES = 20  # rows, at most, in which the header is looked for: people write a title and notes above it
 _HEAD_CHARACTERS = 1 << 16
-_SAMPLE_LINES = 200  # that are not ASCII, by which a code page is recognised
 
 Row = tuple[int, Sequence[Any]]
 """The number of a line, from 1, and its cells."""
@@ -56,10 +50,6 @@ class _Table(NamedTuple):
     parts: Iterator[Part]
     """The rows below the header."""
     separator: str = ""
-
-
-class ListError(ValueError):
-    """A list that cannot be read, or could be read in two ways. One line: its name, the place in it, the way out."""
 
 
 class NoColumn(ListError):
@@ -83,12 +73,6 @@ class _Wanted(NamedTuple):
             missing = self.columns[found.index(None)]
             raise NoColumn(f"{self.name}: no column {missing!r}; columns: {there or 'none, the list is empty'}")
         return found
-
-
-def suffix_of(name: str) -> str:
-    """`films/new.CSV.gz` -> `csv`; nothing for a name that is not a list's."""
-    parts = name.lower().rpartition("/")[2].removesuffix(".gz").split(".")
-    return parts[-1] if len(parts) > 1 and parts[-1] in SUFFIXES else ""
 
 
 def read_list(
@@ -116,7 +100,7 @@ def read_list(
         ListError: see there.
     """
     wanted = _Wanted(name, columns, optional, say=say)
-    with _opened(file, name, say) as (kind, opened):
+    with open_list(file, name, say) as (kind, opened):
         if kind == "parquet":
             yield from _parquet(opened, wanted)
         elif kind == "json":
@@ -124,36 +108,6 @@ def read_list(
         else:
             header, parts, _ = _TABLES[kind](opened, wanted)
             yield from _tables(_pick(parts, wanted.places(header)), wanted)
-
-
-@contextmanager
-def _opened(
-    file: IO[bytes], name: str, say: Callable[[str], None], page: str | None = None, most_bytes: int | None = None
-) -> Iterator[tuple[str, Any]]:
-    """The kind of a list, and its decompressed bytes (parquet, workbook) or its text (json, playlist, text)."""
-    head, suffix = file.read(4), suffix_of(name)
-    file.seek(0)
-    if head.startswith(b"\x1f\x8b"):
-        most_bytes = most_bytes or expanded_limit(file.seek(0, io.SEEK_END))
-        file.seek(0)
-        try:
-            with _opened(gzip.GzipFile(fileobj=file), name, say, page, most_bytes) as inside:  # type: ignore[arg-type]
-                yield inside
-        except (EOFError, OSError, zlib.error) as error:
-            raise ListError(f"{name}: not a whole gzip file ({error})") from None
-    elif head == b"PAR1" or suffix == "parquet":
-        yield "parquet", file
-    elif head in (b"PK\x03\x04", b"\xd0\xcf\x11\xe0") or suffix in _WORKBOOKS:
-        yield "workbook", file
-    else:
-        try:
-            limited = io.BufferedReader(Limited(file, suffix in _JSON, most_bytes), 1 << 16)
-            with _decoded(limited, name, say, page) as text:
-                yield "json" if suffix in _JSON else "playlist" if suffix in _PLAYLISTS else "text", text
-        except UnicodeDecodeError as error:
-            raise ListError(f"{name}: not a readable list ({error})") from None
-        except TooLarge as error:
-            raise ListError(f"{name}: {error}") from None
 
 
 def _tables(parts: Iterable[Part], wanted: _Wanted) -> Iterator[pa.Table]:
@@ -239,40 +193,6 @@ def _pick(parts: Iterable[Part], places: Sequence[int | None]) -> Iterator[Part]
 
 
 # Text
-
-
-def _decoded(file: IO[bytes], name: str, say: Callable[[str], None], page: str | None) -> io.TextIOWrapper:
-    """`page`: the encoding, if the list is not Unicode."""
-    encoding = unicode_encoding(file.read(_HEAD_CHARACTERS))
-    file.seek(0)
-    encoding = encoding or _utf_8_or_code_page(file, name, say, page)
-    file.seek(0)
-    return io.TextIOWrapper(file, encoding, newline="")
-
-
-def _utf_8_or_code_page(file: IO[bytes], name: str, say: Callable[[str], None], page: str | None) -> str:
-    lines = ((number, line) for number, line in enumerate(file, 1) if not line.isascii())
-    earlier: list[bytes] = []
-    for number, line in lines:
-        try:
-            line.decode()
-            earlier = earlier or [line]
-            continue
-        except UnicodeDecodeError:
-            if page:
-                return page
-        where, text = f"{name}, line {number}", line.decode(errors="replace")
-        sample = b"".join([*earlier, line, *(later for _, later in islice(lines, _SAMPLE_LINES))])
-        page = code_page(sample)  # a few bytes of East Asian text are often valid UTF-8 too
-        if page is None and (earlier or text.count("\ufffd") < sum(each > "\x7f" for each in text) / 2):
-            raise ListError(f"{where}: damaged: the list is UTF-8, but for some bytes of this line")
-        page = page or likely_code_page(sample)
-        if page is None:
-            raise ListError(f"{where}: not UTF-8, and its encoding is not certain; save the list as UTF-8")
-        shown = line.decode(page, "replace").strip()[:60]
-        say(f"{where}: not UTF-8; read as {page}, it says {shown!r}. If that is wrong, save the list as UTF-8")
-        return page
-    return "utf-8-sig"
 
 
 def _text(text: io.TextIOWrapper, wanted: _Wanted) -> _Table:

@@ -11,7 +11,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import lists
-from curation.dataset.lists import ListError, NoColumn, _opened
+from curation.dataset._list_files import open_list
+from curation.dataset.lists import ListError, NoColumn
 from curation.dataset.path_lines import is_path_line
 
 _PARQUET_ROWS = 10_000
@@ -45,7 +46,7 @@ def read_records(
         encoding: of a list that is not Unicode; by default it is detected.
     """
     wanted = lists._Wanted(name, known[:1], (), known[1:], say)
-    with _opened(file, name, say, encoding) as (kind, opened):
+    with open_list(file, name, say, encoding) as (kind, opened):
         if kind == "parquet":
             yield from _parquet(opened, name)
         elif kind == "json":

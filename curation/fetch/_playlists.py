@@ -129,7 +129,7 @@ def _hls_track(path: str) -> Track:
             sequence = int(value)
         elif not line.startswith("#"):
             files.append(_beside(path, line))
-    if len(set(headers)) > 1:
+    if len(set(map(_read, set(headers)))) > 1:  # a recorder that reconnects writes the same header anew
         problem = "changes its format midway"
     listed = list(dict.fromkeys(files))  # byte ranges name one file many times
     if not listed:
@@ -150,7 +150,9 @@ def _with_unlisted(playlist: str, listed: list[str], earlier: int, is_live: bool
     """Add up to `earlier` segments that have left a playlist, and those that a live one has yet to list."""
     stem = os.path.splitext(playlist)[0]  # ffmpeg numbers the segments of `v1.m3u8` from `v10.ts`
     own = stem if re.match(rf"{re.escape(stem)}\d", listed[0]) else ""
-    found = re.fullmatch(rf"({re.escape(own)}.*?)\d+([^\d/]*\.\w+)", listed[0])
+    shared_end = os.path.commonprefix([listed[0][::-1], listed[-1][::-1]])[::-1].lstrip("0123456789")  # noqa: RUF071
+    end = re.escape(shared_end) if listed[1:] and "/" not in shared_end else r"[^\d/]*\.\w+"  # as in seg-7-v1-a1.ts
+    found = re.fullmatch(rf"({re.escape(own)}.*?)\d+({end})", listed[0])
     if found is None or not (earlier or is_live):
         return listed
     numbered = _numbered(f"{found[1]}$Number${found[2]}")

@@ -84,6 +84,8 @@ def download(
                 if not most:  # it never answered: a wrong name, a closed port, an address that is forbidden
                     raise OSError(str(error)) from error
                 failure = error
+            except aiohttp.TooManyRedirects:
+                raise OSError("the server redirects again and again") from None
             except (_Failed, aiohttp.ClientError, TimeoutError, ConnectionError) as error:
                 failure = error
             if part.size > most:

@@ -49,5 +49,6 @@ def escaped(name: str) -> str:
 
 
 def archive_kind(name: str) -> str | None:
-    """`zip` or `tar`, by the suffix."""
+    """`zip` or `tar`, by the suffix. A web URL may have a signature after it."""
+    name = name.partition("?")[0] if name.startswith(("http://", "https://")) else name
     return "zip" if name.lower().endswith(".zip") else "tar" if name.lower().endswith(_TARS) else None

@@ -37,7 +37,7 @@ class Segmented:
     problem: str = ""
     """Why it cannot be read."""
     runs: Sequence[tuple[list[str], list[str]]] = ()
-    """With separate audio, the files of video and audio between one discontinuity and the next."""
+    """Unless it is just concatenated, the files of video and audio between one discontinuity and the next."""
 
 
 def is_playlist(name: str) -> bool:
@@ -67,7 +67,9 @@ def segmented(path: str) -> Segmented | None:
     audio = _audio_for(video, audios)
     belonging = frozenset(offered.playlists).union(*(each.files for each in (*offered.videos, *offered.audios)))
     missing = sum(each.headers + each.segments - len(_saved(each)) for each in (video, audio) if each.files)
-    runs = list(zip_longest(_runs(video), _runs(audio), fillvalue=list[str]())) if audio.files else []
+    runs = []
+    if audio.files or (video.headers and video.breaks):  # libav skips fragments of MP4 whose times it has seen
+        runs = list(zip_longest(_runs(video), _runs(audio if audio.files else video), fillvalue=list[str]()))
     return Segmented(_saved(video), _saved(audio), belonging, missing, video.problem or audio.problem, runs)
 
 
@@ -122,7 +124,7 @@ def write_joined(member: Member, folder: str) -> tuple[str, int]:
         if found.problem:
             raise CannotDecode("playlist", f"{member.uri}: the stream {found.problem}; save it as one file first")
         size = sum(map(os.path.getsize, (*found.video, *found.audio)))
-        if not found.audio:
+        if not found.runs:
             return _concatenated(found.video, f"{folder}/video"), size
         runs = [
             [_concatenated(files, f"{folder}/{number}-{kind}") for kind, files in enumerate(run) if files]

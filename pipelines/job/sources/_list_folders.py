@@ -1,5 +1,6 @@
 """A folder that holds one list in many files, as Spark, DuckDB and `datasets` write it."""
 
+import re
 from collections import defaultdict
 from contextlib import suppress
 
@@ -13,6 +14,7 @@ from pipelines.job.sources._files import uri_of
 from pipelines.job.sources.found import Reading
 
 _NOT_DATA = (".", "_")  # _SUCCESS, checksums, and the folder of a writer that has not finished
+_ABOUT = re.compile(r"(?i).*\.(md|py|ya?ml|cff|pdf)|(licen[cs]e|readme|notice)(\.txt)?")  # beside a published list
 
 
 def lists_in(fs: fsspec.AbstractFileSystem, path: str, reading: Reading, skip: str | None) -> list[str]:
@@ -24,7 +26,7 @@ def lists_in(fs: fsspec.AbstractFileSystem, path: str, reading: Reading, skip: s
             continue
         folders[:] = [name for name in folders if not name.startswith(_NOT_DATA)]
         for name in names:
-            if name and not name.startswith(_NOT_DATA) and not name.lower().endswith(".md"):
+            if name and not name.startswith(_NOT_DATA) and not _ABOUT.fullmatch(name):
                 if suffix_of(name) in ("", "m3u", "m3u8"):
                     return []
                 by_suffix[suffix_of(name)].append(uri_of(fs, f"{folder}/{name}"))

@@ -53,6 +53,8 @@ def values_of(files: Files, reading: Reading, archive: str = "") -> dict[str, An
     if asked == "auto" and not caption and (other := _other_caption_key(cells)):
         caption, reading.reads_more = caption_in(cells.pop(other)), True
         reading.say(f"taking captions from {other} in JSON sidecars (see input.caption)")
+    if isinstance(caption, str) and (plain := caption_in(caption)) != caption:
+        caption, reading.reads_more = plain, True
     return reading.columns.values(cells, None if asked == "off" else caption)
 
 

@@ -51,7 +51,7 @@ from pipelines.job.spec.sections import Input
 logger = logging.getLogger(__name__)
 
 _AT_ONCE = 1000
-_PACKED = r"(?i)::|\.(zip|tar|tgz|gz|bz2|xz|m3u8|mpd)$"
+_PACKED = r"(?i)::|\.(zip|tar|tgz|gz|bz2|xz|m3u8|mpd)($|\?)"
 LONG_LIST = 100_000
 """A list with more sources is not asked about each of them: that would take longer than to begin. Their sizes are then
 unknown, so that copies of a source are found when they are read, not before."""

@@ -44,6 +44,23 @@ def test_quotation_marks_in_an_unquoted_tsv_are_text(row):
     assert column(header + "".join(map(row.format, range(len(texts)), texts))) == texts
 
 
+def test_an_open_quotation_mark_takes_in_no_rows_that_lack_their_last_cells():
+    text = 'path\tcaption\tlicense\na.mp4\t"Slow down\nhttps://h/b\ta van\nc.mp4\t17"\n'
+    assert column(text) == ['"Slow down', "a van", '17"']
+
+
+@pytest.mark.parametrize("cell", [("one", "two"), [np.str_("one"), np.str_("two")]])
+def test_other_printed_lists_of_captions_lose_their_brackets_in_tables_and_sidecars(tmp_path, cell):
+    pd.DataFrame({"path": ["a.mp4"], "caption": [str(cell)]}).to_csv(tmp_path / "l.csv")
+    packed(tmp_path / "0.tar", {"a.mp4": b"a", "a.txt": str(cell).encode()})
+    assert captions(tmp_path / "l.csv") == captions(tmp_path / "0.tar") == {"a.mp4": "one"}
+
+
+def test_a_folder_of_lists_may_have_a_license_and_scripts(tmp_path):
+    filled(tmp_path, {"LICENSE": b"x", "download.py": b"x", "data/0.csv": b"path,caption\na.mp4,cars\n"})
+    assert captions(tmp_path) == {"a.mp4": "cars"}
+
+
 @given(TEXTS, st.sampled_from("\t,"), st.permutations(["path", "caption", "number"]))
 def test_a_quoted_table_is_read_as_it_was_written(texts, separator, names):
     written = io.StringIO()

@@ -166,3 +166,17 @@ def test_segments_that_have_left_a_live_playlist_belong_to_its_video(tmp_path: P
         options = f"-hls_segment_type {kind} -hls_fmp4_init_filename {name}.mp4 -hls_flags omit_endlist"
         encoded(tmp_path, f"-f hls -hls_time 1 -hls_list_size 1 {options} {name}.m3u8")
     assert [contents(uri) for uri in described(tmp_path)] == [(75, 128, 1)] * 2
+
+
+def test_the_counter_of_segments_need_not_be_the_last_number_in_their_names(tmp_path: Path) -> None:
+    encoded(tmp_path, "-f hls -hls_time 1 -hls_list_size 2 -start_number 9 -hls_segment_filename s-%d-v1-a1.ts i.m3u8")
+    assert [contents(uri) for uri in described(tmp_path)] == [(75, 128, 1)]
+
+
+def test_a_recording_of_fragments_that_starts_again_with_the_same_header_loses_no_frame(tmp_path: Path) -> None:
+    for name in "ab":
+        encoded(tmp_path, f"{_HLS} -hls_segment_type fmp4 -hls_fmp4_init_filename {name}.mp4 {name}.m3u8")
+    first, second = ((tmp_path / f"{name}.m3u8").read_text() for name in "ab")
+    (tmp_path / "a.m3u8").write_text(first.replace("ENDLIST", "DISCONTINUITY") + second[second.index("#EXT-X-MAP") :])
+    (tmp_path / "b.m3u8").unlink()
+    assert [contents(uri) for uri in described(tmp_path)] == [(150, 128, 1)]

@@ -1,7 +1,9 @@
 """Videos on web servers: proxies, URLs as they are spelled, dead links, copies and opt-outs. All servers are local."""
 
 import base64
+import os
 import shutil
+import ssl
 from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -18,10 +20,11 @@ from curation.fetch.opt_out import COLUMN, SKIP
 from curation.fetch.proxies import proxy_for
 from curation.fetch.web_files import WebFiles
 from pipelines.job.curate import curate
-from tests.pipelines.job.described import described
+from tests.pipelines.job.described import described, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 from tests.pipelines.job.web_server import web_server
+from tests.pipelines.service.test_service_https import certify
 
 CHEAP = {"scores": {"text": "off", "motion": "off"}, "shards": {"write": False}}
 
@@ -97,6 +100,34 @@ def test_the_input_policy_holds_behind_a_proxy(videos, proxy, monkeypatch, suffi
     assert all(path.startswith(proxy.url) for *_, path in proxy.requests)
 
 
+def test_https_goes_through_a_tunnel_under_the_input_policy(videos, proxy, tmp_path, monkeypatch):
+    certificate, key = certify(tmp_path)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certificate, key)
+    headers = []
+
+    def answer(request):
+        headers.extend(request.headers)
+        away = f"https://localhost:{origin.server_port}/000.mp4"
+        return request.path == "/away.mp4" and request.answer(302, Location=away)
+
+    with web_server(videos, answer, tls) as origin:
+        proxy.origin = origin.server_port
+        monkeypatch.setenv("https_proxy", os.environ["http_proxy"])
+        monkeypatch.setenv(input_policy.VARIABLE, input_policy.InputPolicy.of([origin.url], web=True).dumps())
+        for scheme in ("http", "https"):
+            monkeypatch.setitem(conf, scheme, {"ssl": ssl.create_default_context(cafile=certificate)})
+        WebFiles.clear_instance_cache()
+        input_policy.enforce()
+        assert get(f"{origin.url}/001.mp4")[0] == (videos / "001.mp4").read_bytes()
+        with pytest.raises(CannotDecode, match="is not public"):
+            get(f"{origin.url}/away.mp4")
+    tunnels = {(method, target, sent["Proxy-Authorization"]) for _, method, target, sent in proxy.requests}
+    login = base64.b64encode(b"me:made@up").decode()
+    assert tunnels == {("CONNECT", f"127.0.0.1:{origin.server_port}", f"Basic {login}")}
+    assert "Proxy-Authorization" not in headers
+
+
 @pytest.mark.parametrize("target", ["/a%2Fb%7E%41%3a.mp4?sig=a%2Fb%2B%3D&t=1%3A2~+", "/a.mp4?range=1::2&x[]=%e9"])
 def test_a_url_is_sent_as_it_is_spelled(tmp_path, target):
     def answer(request):
@@ -109,6 +140,21 @@ def test_a_url_is_sent_as_it_is_spelled(tmp_path, target):
         shouting = server.url.upper() + target
         (tmp_path / "list.txt").write_text(shouting)
         assert list(described(tmp_path / "list.txt")) == list(described(shouting)) == [server.url + target]
+
+
+def test_a_list_may_name_signed_archives(videos, tmp_path):
+    packed(tmp_path / "0.tar", {"a.mp4": (videos / "000.mp4").read_bytes(), "a.txt": b"cars"})
+    with web_server(tmp_path) as server:
+        (tmp_path / "list.txt").write_text(f"{server.url}/0.tar?sig=a%2F")
+        ((uri, entries),) = described(tmp_path / "list.txt").items()
+        assert (get(uri)[0], entries[0][1]) == ((videos / "000.mp4").read_bytes(), "cars")
+
+
+def test_endless_redirects_are_named_and_not_tried_again(tmp_path):
+    with web_server(tmp_path, lambda asked: asked.answer(302, Location=asked.path)) as server:
+        with pytest.raises(CannotDecode, match="redirects again and again"):
+            get(f"{server.url}/a.mp4")
+        assert len(server.requests) <= 11
 
 
 def test_what_a_request_cannot_hold_is_escaped(tmp_path):
