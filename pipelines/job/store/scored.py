@@ -25,15 +25,15 @@ def take_in(dataset: Dataset) -> None:
     files = [name for name in dataset.storage.list("clips") if name.startswith(SCORED)]
     if not files:
         return
+    of_source = defaultdict(list)
+    for name in files:
+        of_source[_source_of(name)].append(name)
     spent: dict[str, dict[str, float]] = {}  # of each file, processor seconds by column of sources/
 
     def complete(clips: pa.Table) -> pa.Table:
-        if not clips.num_rows:
-            return clips
-        first, last = (f"{SCORED}{clips['source_id'][place].as_py()}" for place in (0, -1))
         by_columns: dict[tuple[str, ...], list[pa.Table]] = {}
-        for name in files:
-            if first <= name[: len(first)] <= last:
+        for source_id in pc.unique(clips["source_id"]).to_pylist():
+            for name in of_source.get(source_id, ()):
                 table = dataset.read_table(f"clips/{name}")
                 spent[name] = json.loads((table.schema.metadata or {}).get(b"timings", b"{}"))
                 by_columns.setdefault(tuple(table.column_names), []).append(table)
@@ -47,11 +47,15 @@ def take_in(dataset: Dataset) -> None:
     _add_times(dataset, spent)
 
 
+def _source_of(name: str) -> str:
+    return name.removeprefix(SCORED).partition("-")[0]
+
+
 def _add_times(dataset: Dataset, spent: dict[str, dict[str, float]]) -> None:
     """Add what the scores have cost to the rows of their sources. (A kill before this loses the measurement.)"""
     by_source: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for name, seconds in spent.items():
-        by_source[name[len(SCORED) :].partition("-")[0]].update(seconds)
+        by_source[_source_of(name)].update(seconds)
     scored = pc.field("source_id").isin(pa.array(by_source, pa.string()))
     for number, table in enumerate(dataset.source_parts(SOURCES.names)):  # compacted: one row for each source
         rows = table.filter(scored).to_pylist()
