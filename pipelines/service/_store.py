@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterable, Mapping
 
 from curation.dataset.storage import Storage
+from curation.url_secrets import PublicError, public
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.sources.inputs import absolute
 from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml_text
@@ -21,14 +22,14 @@ from pipelines.service.tally import Tallies, Tally
 log = logging.getLogger("clipmill.service")
 
 
-class JobError(Exception):
+class JobError(PublicError):
     """A request that cannot be met. `status` is the HTTP status that says so; the message is one sentence; `faults`
     says what is wrong with which key of the spec."""
 
     def __init__(self, status: int, message: str, faults: Mapping[str, str] | None = None) -> None:
         super().__init__(message)
         self.status = status
-        self.faults = dict(faults or {})
+        self.faults: dict[str, str] = public(faults or {})
 
 
 class JobStore:

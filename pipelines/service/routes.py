@@ -10,6 +10,7 @@ from fastapi.responses import PlainTextResponse, StreamingResponse
 from pydantic import BaseModel, ConfigDict, Field
 
 from curation.data_files import read_json, read_yaml
+from curation.url_secrets import public
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.run import Order
 from pipelines.job.spec import Spec
@@ -56,12 +57,12 @@ class JobOut(BaseModel):
         return cls(
             id=record.id, owner=record.owner, state=job.state, place=job.place, output=job.output,
             submitted=record.submitted, started=record.started, finished=record.finished, attempt=record.attempt,
-            cpus=record.cpus, message=record.message, ray_id=record.ray_id if record.attempt else None,
+            cpus=record.cpus, message=public(record.message), ray_id=record.ray_id if record.attempt else None,
         )  # fmt: skip
 
 
 class JobWithSpec(JobOut):
-    """A job and its spec, every default written out."""
+    """A job and its spec, with every default written out, and without the secrets of its URLs."""
 
     spec: dict[str, Any]
 
@@ -277,7 +278,7 @@ def api(jobs: Jobs) -> APIRouter:
     @router.get("/jobs/{job}", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])
     def inspect(job: JobId) -> JobWithSpec:
         """One job with its spec."""
-        spec = jobs.spec(job).model_dump(mode="json")
+        spec = public(jobs.spec(job).model_dump(mode="json"))
         return JobWithSpec(**JobOut.of(jobs.get(job)).model_dump(), spec=spec)
 
     @router.get("/jobs/{job}/progress", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])

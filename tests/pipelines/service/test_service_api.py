@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from curation.fetch.input_policy import InputPolicy
 from pipelines.catalog.decisions.files import decide
 from tests.pipelines.service.stepped_service import Service, refused
 from tests.synthetic import make_dataset
@@ -113,6 +114,15 @@ def test_the_policy_travels_with_the_job_and_no_secret_does(service: Service, mo
     service.jobs.tick()
     assert json.loads(service.ray.environments[0]["CLIPMILL_INPUTS"])["roots"] == [str(service.folder / "films")]
     assert "hush" not in str(service.ray.environments) + service.ray.specs[0].as_yaml()
+
+
+def test_no_answer_holds_the_signature_of_an_input(service: Service) -> None:
+    service.jobs.policy = InputPolicy.of(["memory://videos"])
+    for bucket, status in (("videos", 201), ("others", 403)):
+        inputs = {"input": {"uris": [f"memory://{bucket}/a.mp4?sig=madeup"]}}
+        answer = service.http.post("/api/jobs", json=service.spec(bucket) | inputs)
+        assert (answer.status_code, "madeup" in answer.text) == (status, False)
+    assert service.http.get("/api/jobs/videos").json()["spec"]["input"]["uris"] == ["memory://videos/a.mp4"]
 
 
 def test_the_page_has_a_field_for_every_key_of_the_spec(service: Service) -> None:
