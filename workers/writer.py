@@ -5,6 +5,7 @@ import os
 
 import pyarrow as pa
 
+from curation.dataset import segment_copies
 from curation.dataset.schema import scores_of
 from curation.dataset.segment import Segment, write_segment
 from curation.dataset.steps import save_segment
@@ -19,7 +20,10 @@ log = logging.getLogger("clipmill.writer")
 class WriterActor:
     """Stores each segment and answers with a receipt; passes a source's report on."""
 
-    def __init__(self, output: str) -> None:
+    def __init__(self, output: str, copies: str | None = None) -> None:
+        """`copies`: the folder of `segment_copies`. This process may have started before there was one."""
+        if copies:
+            os.environ[segment_copies.FOLDER] = copies
         self._storage = Storage(output)
         log_if_asked()
 

@@ -9,6 +9,7 @@ the half. Nothing here appends or rewrites in place.
 import errno
 import os
 import tempfile
+import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -25,7 +26,8 @@ from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset import store_cache
 from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.store_cache import Entry
+from curation.dataset.segment_copies import keep_copy, read_copy
+from curation.dataset.store_cache import Entry, Listings
 from curation.fetch.location import file_system, local_uri
 
 TEMPORARY_PREFIX = ".tmp-"
@@ -34,10 +36,13 @@ DESKTOP_FILES = ("._", ".DS_Store", "Thumbs.db", "desktop.ini")
 """How the names begin that macOS and Windows add to folders on their own. They are ignored everywhere."""
 
 _T = TypeVar("_T")
+_File = TypeVar("_File")
 _AT_ONCE = 16  # requests to an object store
 _DELETED_AT_ONCE = 1000
 _READ_AHEAD_BYTES = 256 << 10  # the small columns of a large Parquet file come in one request
 _LARGE_FOLDERS = ("clips", "media")
+_SMALL_TREE_FILES = 300  # listing more takes longer than listing the few folders that are needed
+_large_trees: set[str] = set()
 _ALREADY_THERE = ("PreconditionFailed", "412", "ConditionalRequestConflict")
 
 _STAMP = ("size", "mtime", "created", "LastModified", "ETag", "updated", "etag", "last_modified")
@@ -93,6 +98,10 @@ class Storage:
         """All bytes of one file. Raises FileNotFoundError."""
         return self._read_version(name, self._info(name)) if self._is_listed(name) else self._fetch(name)
 
+    def size(self, name: str) -> int:
+        """Of one file, in bytes. Raises FileNotFoundError."""
+        return int(self._info(name)["size"])
+
     def open(self, name: str) -> IO[bytes] | pa.NativeFile:
         """A file to read parts of, such as a Parquet file. From a store, a small one is fetched whole.
 
@@ -116,6 +125,8 @@ class Storage:
         return data
 
     def _fetch(self, name: str) -> bytes:
+        if not self.is_local and (copy := read_copy(self.url(name))) is not None:
+            return copy
         with self._faults(name):
             return bytes(self.fs.cat_file(self.path(name), **_in_one_request(self.fs.__class__)))
 
@@ -130,10 +141,26 @@ class Storage:
 
     def _is_listed(self, name: str) -> bool:
         """Whether a listing answers for a file. A folder that may have millions is not listed for one of them."""
-        if self.is_local or (held := store_cache.listings()) is None:
+        if (held := self._listings()) is None:
             return False
         folder = name.rpartition("/")[0]
         return folder not in _LARGE_FOLDERS or self.url(folder) in held
+
+    def _listings(self) -> Listings | None:
+        """Those of the current `as_listed` block. S3 lists all folders of a small tree in one request."""
+        held = None if self.is_local else store_cache.listings()
+        if held is None or self.url() in held or self.url() in _large_trees or not hasattr(self.fs, "call_s3"):
+            return held
+        bucket, prefix, _ = self.fs.split_path(f"{self.base}/")
+        with suppress(OSError), self._faults(""):  # listing a folder will say what is wrong
+            options = {"Bucket": bucket, "Prefix": prefix, "MaxKeys": _SMALL_TREE_FILES, **self.fs.req_kw}
+            reply = self.fs.call_s3("list_objects_v2", **options)
+            if reply["IsTruncated"]:
+                _large_trees.add(self.url())
+            else:
+                tree = _by_folder({each["Key"].removeprefix(prefix): each for each in reply.get("Contents", ())})
+                held |= {self.url(folder): entries for folder, entries in tree.items()}
+        return held
 
     def _entry(self, name: str) -> Entry | None:
         folder, _, leaf = name.rpartition("/")
@@ -141,7 +168,7 @@ class Storage:
 
     def _entries(self, folder: str) -> dict[str, Entry]:
         """Its files and folders by name; none if it does not exist."""
-        held = None if self.is_local else store_cache.listings()
+        held = self._listings()
         if held is not None and (known := held.get(self.url(folder))) is not None:
             return known
         entries = []
@@ -156,8 +183,13 @@ class Storage:
 
     def read_range(self, name: str, offset: int, size: int) -> bytes:
         """`size` bytes from `offset`: how a clip is taken out of its tar."""
-        with self._faults(name):
-            return bytes(self.fs.cat_file(self.path(name), start=offset, end=offset + size))
+        version = store_cache.version_of(self.url(name), self._info(name)) if self._is_listed(name) else None
+        if version is None or (data := store_cache.kept((version, offset, size))) is None:
+            with self._faults(name):
+                data = bytes(self.fs.cat_file(self.path(name), start=offset, end=offset + size))
+        if version is not None:
+            store_cache.keep((version, offset, size), data)
+        return data
 
     def download(self, name: str, path: str) -> None:
         """Copy a file to this path of this machine."""
@@ -174,7 +206,8 @@ class Storage:
                 file.write(data)
         else:
             with self._changing(name):
-                self.fs.pipe_file(self.path(name), bytes(data))
+                self.fs.pipe_file(self.path(name), data := bytes(data))
+            keep_copy(self.url(name), data)
 
     def create(self, name: str, data: bytes) -> None:
         """The same on an object store, where there is no such file yet. Raises FileExistsError, or another OSError."""
@@ -271,6 +304,7 @@ class Storage:
     def remove_all(self, names: Sequence[str]) -> None:
         """`remove` each of these. S3 takes a thousand in one request."""
         store_cache.forget_listings()
+        _large_trees.discard(self.url())
         for start in range(0, len(names), _DELETED_AT_ONCE):
             some = names[start : start + _DELETED_AT_ONCE]
             if len(some) == 1 or not self._removed_together(some):
@@ -299,7 +333,12 @@ class Storage:
             with suppress(FileNotFoundError), self._faults(folder):
                 self.fs.rm_file(self.path(f"{folder}/{name}".lstrip("/")))
 
-    def each(self, work: Callable[[str], _T], names: Iterable[str]) -> Sequence[_T]:
+    def pause_s(self, usual_s: float, began: float) -> float:
+        """Between two writes of a job's progress. A store bills each, so there it grows with the job's age."""
+        grown_s = 0.0 if self.is_local else (time.monotonic() - began) / 10
+        return min(max(usual_s, grown_s), 5 * usual_s)
+
+    def each(self, work: Callable[[_File], _T], names: Iterable[_File]) -> Sequence[_T]:
         """What `work` (`read`, `remove`) gives for each of many files. An object store takes its time over every
         request, so it gets several at once."""
         if self.is_local:
@@ -310,9 +349,11 @@ class Storage:
 
     @contextmanager
     def _changing(self, name: str) -> Iterator[None]:
-        store_cache.forget_listings()
-        with self._faults(name):
-            yield
+        try:
+            with self._faults(name):
+                yield
+        finally:
+            store_cache.forget_listings()
 
     @contextmanager
     def _faults(self, name: str) -> Iterator[None]:
@@ -324,6 +365,17 @@ class Storage:
             raise
         except Exception as error:
             raise OSError(f"{self.url(name)}: {str(error) or type(error).__name__}") from error
+
+
+def _by_folder(objects: dict[str, Entry]) -> dict[str, dict[str, Entry]]:
+    """Arrange S3's objects, by their path in a tree, as the entries of each of its folders."""
+    folders: dict[str, dict[str, Entry]] = {"": {}}
+    for path, found in objects.items():
+        entry = {**found, "type": "file", "size": found["Size"]}
+        while path:
+            path, _, leaf = path.rpartition("/")
+            folders.setdefault(path, {})[leaf], entry = entry, {"type": "directory", "size": 0}
+    return folders
 
 
 @cache

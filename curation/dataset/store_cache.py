@@ -15,7 +15,6 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import datetime
-from functools import lru_cache
 from typing import Any
 
 SMALL_BYTES = 16 << 20
@@ -38,18 +37,22 @@ class _Block:
 _block: ContextVar[_Block | None] = ContextVar("block", default=None)
 _files: OrderedDict[Hashable, bytes] = OrderedDict()
 _lock = threading.Lock()
+_latest: tuple[float, Listings] = (0.0, {})
+"""When listings were last forgotten, and those that were made since."""
 
 
 @contextmanager
 def as_listed(*, shared: bool = False) -> Iterator[None]:
     """In this block, a folder is what it was when it was first listed, but for the block's own changes.
 
-    `shared`: with the other such blocks of these few seconds, as for the thumbnails of one page.
+    `shared`: the listings may be those of other blocks of these few seconds, as for the parts of one page.
     """
     if listings() is not None:
         yield
         return
-    block = _Block(_shared(int(time.monotonic() / _SHARED_S)) if shared else {})
+    if not shared or time.monotonic() - _latest[0] > _SHARED_S:
+        forget_listings()
+    block = _Block(_latest[1])
     token = _block.set(block)
     try:
         yield
@@ -75,15 +78,11 @@ def listings() -> Listings | None:
     return block.listings if block else None
 
 
-@lru_cache(1)
-def _shared(period: int) -> Listings:
-    return {}
-
-
 def forget_listings() -> None:
-    _shared.cache_clear()
-    if held := listings():
-        held.clear()
+    global _latest
+    _latest = (time.monotonic(), {})
+    if (block := _block.get()) and block.listings is not None:
+        block.listings = _latest[1]
 
 
 def version_of(url: str, entry: Entry) -> Hashable | None:

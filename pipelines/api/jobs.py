@@ -24,6 +24,7 @@ from pipelines.job.spec.changes import apply, resolve
 from pipelines.job.spec.presets import with_own_preset, with_preset
 from pipelines.job.status.failed_scores import failed_everywhere, failed_scores
 from pipelines.job.status.progress import Display, source_totals, total_failure
+from pipelines.job.store.output import job_locked
 
 Place = str | os.PathLike[str]
 AnyScorer = Scorer | type[Scorer] | str
@@ -68,16 +69,17 @@ def curate(
     names, objects = _named(scorers)
     uris = [local_uri(os.fspath(each)) for each in ([videos] if isinstance(videos, str | os.PathLike) else videos)]
     data = spec | {"input": {**spec.get("input", {}), "uris": uris}, "output": os.fspath(output), "scorers": names}
-    if add:
-        data = adding_to(os.fspath(output), uris, names)
-        for change in _assignments(spec):
-            apply(data, change)
-    if partition is not None:
-        data["input"]["partition"] = partition
-    job = parse_spec(data, "curate")
-    job = job.with_input(retry_failed=True) if retry_failed else job
-    job = with_preset(job, preset, warnings.warn) if preset else with_own_preset(job, warnings.warn)
-    return _run(partial(curating.curate, add=add), with_scorers(job, objects), address, progress)
+    with job_locked(os.fspath(output)):
+        if add:
+            data = adding_to(os.fspath(output), uris, names)
+            for change in _assignments(spec):
+                apply(data, change)
+        if partition is not None:
+            data["input"]["partition"] = partition
+        job = parse_spec(data, "curate")
+        job = job.with_input(retry_failed=True) if retry_failed else job
+        job = with_preset(job, preset, warnings.warn) if preset else with_own_preset(job, warnings.warn)
+        return _run(partial(curating.curate, add=add), with_scorers(job, objects), address, progress)
 
 
 def score(
@@ -96,8 +98,10 @@ def score(
         changes: to the sections `scores`, `models` and `resources` of its spec, e.g. `models={"profile": "offline"}`.
     """
     names, objects = _named(scorers)
-    job = resolve(os.fspath(dataset), tuple(_assignments({**changes, **({"scorers": names} if names else {})})))
-    return _run(partial(scoring.score, decision=decision), with_scorers(job, objects, only=names), address, progress)
+    with job_locked(os.fspath(dataset)):
+        job = resolve(os.fspath(dataset), tuple(_assignments({**changes, **({"scorers": names} if names else {})})))
+        job = with_scorers(job, objects, only=names)
+        return _run(partial(scoring.score, decision=decision), job, address, progress)
 
 
 def merge(

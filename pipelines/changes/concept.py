@@ -40,6 +40,7 @@ from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import resolve
 from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.store.concepts import check_names, drop_concept, update_concepts
+from pipelines.job.store.output import job_locked
 
 Example = str | os.PathLike[str]
 """A clip's id, or the path of an image."""
@@ -131,8 +132,11 @@ def needs_models(dataset: Dataset, name: str) -> bool:
 
 def run_models(dataset: Dataset, name: str, decision: str | None, address: str | None, show: Show) -> None:
     """Compute what `needs_models` has found, and no other score. Raises what `score` does."""
-    spec = stored_spec(dataset)
-    score(spec, address, show, decision=decision, columns=[name if spec.concepts[name].ask else "embedding"])
+    with job_locked(dataset.storage.root):
+        spec = stored_spec(dataset)
+        if name not in spec.concepts:
+            raise Refused(f"{dataset}: the concept {name} was deleted meanwhile")
+        score(spec, address, show, decision=decision, columns=[name if spec.concepts[name].ask else "embedding"])
 
 
 def apply(dataset: Dataset, name: str) -> list[dict[str, Any]]:

@@ -111,11 +111,24 @@ def command(
         changes = (f"models.profile={profile}", *changes)
     if retry_failed:
         changes = (*changes, RETRY_FAILED)
+    if add:
+        lock_job(output or Spec.model_fields["output"].default)
     try:
         spec = resolve(what, output, changes, scorers, more=more, add=add, preset=preset, partition=partition)
     except SpecError as error:
         refuse(str(error))
     run(spec, address, add=add)
+
+
+def lock_job(dataset: str) -> None:
+    """Keep others from changing a dataset's `job.yaml` until this command, which goes by it, has ended."""
+    from pipelines.job.errors import Refused
+    from pipelines.job.store.output import job_locked
+
+    try:
+        click.get_current_context().with_resource(job_locked(dataset))
+    except Refused as error:
+        refuse(str(error))
 
 
 def resolve(

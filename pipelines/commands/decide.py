@@ -12,6 +12,7 @@ import click
 from curation.data_files import read_yaml
 from curation.dataset.parts import partial_notice
 from curation.dataset.schema import BY_HAND, Score
+from curation.dataset.store_cache import as_listed
 from curation.decisions import presets
 from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.rules import EXTENDS, Rules, RulesError, parse_rules
@@ -259,6 +260,8 @@ def export_command(
     for_shards = {"shard_size", "shard_clips", "layout", "verify", "codec", "fps", "header_crop"}
     to_trainer = trainer_folder.is_wanted(context, for_shards)
     context.with_resource(in_parts(address))
+    if not to_trainer:
+        context.with_resource(as_listed())
     if _is_outdated(where, name):
         click.echo(
             f"warning: the dataset has other clips or scores than when decision {name!r} was made; this exports what "

@@ -6,7 +6,7 @@ from typing import Literal
 
 import click
 
-from pipelines.commands.curate import _scorer_option, refuse, run
+from pipelines.commands.curate import _scorer_option, lock_job, refuse, run
 from pipelines.job.spec import SpecError
 from pipelines.job.spec.changes import named_scorers, resolve
 
@@ -52,6 +52,7 @@ def command(
     `clipmill submit DATASET --score` hands it to a cluster, with the same options, except --only.
     """
     changes += tuple(f"scorers={json.dumps([each])}" for each in scorers)
+    lock_job(dataset)
     try:
         spec = resolve(dataset, changes)
     except SpecError as error:

@@ -110,7 +110,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         if data is None:
             raise HTTPException(404, f"there is no dataset called {name} here")
         try:
-            with as_listed():
+            with as_listed(shared=True):
                 if latest or not data.snapshot.is_readable():
                     data.reopen()
                 yield data

@@ -16,7 +16,7 @@ import numpy as np
 
 from curation.dataset.public_rows import public_rows
 from curation.dataset.schema import BY_HAND
-from curation.dataset.store_cache import as_listed
+from curation.dataset.store_cache import as_listed, forget_listings
 from curation.decisions import decide as decisions
 from curation.decisions import distributions, reasons, statistics
 from curation.decisions.choices import choices_of, with_changes
@@ -125,9 +125,9 @@ class OpenDataset:
         """Go on to the dataset as it is now. Raises DatasetError or SchemaError."""
         return self._advance().all_scores
 
-    @as_listed()
     def _advance(self) -> Snapshot:
-        with self.lock:
+        forget_listings()  # those that the pages share may be seconds old
+        with self.lock, as_listed():
             open_for_reading(self.dataset)
             snapshot = self.shown.now()
             if snapshot is not self._snapshot:

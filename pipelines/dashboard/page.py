@@ -100,7 +100,7 @@ async def background(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs
     """
     client_id = ui.context.client.id
     try:
-        return cast(_T, await run.io_bound(as_listed()(work), *args, **kwargs))
+        return cast(_T, await run.io_bound(as_listed(shared=True)(work), *args, **kwargs))
     finally:
         if client_id not in Client.instances or app.is_stopping:
             raise asyncio.CancelledError

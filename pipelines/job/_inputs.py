@@ -16,9 +16,11 @@ from pipelines.job.sources.columns import widest
 from pipelines.job.sources.found import Reading
 from pipelines.job.sources.inputs import absolute, find_described, find_duplicates, is_there
 from pipelines.job.sources.moved_files import moved_files
+from pipelines.job.sources.partition import hashes_secrets
 from pipelines.job.sources.survey import Named, Survey, gather, survey
 from pipelines.job.spec import Spec, SpecError, parse_spec
 from pipelines.job.spec.changes import stored_job
+from pipelines.job.spec.earlier_job import earlier_dataset
 from pipelines.job.status.live import Progress
 from pipelines.job.store.commit import replace_sources
 from pipelines.job.store.rename import rename_sources
@@ -45,6 +47,8 @@ def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     remarks: list[str] = []
     taken = {*columns_of(spec.imported_scorers.values()), *spec.concepts, *spec.models.fields}
     reading = Reading(spec.input, remarks.append, taken=taken)
+    if spec.input.partition is not None:
+        reading.owner.hashes_secrets = hashes_secrets(earlier_dataset(spec))
 
     def shown() -> Iterator[pa.Table]:
         progress = Progress(stage="reading inputs")
@@ -58,7 +62,8 @@ def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     named.remarks, named.parts.types = remarks, reading.columns.types()
     named.pace, named.parts.commas = reading.pace, reading.columns.commas
     named.parts.place = {SKIP: True} if spec.input.opt_out == "skip" else {}
-    named.seen, named.parts.reads_more = reading.owner.seen, reading.reads_more
+    named.seen, named.hashes_secrets = reading.owner.seen, reading.owner.hashes_secrets
+    named.parts.reads_more = reading.reads_more
     if named and (unseen := reading.columns.unseen()):
         if spec.input.partition is None:
             raise Refused(f"input.columns: no list or sidecar has the column {min(unseen)!r}")

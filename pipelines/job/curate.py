@@ -16,6 +16,7 @@ from itertools import islice
 from typing import Any
 
 from curation.dataset.steps import discard_steps
+from curation.dataset.store_cache import as_listed
 from curation.decisions.rules import RulesError
 from curation.fetch.pace import NOTES, Pace
 from curation.scoring.plan import given_by, only
@@ -55,7 +56,7 @@ from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.store.commit import Committer, compact, duplicate_row
 from pipelines.job.store.concepts import update_concepts
 from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.job.store.output import job_transaction
+from pipelines.job.store.output import job_locked, job_transaction
 from pipelines.job.store.verify import verify
 from workers.wire import Kind
 
@@ -101,9 +102,8 @@ def curate(spec: Spec, address: str | None = None, show: Show = lambda progress:
         JobFailed: the dataset could not be written to any more.
         pipelines.job.cluster.connection.ClusterError: Ray cannot be started or reached.
     """
-    spec = with_scorers(with_stored_concepts(with_own_preset(spec)))
-    with traceless(spec):
-        return _curate(spec, address, show, add)
+    with traceless(spec), job_locked(spec.output):
+        return _curate(with_scorers(with_stored_concepts(with_own_preset(spec))), address, show, add)
 
 
 def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
@@ -117,7 +117,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
     spec = with_former_models(spec)
     with job_transaction(dataset, resumes=[JOB]):
         try:
-            with written(dataset):
+            with written(dataset), as_listed():
                 spec = with_inputs(spec, named, dataset)
                 work = pending_work(spec, named, dataset, show)
         except NoRoom as error:
@@ -135,7 +135,7 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
         ):
             place.inputs = [uri for uri, _ in islice(work.todo(), _SAMPLED_INPUTS)]
             if spec.input.partition is not None:
-                write_seen(dataset.storage, named.seen)
+                write_seen(dataset.storage, named.seen, named.hashes_secrets)
             with _shared_pace(named.pace, dataset):
                 if work.pending:
                     _curate_sources(spec, dataset, work, place, progress, show)
@@ -149,8 +149,9 @@ def _curate(spec: Spec, address: str | None, show: Show, add: bool) -> Dataset:
                     short_shots.add(named, place, _first_pass(spec, dataset))
             discard_steps(dataset.storage)
             _compact(spec, dataset, progress, show)
-            _check_whole(dataset, progress, show)
-            progress.warn(opt_out_warnings(dataset))
+            with as_listed():
+                _check_whole(dataset, progress, show)
+                progress.warn(opt_out_warnings(dataset))
             with transaction(dataset, tables=True) as warnings:  # all clips are stored, so there is no job to resume
                 progress.warn(warnings)
                 _apply_marks(spec, dataset, progress, show)

@@ -11,6 +11,7 @@ import base64
 import json
 import re
 from collections.abc import Sequence
+from functools import partial
 from itertools import zip_longest
 from typing import Any
 
@@ -113,7 +114,7 @@ def render(
     _read_shown(dataset, scores, [all_kept, *dropped, *repairs])
     kept = all_kept["shown"]
     for row in kept:
-        row |= display.shown_as_delivered(row, limit, is_masked) | {"thumbnail": _thumbnail(dataset, row, limit)}
+        row |= display.shown_as_delivered(row, limit, is_masked) | {"thumbnail": _thumbnail(row, limit)}
     for row in (row for group in repairs for row in group["shown"]):
         row |= display.shown_with_outline(row, limit, masks=is_masked)
     for row in (row for group in dropped if group["filter"].score == "crop_loss" for row in group["shown"]):
@@ -202,20 +203,26 @@ def _merged(scores: Scores, candidates: Sequence[list[int]], most: int) -> list[
 def _read_shown(dataset: Dataset, scores: Scores, groups: Sequence[dict[str, Any]]) -> None:
     """Replace the places in each group's `shown` by rows with thumbnails, which are read together."""
     rows = scores.rows(sorted({place for group in groups for place in group["shown"]}), embeddings=False)
-    by_place = {row["place"]: row | {"thumbnail": _thumbnail(dataset, row)} for row in rows}
+    jpegs = dataset.storage.each(partial(_stored_thumbnail, dataset), rows)
+    by_place = {row["place"]: row | {"_jpeg": jpeg} for row, jpeg in zip(rows, jpegs, strict=True)}
+    for row in by_place.values():
+        row["thumbnail"] = _thumbnail(row)
     for group in groups:
         group["shown"] = [dict(by_place[place]) for place in group["shown"]]
 
 
-def _thumbnail(dataset: Dataset, row: dict[str, Any], limit: float | None = None) -> str | None:
-    """The clip's JPEG, cropped under that crop limit, as a data URI; None when there is none or it cannot be read."""
+def _stored_thumbnail(dataset: Dataset, row: dict[str, Any]) -> bytes:
     try:
-        data = clip_thumbnail(dataset, row)
+        return clip_thumbnail(dataset, row)
     except CannotDecode:
+        return b""
+
+
+def _thumbnail(row: dict[str, Any], limit: float | None = None) -> str | None:
+    """The clip's JPEG, cropped under that crop limit, as a data URI; None when there is none or it cannot be read."""
+    if not row["_jpeg"].startswith(b"\xff\xd8"):
         return None
-    if not data.startswith(b"\xff\xd8"):
-        return None
-    data = display.delivered_thumbnail(data, plan_delivery(row, limit))
+    data = display.delivered_thumbnail(row["_jpeg"], plan_delivery(row, limit))
     return "data:image/jpeg;base64," + base64.b64encode(data).decode()
 
 

@@ -3,12 +3,13 @@
     python -m tests.benchmarks.object_store VIDEO --videos 1000
 
 The videos are different pieces of VIDEO, 3 s long at 320x180, and lie in the store too. The export writes all shards
-again, and the pages are Decide, Browse and Statistics in Chromium, from the start of the dashboard. The server shares
-the CPUs with the job.
+again, in turns with the local one, and the medians count. The pages are Decide, Browse and Statistics in Chromium, from
+the start of the dashboard. The server shares the CPUs with the job. Other load hides waiting, so run it on idle CPUs.
 """
 
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -17,6 +18,7 @@ import time
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
+from statistics import median
 
 import fsspec
 
@@ -79,6 +81,7 @@ def main() -> None:
     parser.add_argument("--videos", type=int, default=10)
     parser.add_argument("--delay-ms", type=float, default=30)
     parser.add_argument("--steps", nargs="+", default=["curate", "export", "pages"])
+    parser.add_argument("--exports", type=int, default=5)
     parser.add_argument("--checkout", type=Path, help="measure the code in this folder")
     parser.add_argument("--no-local", action="store_true", help="only count requests")
     parser.add_argument("--details", action="store_true", help="print the most frequent requests of each step")
@@ -92,18 +95,23 @@ def main() -> None:
         rows = []
         with counting(direct, asked.delay_ms / 1000) as (os.environ["AWS_ENDPOINT_URL"], requests):
             for step in asked.steps:
-                if step == "export":
-                    store.rm("bench/out/shards", recursive=True)
-                    subprocess.run(["rm", "-rf", f"{work}/out/shards"], check=True)
-                requests.clear()
-                wall_s, made = measure(step, "s3://bench", asked.checkout), list(requests)
-                local_s = None if asked.no_local or step == "pages" else measure(step, work, asked.checkout)
-                times = [f"{wall_s:.1f}", f"{wall_s / local_s:.2f}"] if local_s else ["-", "-"]
-                rows.append([step, len(made), f"{len(made) / asked.videos:.2f}", *times])
+                stored_s, local_s = [], []
+                for _ in range(asked.exports if step == "export" else 1):
+                    if step == "export":
+                        store.rm("bench/out/shards", recursive=True)
+                        shutil.rmtree(f"{work}/out/shards", ignore_errors=True)
+                    requests.clear()
+                    stored_s.append(measure(step, "s3://bench", asked.checkout))
+                    made = list(requests)
+                    if not asked.no_local and step != "pages":
+                        local_s.append(measure(step, work, asked.checkout))
+                wall_s = median(stored_s)
+                times = [f"{wall_s:.1f}", f"{wall_s / median(local_s):.2f}"] if local_s else ["-", "-"]
+                rows.append([step, len(made), f"{len(made) / asked.videos:.2f}", *times, f"{os.getloadavg()[0]:.1f}"])
                 kinds = Counter(re.sub(r"[\da-f]{32}|\d{5,}|&(delim|encod|max|cont)[^&]*", "", each) for each in made)
                 for kind, number in kinds.most_common(25) if asked.details else ():
                     print(step, number, kind, flush=True)
-        print_table(["step", "requests", "per video", "wall s", "times the local disk's"], rows)
+        print_table(["step", "requests", "per video", "wall s", "times the local disk's", "load"], rows)
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from typing import Any
 import numpy as np
 
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
-from curation.dataset.store_cache import afresh
+from curation.dataset.store_cache import forget_listings
 from curation.decisions.crop import limit_of
 from curation.decisions.stale import stale_words
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -81,9 +81,8 @@ class Plans:
                 self.splits = self._planned(matched_by_clips(files, decided, edited))
         else:
             self.splits = self._planned([KeptPart(files, decided, edited)] if files else [])
-        with afresh():
-            is_saved_again = read_decision(dataset, name) != self.record
-        if is_saved_again:
+        forget_listings()
+        if read_decision(dataset, name) != self.record:
             raise DatasetError(f"{dataset}: decision {name!r} was saved again while it was opened; export again")
         check_none_gone(dataset, self.record, self._total("clips"))
         scores = sum((Counter(each["stale_scores"]) for each in self._facts()), Counter[str]())

@@ -84,9 +84,11 @@ def _complete(dataset: Dataset, stem: str, digests: tuple[str, ...], verify: boo
     A shard in which clips are missing counts as incomplete: their media may be back.
     """
     storage = dataset.storage
-    if not (storage.exists(f"{stem}.tar") and storage.exists(f"{stem}.index.parquet")):
+    try:
+        index = arrow_file(storage.read(f"{stem}.index.parquet"))
+        size = storage.size(f"{stem}.tar")
+    except FileNotFoundError:
         return None
-    index = arrow_file(storage.read(f"{stem}.index.parquet"))
     try:
         table = pq.read_table(index)
         metadata = table.schema.metadata or {}
@@ -95,7 +97,7 @@ def _complete(dataset: Dataset, stem: str, digests: tuple[str, ...], verify: boo
         return None
     if metadata.get(b"clipmill_plan", b"").decode() not in digests or entry.pop("errors", 1):
         return None
-    if storage.fs.size(storage.path(f"{stem}.tar")) != entry["filesize"]:
+    if size != entry["filesize"]:
         return None
     return entry if not verify or _intact(dataset, f"{stem}.tar", table.to_pylist()) else None
 
@@ -133,7 +135,7 @@ def _write(
     storage.remove(f"{stem}.index.parquet")
     with (
         storage.new_file(f"{stem}.tar") as file,
-        tarfile.open(fileobj=_Counting(file), mode="w|", format=tarfile.USTAR_FORMAT) as tar,  # type: ignore[call-overload]
+        tarfile.open(fileobj=(counted := _Counting(file)), mode="w|", format=tarfile.USTAR_FORMAT) as tar,  # type: ignore[call-overload]
         closing(fetch(dataset, samples, limits)) as fetched,
     ):
         for sample, data in zip(samples, fetched, strict=True):
@@ -158,8 +160,7 @@ def _write(
                 written(len(rows))
             us += round(sample.row["duration_s"] * 1e6)
     leaf = stem.rpartition("/")[2]
-    size = int(storage.fs.size(storage.path(f"{stem}.tar")))
-    entry = {"url": f"{leaf}.tar", "nsamples": len(rows), "filesize": size}
+    entry = {"url": f"{leaf}.tar", "nsamples": len(rows), "filesize": counted.size}
     entry |= {"seconds": us / 1e6, "index": f"{leaf}.index.parquet"}
     table = pa.Table.from_pylist(rows, INDEX)
     notes = {"clipmill_plan": digest, "clipmill_shard": json.dumps(entry | {"errors": failed})}
@@ -184,4 +185,8 @@ class _Counting:
     """A file that only writes, for tarfile's stream mode."""
 
     def __init__(self, file: Any) -> None:
-        self.write = file.write
+        self._file, self.size = file, 0
+
+    def write(self, data: bytes) -> None:
+        self._file.write(data)
+        self.size += len(data)

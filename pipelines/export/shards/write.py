@@ -48,7 +48,7 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import AS_STORED
 from curation.dataset import schema, shard_summary
 from curation.dataset.storage import Storage
-from curation.dataset.store_cache import afresh, as_listed
+from curation.dataset.store_cache import afresh, as_listed, forget_listings
 from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.rules import read_share
 from curation.decisions.sampling_rules import SPLIT
@@ -162,7 +162,7 @@ def export(
     copies = limit_of(decision) is None and video == AS_STORED and not survey.is_any_rendered
     # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
     texts = tuple(column for column in survey.texts if not (append and column in RELATIVE))
-    with afresh(), _removing_leftovers(storage, folders.values()):  # tasks write here
+    with _removing_leftovers(storage, folders.values()):
         planned = {}
         # All are planned before any is written: the decision may be saved again meanwhile.
         for split, plan in plans.splits.items():
@@ -180,7 +180,7 @@ def export(
             calls = ((storage.uri, f"{folder}/{number:06d}", some, verify, limits) for number, some in planned[split])
             about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
             made = each(write_shard, calls, local=partial(write_shard, written=written), number=about)
-            with _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):
+            with afresh(), _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):  # tasks write here
                 for shard, failed in chain(((entry, []) for entry in plans.splits[split].unchanged), made):
                     for error in failed:
                         errors.append(error)
@@ -250,6 +250,7 @@ def _removing_leftovers(storage: Storage, folders: Iterable[str]) -> Iterator[No
     try:
         yield
     finally:
+        forget_listings()
         for folder in folders:
             with suppress(OSError):  # it must not hide why the export failed
                 storage.remove_leftovers(folder)

@@ -1,9 +1,11 @@
 """The two kinds of work: sources, and clips that a dataset holds."""
 
 import hashlib
+import os
 from collections.abc import Sequence
 from dataclasses import replace
 
+from curation.dataset import segment_copies
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by
 from pipelines.job.execution.workplace import Work
@@ -18,7 +20,8 @@ def on_sources(spec: Spec, tasks: Sequence[Task], output: str) -> Work:
     """Cut sources into clips, score and store them."""
     settings = spec.settings_for(tasks, spec.gate_rules(), spec.crop_limit())
     settings = replace(settings, job=_fingerprint(spec, tasks))
-    return Work((SourceActor, (settings, spec.resources.timeout)), tasks, settings.gates, (WriterActor, (output,)))
+    writer = (WriterActor, (output, os.environ.get(segment_copies.FOLDER)))
+    return Work((SourceActor, (settings, spec.resources.timeout)), tasks, settings.gates, writer)
 
 
 def _fingerprint(spec: Spec, tasks: Sequence[Task]) -> str:

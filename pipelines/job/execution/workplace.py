@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 import pyarrow as pa
 
 from curation import gpu as _gpu
+from curation.dataset.segment_copies import keeping_copies
 from curation.dataset.storage import TEMPORARY_PREFIX
 from curation.decisions.rules import Rule
 from curation.scorers.base import BuiltIn
@@ -58,6 +59,7 @@ _SMALL_BYTES = 64 << 20  # minutes of video: the job is over before Ray and its 
 _SMALL_FOR_MODELS = 16 << 20
 _WITHOUT_RAY_BYTES = 1 << 30  # so little is done locally, on any machine, rather than not at all
 _RANGE_BYTES = 16 << 20  # about one range of a long HD video
+_TINY_BYTES, _MANY_ITEMS = 1 << 20, 100  # then a further process earns what its start costs
 _FEW_CPUS = 8  # up to so many processes may each hold a text detector
 _BUILT_IN_BATCH = 16  # clips: a batch of the captioners, and several of the other models
 _GPU_WAIT_S = 10.0  # for a batch to fill. A GPU that waits is free for its other models
@@ -156,6 +158,8 @@ class Workplace(ExitStack):
 
     def __enter__(self) -> Self:
         self.enter_context(using(self._task_cpus, self._trust))
+        if self._own_machine and not self._dataset.storage.is_local:
+            self.enter_context(keeping_copies())
         return self
 
     def check(self, tasks: Sequence[Task]) -> None:
@@ -239,6 +243,7 @@ class Workplace(ExitStack):
                 processes = 1 if large else max(1, min(self._cpus, expected))
                 spare = work.stages(spec, pools, 1), 0 if large else self._cpus - processes  # for a long video's ranges
                 threads = self._cpus // processes if large or any(map(_has_slow_model, tasks)) else 1
+                processes += 0 if large else self._for_waiting(number)
                 local = LocalExecutor(work.stages(spec, pools, threads), processes, spare, items=number)
                 self._progress.usage.follow(local.meter.read)
                 return local
@@ -249,6 +254,12 @@ class Workplace(ExitStack):
         executor.negotiate = membership.negotiate
         self._progress.usage.follow(lambda: executor.usage)
         return executor
+
+    def _for_waiting(self, items: int) -> int:
+        """Further processes, for the CPUs of those that wait for the store: with tiny videos, a third of the time."""
+        are_tiny = items >= _MANY_ITEMS and self._progress.bytes < items * _TINY_BYTES
+        is_limited = self._spec.resources.cpus is not None
+        return self._cpus // 2 if are_tiny and not is_limited and not self._dataset.storage.is_local else 0
 
     def _stages_on_ray(self, work: Work) -> list[Stage]:
         resources = self._resources()

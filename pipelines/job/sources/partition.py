@@ -2,18 +2,21 @@
 
 A hash of a source's name decides, so no machine needs to know of the others, and adding videos moves none. The name is
 the path below the folder or glob that the job was given, or what a list says: it is the same under every mount point.
-An archive has one name for all that is in it, so that only its owner lists it.
+An archive has one name for all that is in it, so that only its owner lists it. A signature is no part of a name.
 """
 
 import hashlib
 import json
 import posixpath
+import re
 import unicodedata
 from typing import NamedTuple
 
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
 from curation.fetch.member import member_of
+from curation.fetch.signed_urls import unsigned
+from curation.url_secrets import MAY_HAVE_SECRETS
 
 NAME = "partition.json"
 _HASH_BYTES = 8
@@ -43,6 +46,7 @@ class Owner:
     """Is asked once about each source or archive. Without a partition it owns them all."""
 
     def __init__(self, partition: str | None) -> None:
+        self.hashes_secrets = False
         self._partition = None if partition is None else Partition.parse(partition)
         self.seen = Seen()
 
@@ -72,6 +76,8 @@ class Owner:
         """Changing this hash would move videos between the partitions of unfinished jobs."""
         if self._partition is None:
             return True
+        if not self.hashes_secrets and re.search(MAY_HAVE_SECRETS, name):
+            name = unsigned(name)
         text = unicodedata.normalize("NFC", name).encode(errors="surrogateescape")  # macOS writes accents apart
         hashed = int.from_bytes(hashlib.blake2b(text, digest_size=_HASH_BYTES).digest())
         self.seen = Seen(self.seen.inputs + 1, (self.seen.digest + hashed) % 256**_HASH_BYTES)
@@ -82,13 +88,22 @@ def _path(uri: str) -> str:
     return local_path(uri) or uri
 
 
-def write_seen(storage: Storage, seen: Seen) -> None:
-    storage.write(NAME, (json.dumps(seen._asdict()) + "\n").encode())
+def write_seen(storage: Storage, seen: Seen, hashes_secrets: bool = False) -> None:
+    storage.write(NAME, (json.dumps(seen._asdict() | {"hashes_secrets": hashes_secrets}) + "\n").encode())
+
+
+def hashes_secrets(dataset: str) -> bool:
+    """Whether a partition was begun by 0.6 or earlier, whose hash covered whole URLs. Its videos must stay in it."""
+    try:
+        return bool(json.loads(Storage(dataset).read(NAME)).get("hashes_secrets", True))
+    except (OSError, ValueError, ImportError, AttributeError):
+        return False
 
 
 def read_seen(storage: Storage) -> Seen | None:
     """None where the file is missing or damaged: it only serves a warning."""
     try:
-        return Seen(**json.loads(storage.read(NAME)))
-    except (FileNotFoundError, ValueError, TypeError):
+        stored = json.loads(storage.read(NAME))
+        return Seen(stored["inputs"], stored["digest"])
+    except (FileNotFoundError, ValueError, TypeError, KeyError):
         return None

@@ -194,14 +194,14 @@ class Named:
     Attributes:
         remarks: what a person should know of the inputs, a sentence each.
         pace: knows which web servers asked for a pause while the inputs were read.
-        seen: of a partition, the inputs of all partitions.
+        seen, hashes_secrets: of a partition, the inputs of all partitions, and how they were divided.
     """
 
     def __init__(self) -> None:
         self.remarks: list[str] = []
         self.con = connect(memory_limit=MEMORY)
         self.con.execute("CREATE TABLE listed (uri BLOB, size BIGINT, version BIGINT, place BIGINT)")
-        self.pace, self.seen = Pace(), Seen()
+        self.pace, self.seen, self.hashes_secrets = Pace(), Seen(), False
         self._number, self.parts = 0, Parts(self.con)
 
     def __len__(self) -> int:

@@ -233,7 +233,8 @@ def told(storage: Storage, describe_now: Callable[[str | None], LiveJob]) -> Ite
 
     def repeat() -> None:
         write()
-        while not done.wait(EVERY_S):
+        began = time.monotonic()
+        while not done.wait(storage.pause_s(EVERY_S, began)):
             write()
 
     storage.remove_leftovers("")

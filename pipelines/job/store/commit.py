@@ -27,6 +27,7 @@ from curation.dataset.schema import CONTENT_ID, SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
+from curation.dataset.store_cache import as_listed
 from curation.dataset.timings import add_timings
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.source import failed_row
@@ -114,13 +115,14 @@ class Committer(Collector):
         late_copies: how many sources turned out to be copies only after they were read.
     """
 
+    @as_listed()
     def __init__(self, dataset: Dataset, *, flush_rows: int = 256, flush_s: float = 5.0) -> None:
         super().__init__()
         self._dataset, self._job = dataset, job_name(dataset.storage.root)
         self._flush_rows, self._flush_s = flush_rows, flush_s
         self._rows: list[dict[str, Any]] = []
         self._batches: list[pa.Table] = []
-        self._flushed_at = time.monotonic()
+        self._began = self._flushed_at = time.monotonic()
         self._contents, self._removed = Contents(dataset), Blocklist(dataset.storage)
         live = [name for name in dataset.part_files("sources") if name.startswith("part-live-")]
         self._small: list[str] = []  # files of this run that are to be merged
@@ -138,7 +140,7 @@ class Committer(Collector):
             return
         self._rows.append(row)
         self._log(row)
-        if len(self._rows) >= self._flush_rows or time.monotonic() - self._flushed_at >= self._flush_s:
+        if len(self._rows) >= self._flush_rows or self._is_due():
             self.flush()
 
     def add_all(self, rows: pa.Table) -> pa.Table:
@@ -154,7 +156,7 @@ class Committer(Collector):
         for row in usual.to_pylist() if log.isEnabledFor(logging.INFO) else ():
             self._log(row)
         others = [self._commit(row) for row in rows.filter(pc.invert(pa.array(is_usual, pa.bool_()))).to_pylist()]
-        if time.monotonic() - self._flushed_at >= self._flush_s:
+        if self._is_due():
             self.flush()
         return pa.concat_tables([usual, pa.Table.from_pylist(others, SOURCES)]) if others else usual
 
@@ -173,6 +175,9 @@ class Committer(Collector):
         discard_steps(self._dataset.storage, table["source_uri"].to_pylist())
         if len(self._small) >= _SMALL_FILES:
             self._merge()
+
+    def _is_due(self) -> bool:
+        return time.monotonic() - self._flushed_at >= self._dataset.storage.pause_s(self._flush_s, self._began)
 
     def _log(self, row: dict[str, Any]) -> None:
         ids = {key: row.get(key) for key in ("source_id", "source_uri", "status", "reason", "clips")}

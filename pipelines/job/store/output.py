@@ -30,6 +30,7 @@ from pipelines.job.store.lowered_minimum import note_lowered
 
 _T = TypeVar("_T")
 _SPARE_BYTES = 64 * 2**20
+_IGNORED = (TABLES_LOCK, *DESKTOP_FILES)
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
 _FREE_KEYS = (
@@ -61,41 +62,11 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
                 f"{spec.output} is a merged dataset; curate into one of its parts or into a new folder, and add that "
                 "with `clipmill merge`"
             )
-        former = None
-        if storage.exists("job.yaml"):
-            theirs = read_yaml(storage.read("job.yaml"))
-            differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
-            if add and "input.uris" in differing:
-                differing.remove("input.uris")
-            if roles_turned_off(spec):
-                differing = [key for key in differing if not key.startswith("models.")]
-            former = _parsed(theirs)
-            former_min_s = former.clips.min if former else 0.0
-            if spec.clips.min < former_min_s:
-                differing.remove("clips.min")
-            if "input.uris" in differing:
-                raise Refused(
-                    f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
-                    "to add these inputs to it, with its settings, use --add; or choose another output folder"
-                )
-            if differing and (command := _scoring_command(spec, theirs, differing)):
-                raise Refused(f"{spec.output} holds this job without some of its scores; add them with: {command}")
-            if differing == ["clips.min"] and former_min_s:
-                raise Refused(
-                    f"{spec.output} has clips from {former_min_s:g} s on, and clips.min can only be lowered; run it "
-                    f"with --set clips.min={former_min_s:g}s, and drop short clips with a filter on duration_s"
-                )
-            if differing:
-                raise Refused(
-                    f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
-                    f"choose another output folder, or run that job's spec{_without_captions(former, spec)}"
-                )
-        elif storage.is_local and any(
-            not name.startswith((TABLES_LOCK, *DESKTOP_FILES)) for name in os.listdir(storage.path())
-        ):
+        is_new = not storage.exists("job.yaml")
+        if is_new and storage.is_local and not all(name.startswith(_IGNORED) for name in os.listdir(storage.path())):
             raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
         with job_transaction(Dataset(storage.root), resumes=[JOB]):
-            if former:
+            if former := _former_job(spec, storage, add):
                 note_earlier_filters(storage, former)
             if former and spec.clips.min < former.clips.min:
                 note_lowered(storage, former.clips.min, spec.clips.min)
@@ -105,6 +76,41 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
     except OSError as error:
         raise Refused(f"{spec.output}: cannot write there ({error.strerror or error})") from None
     return storage
+
+
+def _former_job(spec: Spec, storage: Storage, add: bool) -> Spec | None:
+    """Return the job that the folder holds. Raises Refused if this spec cannot resume it."""
+    try:
+        theirs = read_yaml(storage.read("job.yaml"))
+    except FileNotFoundError:
+        return None
+    differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
+    if add and "input.uris" in differing:
+        differing.remove("input.uris")
+    if roles_turned_off(spec):
+        differing = [key for key in differing if not key.startswith("models.")]
+    former = _parsed(theirs)
+    former_min_s = former.clips.min if former else 0.0
+    if spec.clips.min < former_min_s:
+        differing.remove("clips.min")
+    if "input.uris" in differing:
+        raise Refused(
+            f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
+            "to add these inputs to it, with its settings, use --add; or choose another output folder"
+        )
+    if differing and (command := _scoring_command(spec, theirs, differing)):
+        raise Refused(f"{spec.output} holds this job without some of its scores; add them with: {command}")
+    if differing == ["clips.min"] and former_min_s:
+        raise Refused(
+            f"{spec.output} has clips from {former_min_s:g} s on, and clips.min can only be lowered; run it "
+            f"with --set clips.min={former_min_s:g}s, and drop short clips with a filter on duration_s"
+        )
+    if differing:
+        raise Refused(
+            f"{spec.output} holds another job (job.yaml differs in {', '.join(differing)}); "
+            f"choose another output folder, or run that job's spec{_without_captions(former, spec)}"
+        )
+    return former
 
 
 def _parsed(theirs: Any) -> Spec | None:
@@ -162,9 +168,11 @@ def traceless(spec: Spec) -> Iterator[None]:
     try:
         yield
     except Refused:
+        if found:
+            raise
         with suppress(OSError, Refused):
             with locked(storage):  # else another run is at work here by now
-                if not found and not storage.list("sources"):
+                if not storage.list("sources"):
                     storage.remove("job.yaml")
                     storage.remove(LIVE)
                     discard_steps(storage)
@@ -197,6 +205,16 @@ def _differences(theirs: Any, ours: Any, path: str = "") -> list[str]:
 def job_transaction(dataset: Dataset, **options: Any) -> AbstractContextManager[list[str]]:
     """Return a `transaction` on the tables that raises Refused if it cannot begin."""
     return _refusing(transaction(dataset, tables=True, **options))
+
+
+@contextmanager
+def job_locked(output: str) -> Iterator[None]:
+    """Lock the job in this folder, if there is one, so that `job.yaml` stays as the block reads it. Raises Refused."""
+    with ExitStack() as lock:
+        with suppress(OSError, ValueError, ImportError):  # the block will say what is wrong with the folder
+            if (dataset := Dataset(output)).storage.exists("job.yaml"):
+                lock.enter_context(job_transaction(dataset, resumes=[JOB]))
+        yield
 
 
 def locked(storage: Storage) -> AbstractContextManager[None]:

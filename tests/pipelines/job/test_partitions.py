@@ -12,11 +12,12 @@ from click.testing import CliRunner
 from PIL import Image
 
 import clipmill
+from curation.dataset.storage import Storage
 from curation.fetch.archives import Archive
 from pipelines.commands.curate import resolve
 from pipelines.commands.main import main
 from pipelines.job._inputs import read_inputs
-from pipelines.job.sources.partition import Owner
+from pipelines.job.sources.partition import Owner, write_seen
 from pipelines.job.spec import parse_spec
 from tests.pipelines.job.described import described, packed
 from tests.pipelines.job.in_process import in_process
@@ -128,6 +129,19 @@ def test_the_owner_of_a_name_never_changes() -> None:
     owners = [next(n for n in range(100) if Owner(f"{n}/100").owns_row(name)) for name in ("a.mp4", "b/caf\xe9.mp4")]
     assert owners == [52, 7]
     assert Owner(f"{owners[1]}/100").owns_row(".\\b\\cafe\u0301.mp4")
+
+
+def test_a_renewed_signature_moves_no_video_unless_an_earlier_release_began_the_partition(tmp_path: Path) -> None:
+    def owned(signature: str) -> list[bytes]:
+        (tmp_path / "list.txt").write_text("\n".join(f"memory://videos/{name}.mp4?sig={signature}" for name in NAMES))
+        keys = {"input": {"uris": [str(tmp_path / "list.txt")], "partition": "1/3"}, "output": str(tmp_path / "out")}
+        named = read_inputs(parse_spec(keys, "test"), lambda _: None)
+        write_seen(Storage(tmp_path / "out"), named.seen, named.hashes_secrets)
+        return sorted(uri.partition(b"?")[0] for (uri,) in named.con.execute("SELECT uri FROM listed").fetchall())
+
+    assert owned("first") == owned("second") != []
+    (tmp_path / "out/partition.json").write_text('{"inputs": 12, "digest": 1}')
+    assert owned("first") == owned("first") != owned("second")
 
 
 def test_all_partitions_see_the_same_inputs_and_the_last_number_is_the_first(tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 """An object store gets few requests, and what a process remembers of it never hides a change."""
 
+import os
 from collections import Counter
 from unittest.mock import Mock
 
@@ -7,7 +8,7 @@ import pyarrow as pa
 import pytest
 from s3fs import S3FileSystem
 
-from curation.dataset import store_cache
+from curation.dataset import segment_copies, store_cache
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
@@ -41,16 +42,17 @@ def by_another_process(storage, name, data):
     storage.fs.pipe_file(storage.path(name), data)
 
 
-def test_a_video_takes_four_requests_and_an_export_few(storage, requests, tmp_path):
+def test_a_video_takes_two_uploads_and_an_export_few(storage, requests, tmp_path):
     videos = write_short_films(tmp_path / "videos", 10)
     with in_process():
         dataset = curate(job(videos, storage.root, scores={"text": "off", "motion": "off"}))
     per_file = Counter(each.partition(" ")[2] for each in requests if "-0000." in each)
-    assert sorted(per_file.values()) == [2] * 19 + [3], "each is written and read; one shows the columns of all"
+    assert sorted(per_file.values()) == [1] * 20, "the compaction reads the local copies"
+    assert segment_copies.FOLDER not in os.environ
     storage.remove_tree("shards")
     requests.clear()
     assert export(dataset, "default")["clips"] == 10
-    assert len(requests) < 80
+    assert len(requests) < 30
     assert sum("/media/" in each for each in requests) == 1
 
 
@@ -73,10 +75,36 @@ def test_in_a_block_each_folder_is_listed_once_and_each_file_fetched_once(storag
     with as_listed():
         for _ in range(3):
             assert (storage.read("edits/a"), storage.list("sets"), storage.exists("edits/b")) == (b"one", [], False)
-        assert len(requests) == 3
+        assert len(requests) == 2
         storage.write("sets/s", b"own")
         storage.remove("edits/a")
         assert (storage.read("sets/s"), storage.list("edits")) == (b"own", [])
+
+
+@pytest.mark.parametrize("root", ["", "/a b+é"])
+@pytest.mark.parametrize("small_tree_files", [2, 300])
+def test_one_listing_of_a_tree_says_what_those_of_its_folders_say(s3_bucket, root, small_tree_files, monkeypatch):
+    monkeypatch.setattr("curation.dataset.storage._SMALL_TREE_FILES", small_tree_files)
+    storage = Storage(s3_bucket + root)
+    for name in ("top", "clips/100% +é", "shards/default/train/a", "shards/default/b"):
+        storage.write(name, name.encode())
+    storage.fs.pipe_file(f"{storage.base}{'-other/file' if root else '/.tmp-file'}", b"")
+
+    def seen():
+        folders = ("", "clips", "shards", "shards/default", "shards/default/train", "none", "none/below")
+        return [(storage.exists(each), storage.stamps(each), sorted(storage.folders(each))) for each in folders]
+
+    assert as_listed()(seen)() == seen()
+
+
+def test_the_copy_of_a_segment_is_never_an_outdated_one(storage, requests, monkeypatch):
+    name = f"media/part-{'a' * 32}-0000.tar"
+    monkeypatch.setattr(segment_copies, "_bytes_left", 6)
+    with segment_copies.keeping_copies():
+        for data, fetches in ((b"one", 0), (b"two", 0), (b"without room", 1)):
+            storage.write(name, data)
+            requests.clear()
+            assert (storage.read(name), len(requests)) == (data, fetches)
 
 
 def test_the_next_block_and_every_transaction_see_the_changes_of_others(storage):

@@ -101,6 +101,29 @@ def test_prune_stops_if_another_decision_came_to_keep_its_clips_during_the_quest
     assert of_video(out, 0)[0].read_bytes()
 
 
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda out: CliRunner().invoke(main, ["score", str(out)], catch_exceptions=False),
+        lambda out: CliRunner().invoke(main, ["curate", "--add", "-o", str(out)], catch_exceptions=False),
+        lambda out: clipmill.score(out, progress=False),
+        lambda out: clipmill.curate([], out, add=True, progress=False),
+    ],
+)
+def test_a_job_goes_by_the_spec_that_is_stored_when_its_turn_comes(out, change, monkeypatch):
+    lock = transactions.tables_locked
+
+    def after_another_job(storage):
+        monkeypatch.setattr(transactions, "tables_locked", lock)
+        clipmill.score(out, resources={"attempts": 7}, progress=False)
+        return lock(storage)
+
+    monkeypatch.setattr(transactions, "tables_locked", after_another_job)
+    with in_process():
+        assert not getattr(change(out), "exit_code", 0)
+    assert "attempts: 7" in (out / "job.yaml").read_text()
+
+
 def tag_by_command(out):
     assert not CliRunner().invoke(main, ["edit", "tag", str(out), "seen", "--where", "duration_s>0"]).exit_code
 
