@@ -74,7 +74,7 @@ class Reader:
 
 
 class ReaderOnHosts(Reader):
-    """Follows the corpus page on a head without CPUs and two workers, with all data in a shared folder or on S3."""
+    """Follows the corpus page on a head and two workers, with all data in a shared folder or on S3."""
 
     def __init__(self, hosts: Hosts, *, on_s3: bool) -> None:
         self.folder, self._on_s3 = hosts.shared, on_s3
@@ -85,7 +85,7 @@ class ReaderOnHosts(Reader):
     def run(self, line: str) -> str:
         command = shlex.split(line)[1]
         if command == "cluster":
-            self.head.start_head(0)
+            self.head.start_head(1)
             return "".join(worker.join(self.head, 2).output for worker in self._workers)
         if self._on_s3:
             line = re.sub(r" (datasets|demo-out-films)\b", r" s3://data/\1", line)
