@@ -65,6 +65,7 @@ _BUILT_IN_BATCH = 16  # clips: a batch of the captioners, and several of the oth
 _GPU_WAIT_S = 10.0  # for a batch to fill. A GPU that waits is free for its other models
 _CPU_WAIT_S = 1.0
 _ANY_GPUS = 1024  # Ray may be told of GPUs that the driver does not report, so they are counted once it runs
+_LEAST_GPUS = 2  # of a coordinator: what fails on one GPU is tried on another of its own
 _PREFETCH_THREADS = 4  # of a stage whose model is on a GPU or a server, unless the spec gives it more CPUs
 
 
@@ -203,11 +204,13 @@ class Workplace(ExitStack):
 
         stages, cpus = self._stages_on_ray(work), self._most_cpus()
         cards = largest(total(self._resources()))[1] - gpus_placed_by_ray([each.pool for each in stages])
+        has_gpus = any(each.pool.footprint for each in stages)
+        by_gpus = max(1, int(cards) // _LEAST_GPUS) if has_gpus else asked
         if self._spec.resources.coordinators == "auto":
             asked = int(min(asked, coordinators_for_gpus(stages, cards)))
-        elif cards < asked and any(each.pool.footprint for each in stages):
-            self._progress.warn([f"only {max(1, int(cards))} of {asked} coordinators run: each needs a GPU"])
-            asked = int(cards)
+        elif by_gpus < asked:
+            self._progress.warn([f"only {by_gpus} of {asked} coordinators run: each needs {_LEAST_GPUS} GPUs"])
+        asked = min(asked, by_gpus)
         stage, most = min(narrowest(stages), (stages[0].name, max(1, int(cpus))), key=lambda pair: pair[1])
         if most < asked:
             self._progress.warn([f"only {most} of {asked} coordinators run: each needs an actor of stage {stage}"])

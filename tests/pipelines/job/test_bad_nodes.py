@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import shutil
 import threading
 import time
@@ -60,13 +61,13 @@ def repeating(action):
 class Rig:
     """A head, a good worker and the worker `bad`, which is the largest. Each has its own copy of the videos.
 
-    Each worker has a simulated GPU.
+    Each worker has two simulated GPUs.
     """
 
     def __init__(self, hosts, videos):
         self.hosts, self.videos, self.runs = hosts, videos, 0
         own = {"TMPDIR": "/srv/scratch", "RAY_TMPDIR": "/tmp", "PYTHONPATH": f"{PROJECT}:{hosts.shared}:/srv"}
-        own |= {"SLEEPING_GPUS": "1", "SLEEPING_GB": "24"}
+        own |= {"SLEEPING_GPUS": "2", "SLEEPING_GB": "24"}
         self.head, self.good = (hosts.add(name, HF_HOME=HUB, **own) for name in ("head", "good"))
         self.bad = hosts.add("bad", **own)
         (hosts.shared / "probe.py").write_text(SCORER)
@@ -75,8 +76,8 @@ class Rig:
             host.file("/srv/pynvml.py").write_text(NVML)
             shutil.copytree(videos, host.file("/srv/videos"))
         self.head.start_head(1)
-        self.good.join(self.head, 1, gpus=1)
-        self.joining = self.bad.join(self.head, 3, gpus=1)
+        self.good.join(self.head, 1, gpus=2)
+        self.joining = self.bad.join(self.head, 3, gpus=2)
 
     def clipmill(self, *words, code=0):
         return self.head.run("clipmill", *words, "--address", "auto", code=code)
@@ -198,8 +199,8 @@ def test_one_fault_costs_nothing_and_is_named(rig, local, fault):
 
 def test_a_gpu_that_fails_every_call_costs_nothing_and_is_named(rig, local_with_long):
     with rig.fault("failing"):
-        out, said = rig.curate("--scorer", "probe:OnGpu", "--set", "resources.scorers.probe.actors=2", videos=WITH_LONG)
-    assert "bad, GPU 0, failed in stage probe where another succeeded" in said, said
+        out, said = rig.curate("--scorer", "probe:OnGpu", "--set", "resources.scorers.probe.actors=3", videos=WITH_LONG)
+    assert re.search(r"bad, GPU \d, failed in stage probe where another succeeded", said), said
     assert result_of(out) == local_with_long
 
 
