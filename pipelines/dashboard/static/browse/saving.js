@@ -33,9 +33,9 @@ export function send(change) {
   waiting.push(change);
   forget(change);
   queue = queue.then(async () => {
-    const slow = setTimeout(() => toast("saving …"), SAVING_NOTICE_MS);
+    const slow = setInterval(() => toast("saving …"), SAVING_NOTICE_MS); // one notice would fade too soon
     const answer = await request("edit", change.scope, change.body()).catch((error) => error);
-    clearTimeout(slow);
+    clearInterval(slow);
     change.answered?.(answer);
     if (answer instanceof Error) fail(change, answer);
     else succeed(change, answer);
