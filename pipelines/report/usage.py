@@ -119,7 +119,8 @@ class NodeUsage:
         parts += [f"GPU {gpu}: {' + '.join(stages)}" for gpu, stages in sorted(self.gpus.items())]
         if self.failures:
             parts.append(f"{self.failures} failed attempt{'s' if self.failures > 1 else ''}")
-        return "; ".join(filter(None, [*parts, *(f"SET ASIDE: {reason}" for reason in self.set_aside)]))
+        parts += [f"SET ASIDE for some work: {reason}" for reason in self.set_aside]
+        return "; ".join(filter(None, parts))
 
 
 @dataclass
