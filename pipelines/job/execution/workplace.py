@@ -194,10 +194,10 @@ class Workplace(ExitStack):
 
     def shares(self, work: Work, items: int) -> list[StartExecutor]:
         """What each coordinator of a large job runs; nothing where the driver can dispatch so many items alone."""
-        asked = self._spec.resources.coordinators
-        if asked == "auto":
-            is_large = items > FEW_SOURCES
-            asked = coordinators_for(self._most_cpus()) if is_large else 1
+        if (setting := self._spec.resources.coordinators) != "auto":
+            asked = setting
+        else:
+            asked = coordinators_for(self._most_cpus()) if items > FEW_SOURCES else 1
         if min(asked, items) < 2:
             return []
         from pipelines.job.execution.on_ray import RayExecutor
@@ -206,7 +206,7 @@ class Workplace(ExitStack):
         cards = largest(total(self._resources()))[1] - gpus_placed_by_ray([each.pool for each in stages])
         has_gpus = any(each.pool.footprint for each in stages)
         by_gpus = max(1, int(cards) // _LEAST_GPUS) if has_gpus else asked
-        if self._spec.resources.coordinators == "auto":
+        if setting == "auto":
             asked = int(min(asked, coordinators_for_gpus(stages, cards)))
         elif by_gpus < asked:
             self._progress.warn([f"only {by_gpus} of {asked} coordinators run: each needs {_LEAST_GPUS} GPUs"])
