@@ -25,6 +25,7 @@ from tests.media import Shot, make_film
 from tests.pipelines.service.service_rig import free_port
 
 CLIPMILL = [sys.executable, "-P", "-m", "pipelines.commands.main"]
+_START_S = 20  # a release prints its address before Ray is up
 
 
 def cpu_times(*roots: psutil.Process) -> dict[int, float]:
@@ -50,7 +51,7 @@ def cost_of(job: psutil.Popen, cluster: psutil.Popen) -> Cost:
 def measure(release: str | None, videos: Path, repeats: int, together: Barrier) -> list[Cost]:
     """The median cost of the tiny job and of the real one."""
     with source_of(release) as folder, ExitStack() as running:
-        running.callback(together.abort)
+        running.push(lambda kind, *_: kind and together.abort())  # or the other side would wait for ever
         subprocess.run([sys.executable, "-m", "compileall", "-q", folder], check=True)
         make_film(Path(folder, "tiny.mp4"), [Shot("bikes.1", 25)], size=(128, 72))
         environment = {name: value for name, value in os.environ.items() if name != "RAY_AUTH_MODE"}
@@ -61,10 +62,11 @@ def measure(release: str | None, videos: Path, repeats: int, together: Barrier) 
         }
         options = {"cwd": folder, "env": environment, "stdout": subprocess.PIPE}
         port = free_port()
-        start = ["cluster", "--cpus=2", f"--port={port}", f"--dashboard-port={free_port()}"]
+        start = ["cluster", "--cpus=3", f"--port={port}", f"--dashboard-port={free_port()}"]
         cluster = running.enter_context(psutil.Popen([*CLIPMILL, *start], **options))
         running.callback(cluster.terminate)
         cluster.stdout.readline()
+        time.sleep(_START_S)
         costs = {"tiny.mp4": [], str(videos.resolve()): []}
         for repeat in range(repeats):
             for number, (source, found) in enumerate(costs.items()):
