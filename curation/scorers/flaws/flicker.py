@@ -15,7 +15,7 @@ MAX_FLICKER = 0.3
 _LINES, _CELLS = 32, 8  # a line's cells are long, so that what moves along it changes them little
 _BLACK = 16  # gray levels that are added, so that noise in the dark is no large ratio
 _SPREAD = 1.2  # times the interquartile range of a line's changes: so much of their median can be motion
-_FULL_SPEED = 0.1  # change of log brightness in a second; a faster one counts no more, so a flash counts little
+_FULL_SPEED = 0.2  # change of log brightness in a second; a faster one counts no more, so a flash counts little
 _WINDOW_S, _SHORTEST_S = 2.0, 0.9
 
 

@@ -41,10 +41,13 @@ def _measured(run: NDArray[np.uint8], rate_fps: float) -> TimeFlaws:
     from curation.scorers.flaws.flicker import MAX_FLICKER, flicker
     from curation.scorers.flaws.replays import replays
 
-    replayed, swings = replays(run, rate_fps), flicker(run, rate_fps)
-    frames = {frame for flaw in replayed for frame in flaw.frames}
+    swings = flicker(run, rate_fps)
     suspect = runs_of(swings > _FADING_FLICKER * MAX_FLICKER)
     flickering = [Flaw(each, "flicker") for each in suspect if swings[each.start : each.stop].max() > MAX_FLICKER]
+    # Regular flicker over a calm scene repeats its frames too, which is no second flaw.
+    lit = {frame for flaw in flickering for frame in flaw.frames}
+    replayed = [flaw for flaw in replays(run, rate_fps) if not lit.issuperset(flaw.frames)]
+    frames = {frame for flaw in replayed for frame in flaw.frames}
     return TimeFlaws([*replayed, *flickering], len(frames) / len(run), float(swings.max()))
 
 

@@ -21,19 +21,20 @@ _FRAMES = 5
 _MARGIN, _SMALLEST, _LARGEST = 0.08, 0.22, 0.5  # of the short side: the widest gap to the border, and an inset's size
 _SEAM_LEVELS = 3
 _SQUARE, _ROUND = 0.67, 0.47  # the least of an outline that is a seam; other tuning clips stay below 0.64 and 0.43
+_SUSPECTED_SQUARE = 0.5  # where the network leans towards an inset too
 _CHANCE = 0.7  # of the mean of all circles is taken off, since in a static texture some circle has seams all around
 _BEYOND_PX = 16  # an inset's sides end at its corner, and those of shelves and tiles go on
 _CHANGE_LEVELS, _CHANGED = 20, 0.1  # at least this fraction of an inset changes by so much
 _ANGLES = np.linspace(0, 2 * np.pi, 48, endpoint=False)  # times `_FRAMES`, they fit into a byte
 
 
-def corner_inset(frames: Luma, picture: Box) -> Box | None:
+def corner_inset(frames: Luma, picture: Box, *, is_suspected: bool = False) -> Box | None:
     """Return the box from a corner to the far sides of an inset, if this part of a clip's frames has one."""
     frames, width, height = picture.of(evenly(frames, _FRAMES)), picture.width, picture.height
     if min(width, height) * _SMALLEST < _BEYOND_PX:
         return None
     across, down = _seams(frames), _seams(np.stack([cv2.transpose(frame) for frame in frames])).T
-    shapes = (_rectangle, _SQUARE), (_circle, _ROUND)
+    shapes = (_rectangle, _SUSPECTED_SQUARE if is_suspected else _SQUARE), (_circle, _ROUND)
     for y_step, x_step, (best_outline, least) in itertools.product((1, -1), (1, -1), shapes):
         seams, x, y = best_outline(across[::y_step, ::x_step], down[::y_step, ::x_step])
         box = Box(0, 0, x, y).moved(0 if x_step > 0 else width - x, 0 if y_step > 0 else height - y)

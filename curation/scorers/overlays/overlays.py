@@ -27,6 +27,7 @@ from curation.scorers.text.text_area import PPOCRTextArea
 
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
 _MATCHED = 0.99  # the probability of an agency's mark, an inset or a logo on black that its own test has found
+_SUSPECTED_INSET = 0.5
 _CHECKED_FRAMES, FACE_FRAMES = 3, 4
 _MARGIN_PX = 3
 _CROPS = 2  # a crop that still shows a likely overlay is made once more
@@ -104,7 +105,8 @@ class OverlaySearch:
         others, fixed = (source.frames, self._fixed_in(source)) if source else (None, [])
         seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
-        for box in filter(None, (agency_mark(frames, picture), corner_inset(frames, picture))):
+        in_corner = corner_inset(frames, picture, is_suspected=_kinds(seen.kinds)["inset"] > _SUSPECTED_INSET)
+        for box in filter(None, (agency_mark(frames, picture), in_corner)):
             found.append(Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _MATCHED, (timeline.whole,)))
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")

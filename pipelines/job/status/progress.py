@@ -162,7 +162,7 @@ def retry_advice(sources: pa.Table) -> str | None:
 
 _LOSSES = {
     "lost_transition_s": "inside transitions",
-    "lost_short_s": "shots below the minimum",
+    "lost_short_s": "shots that are too short",
     "lost_keyframe_s": "between cut and keyframe",
     "lost_error_s": "errors",
 }
@@ -203,7 +203,7 @@ def summary(
         add(f"after corrections: {candidates[0]} clips", candidates[1])
     if kept_by_decision is not None:
         name, number, seconds = kept_by_decision
-        add(f"kept by decision {name}: {number} clips", seconds)
+        add(f"kept by the decision '{name}': {number} clips", seconds)
         if trimmed_s:
             add("  delivered, without their flawed ends", seconds - trimmed_s)
 

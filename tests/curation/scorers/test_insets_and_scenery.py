@@ -43,6 +43,13 @@ def test_an_inset_is_found_between_bars_and_a_tiny_image_has_none():
     assert corner_inset(frames, Box(0, 0, 512, 20)) is None
 
 
+def test_a_weak_outline_counts_where_the_network_suspects_an_inset():
+    frames = with_inset(Box(362, 198, 502, 278), is_round=False)
+    frames[:, 190:206, 362:392] = 128  # its corner does not stand out from the scene
+    assert corner_inset(frames, FRAME) is None
+    assert corner_inset(frames, FRAME, is_suspected=True) is not None
+
+
 def test_a_painting_or_a_texture_before_a_fixed_camera_is_no_inset():
     painting = with_inset(Box(362, 198, 502, 278), is_round=False, moves=False)[[0] * 4]
     assert corner_inset(painting, FRAME) is None

@@ -72,6 +72,16 @@ def test_what_only_resembles_a_flaw_is_none(shot, look_alike):
     assert measured(shot, **look_alike).flawed == []
 
 
+def test_regular_flicker_over_a_still_scene_is_not_also_a_replay():
+    found = measured(SHOTS[0], [0] * 100, 1 + 0.2 * np.sin(np.arange(100)[:, None, None] * np.pi / 12))
+    assert ({flaw.reason for flaw in found.flawed}, found.replayed) == ({"flicker"}, 0)
+
+
+def test_a_freeze_frame_is_found_after_motion_with_a_short_pause():
+    order = [*ALL[:35], 34, 34, *ALL[35:], *[49] * 40]
+    assert [flaw.reason for flaw in measured(SHOTS[0], order).flawed] == ["a freeze frame"]
+
+
 def test_a_scene_that_comes_to_rest_before_a_fixed_camera_is_no_freeze_frame():
     frames = luma(*SHOTS[0], 1, (128, 72))[ALL + [49] * 40]
     noisy = frames + np.random.default_rng(0).normal(0, 0.3, frames.shape)

@@ -75,7 +75,7 @@ def test_the_tables_close() -> None:
     shares = dict(re.findall(r"^ ?(in|in \d+ clips|lost: [a-z ]+?)  +([\d.]+)", text, re.MULTILINE))
     assert shares["in"] == "100.0"
     assert sum(float(value) for name, value in shares.items() if name != "in") == pytest.approx(100.0)
-    assert re.search(r"kept by decision default: 3 clips +25.0 +25.0 %", text)
+    assert re.search(r"kept by the decision 'default': 3 clips +25.0 +25.0 %", text)
     assert re.search(r"failed +1 +corrupt", text)
     assert re.search(r"cuts +2.0 +50", text)
     assert re.search(r"text +400.0 +0.25", text), "slower than real time is not 0"
