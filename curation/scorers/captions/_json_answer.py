@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from curation.scorers.captions.asking import Question
 
 _KEY_TOKENS = 32  # for a key with its punctuation, and for a value from a list
+_OPENING = "These are frames of one video clip, in order. "  # of the preset prompts
 _STRING = r'((?:[^"\\]|\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])*)(")?'
 
 
@@ -19,8 +20,9 @@ class Value(NamedTuple):
 
 
 def prompt(questions: Mapping[str, Question]) -> str:
-    lines = [f"{key}: {question.prompt}" for key, question in _captions_last(questions)]
-    return "\n".join(["Answer with a JSON object that has a string for each of these keys.", *lines])
+    """The opening comes once, before the keys: after a key, a small model copies it as its answer."""
+    lines = [f"{key}: {question.prompt.removeprefix(_OPENING)}" for key, question in _captions_last(questions)]
+    return "\n".join([f"{_OPENING}Answer with a JSON object that has a string for each of these keys.", *lines])
 
 
 def response_format(questions: Mapping[str, Question]) -> dict[str, Any]:

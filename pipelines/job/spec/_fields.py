@@ -54,13 +54,17 @@ class CaptionField(_Section):
         return values
 
 
-def _long_forms(given: Any) -> Any:
+def fields_by_name(given: Any) -> Any:
+    """Return the short forms of `models.fields` as a mapping, and anything else as it is."""
     if given is None or given is False or given == "off":
         return {}
     if isinstance(given, str):
         given = list(DEFAULTS) if given == _DEFAULT else [given]
-    if isinstance(given, list):
-        given = dict.fromkeys(map(str, given), _DEFAULT)
+    return dict.fromkeys(map(str, given), _DEFAULT) if isinstance(given, list) else given
+
+
+def _long_forms(given: Any) -> Any:
+    given = fields_by_name(given)
     if not isinstance(given, dict):
         return given
     return {name: _long_form(name, each) for name, each in given.items() if each is not False and each != "off"}

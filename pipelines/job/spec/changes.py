@@ -10,6 +10,7 @@ from curation.decisions.rules import RULE_KEYS
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.job.spec import Models, Spec, SpecError, parse_spec, read_yaml_text
+from pipelines.job.spec._fields import fields_by_name
 
 _SECTIONS = ("scores", "models", "resources", "scorers")
 
@@ -103,7 +104,9 @@ def apply(data: dict[str, Any], change: str) -> None:
     if not equals:
         raise SpecError(f"--set {change}: write KEY=VALUE")
     *sections, key = _keys(path.strip())
-    for section in sections:
+    for depth, section in enumerate(sections, 1):
+        if sections[:depth] == ["models", "fields"]:  # `default`, or a list of names, can be added to
+            data[section] = fields_by_name(data.get(section))
         if data.get(section) is None:  # not there, or with all of its keys commented out
             data[section] = {}
         below = data[section]

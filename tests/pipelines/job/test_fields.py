@@ -10,6 +10,7 @@ import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job.curate import curate
+from pipelines.job.spec.changes import resolve
 from tests.chat_server import MODEL, ChatServer, in_schema, serving
 from tests.curation import tiny_vlm
 from tests.media import Shot, make_film
@@ -62,6 +63,12 @@ def test_a_field_is_a_column_for_rules_balance_templates_and_the_report(captione
     run("export", captioned, "--for", "diffusion-pipe", "-o", tmp_path, "--caption-template", "{shot_size}: {caption}")
     assert {each.read_text().strip() for each in tmp_path.rglob("*.txt")} == {"close-up: The caption_short of a dog."}
     assert "shot size" in (captioned / "report.html").read_text().lower()
+
+
+def test_set_adds_to_the_default_fields_and_turns_one_off(captioned):
+    changes = ["models.fields=default", "models.fields.weather=[sunny, rain]", "models.fields.style=off"]
+    fields = resolve(str(captioned), changes).models.fields
+    assert list(fields) == ["category", "shot_size", "lighting", "weather"]
 
 
 def test_only_a_new_or_changed_field_is_asked_for_and_other_columns_are_safe(captioned, server, tmp_path):
