@@ -10,7 +10,7 @@ from contextlib import suppress
 import click
 
 from pipelines.commands.curate import refuse
-from pipelines.job.cluster.connection import NO_RAY, knock, make_token, token_path
+from pipelines.job.cluster.connection import NO_RAY, START_ATTEMPTS, TIMED_OUT, knock, make_token, token_path
 from pipelines.job.cluster.node import PORTS, Node, is_free
 
 _PORT_RANGE = f"{PORTS[0]} to {PORTS[-1]}"
@@ -59,13 +59,18 @@ def _run_head(port: int, dashboard_port: int, options: list[str]) -> None:
                 "choose others with --port and --dashboard-port"
             )
     token = make_token()
-    click.echo(f"Ray at http://127.0.0.1:{dashboard_port}, token in {token}   (Ctrl-C stops it)")
+    click.echo(f"Starting Ray, with the token in {token}")
     head = ["--head", f"--port={port}", "--dashboard-host=127.0.0.1", f"--dashboard-port={dashboard_port}"]
-    with Node([*head, *options], drain_s=0) as node:  # no other node can take over from the head
-        if started := node.wait_for_start():
-            host = f"[{node.ip_address}]" if ":" in node.ip_address else node.ip_address
-            click.echo(f"To add a machine, copy the token there and run: clipmill cluster --join {host}:{port}")
-            node.wait_for_end()
+    for attempt in range(1, START_ATTEMPTS + 1):
+        with Node([*head, *options], drain_s=0) as node:  # no other node can take over from the head
+            if started := node.wait_for_start():
+                host = f"[{node.ip_address}]" if ":" in node.ip_address else node.ip_address
+                click.echo(f"Ray at http://127.0.0.1:{dashboard_port}   (Ctrl-C stops it)")
+                click.echo(f"To add a machine, copy the token there and run: clipmill cluster --join {host}:{port}")
+                node.wait_for_end()
+        if started or TIMED_OUT not in node.output or attempt == START_ATTEMPTS:
+            break
+        click.echo("Ray's start timed out, as it does on a busy machine. Trying again", err=True)
     why = "Ray has stopped" if started else f"Ray did not start: {_error(node.output)}"
     click.echo(f"clipmill: {why}. {_LOGS}", err=True)
     sys.exit(NO_RAY)

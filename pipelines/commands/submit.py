@@ -28,7 +28,7 @@ _address = click.option(
 )  # fmt: skip
 _ray = click.option("--ray", is_flag=True, help="Use Ray Jobs without the service; the job's id is then Ray's.")
 _SETTINGS = {"help_option_names": ["-h", "--help"]}
-_STARTUP_S, _RETRY_S = 60.0, 1.0
+_STARTUP_S, _RETRY_S = 120.0, 1.0
 _T = TypeVar("_T")
 
 
@@ -55,7 +55,7 @@ def submit(
 
     DATASET, and OUT with --add, is the name of a finished job of the service; with --ray, a folder or URL.
 
-    Waits up to a minute for a service or cluster that is still starting. A token is read from $CLIPMILL_TOKEN.
+    Waits up to two minutes for a service or cluster that is still starting. A token is read from $CLIPMILL_TOKEN.
     """
     if (score and output) or (decision and not score):
         refuse("--decision goes with --score, and --output without it")

@@ -74,5 +74,5 @@ def least_cpus_of(spec: Spec, ray: RayJobs) -> float:
     except Refused as error:
         raise JobError(422, f"spec: {error}") from None
     except RayUnreachable as error:
-        raise JobError(503, f"the cluster is down, the job was not taken: {error}") from None
+        raise JobError(503, f"the cluster is down, the job was not taken; submit it again later: {error}") from None
     return least_cpus(demands_of(spec, tasks, pools))

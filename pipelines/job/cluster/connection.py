@@ -28,7 +28,8 @@ class ClusterError(Exception):
 NO_RAY = 69
 """Exit code of a command that has no Ray (any more): EX_UNAVAILABLE."""
 START_ATTEMPTS = 3
-_TIMED_OUT = "timed out during startup"
+TIMED_OUT = "timed out during startup"
+"""In Ray's error, when one of its own processes was too slow."""
 _BUSY = (
     "it timed out, as it does on a busy machine; run the command again when there is less load, or start Ray with "
     "`ray start --head` and add `--address auto`"
@@ -88,7 +89,7 @@ def cluster(address: str | None = None, cpus: int | None = None, attempts: int =
                 start(cpus or local_cpus(), attempts, include_dashboard=False)
     except Exception as error:  # Ray raises plain Exception, too, where a process of its own did not come up
         where = f"Ray at {address} cannot be reached" if address else "Ray cannot be started"
-        why = _BUSY if _TIMED_OUT in str(error) and not address else str(error).partition("\n")[0]
+        why = _BUSY if TIMED_OUT in str(error) and not address else str(error).partition("\n")[0]
         raise ClusterError(f"{where}: {why}") from error
     if callable(on_sigterm) and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, on_sigterm)  # Ray has its own by now, which prints a stack
@@ -193,7 +194,7 @@ def start(cpus: int, attempts: int = START_ATTEMPTS, **options: Any) -> None:
                 return
             except Exception as error:
                 ray.shutdown()
-                if attempt == attempts or _TIMED_OUT not in str(error):
+                if attempt == attempts or TIMED_OUT not in str(error):
                     raise
     finally:
         if strict is not None:

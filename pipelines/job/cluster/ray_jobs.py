@@ -33,6 +33,7 @@ PACKAGES = ("clipmill", "curation", "workers", "pipelines", "model")
 DEFAULT_ADDRESS = "http://127.0.0.1:8265"
 _CLIPMILL = "exec python -P -m pipelines.cli"  # not from the current folder; a name that all releases know
 _CURATE = f"{_CLIPMILL} curate"
+_NOBODY = "nobody answers there; `clipmill cluster` starts Ray on this machine"
 _COMMAND_BYTES = 100_000
 """Linux gives a shell commands of up to 128 KiB; a longer spec is uploaded."""
 _NOTHING: Mapping[str, str] = MappingProxyType({})
@@ -94,8 +95,7 @@ class RayJobs:
             try:
                 requests.head(self.address, timeout=10)
             except requests.ConnectionError:
-                said = "nobody answers there; `clipmill cluster` starts Ray on this machine"
-                raise RayUnreachable(f"Ray at {self.address}: {said}") from None
+                raise RayUnreachable(f"Ray at {self.address}: {_NOBODY}") from None
             except OSError as error:
                 raise RayUnreachable(f"Ray at {self.address}: {error}") from None
         set_authentication(self.address)
@@ -126,6 +126,8 @@ class RayJobs:
             said = str(error).strip().splitlines()[0] if str(error).strip() else type(error).__name__
             if said.startswith("Version check returned"):  # another program's
                 said = "does not answer as Ray's dashboard does; the address of `clipmill serve` goes without --ray"
+            elif "Connection refused" in said:
+                said = _NOBODY
             elif job is not None and "404" in said:
                 raise UnknownRayJob(f"Ray at {self.address}: {said}") from None
             raise RayUnreachable(f"Ray at {self.address}: {said}") from None

@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from pipelines.commands.main import main
 from pipelines.job.cluster import connection
 from pipelines.job.cluster.connection import ClusterError
+from tests.pipelines.hosts import PROJECT
 from tests.pipelines.service.service_rig import free_port
 
 pytestmark = [pytest.mark.xdist_group("ray"), pytest.mark.timeout(300)]
@@ -74,14 +75,19 @@ time.sleep(300)
 """
 
 
+def _with_fake_ray(folder: Path, program: str) -> list[str]:
+    """The command, which runs this program in place of Ray if the folder is on its PYTHONPATH."""
+    (folder / "ray" / "scripts").mkdir(parents=True)
+    for name, text in (("__init__", ""), ("scripts/__init__", ""), ("scripts/scripts", program)):
+        (folder / "ray" / f"{name}.py").write_text(text)
+    command = [sys.executable, "-m", "pipelines.commands.main", "cluster", "--port", str(free_port())]
+    return [*command, "--dashboard-port", str(free_port())]
+
+
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGINT], ids=["terminated", "interrupted"])
 def test_ray_is_told_when_the_command_is_to_end(tmp_path: Path, how: signal.Signals) -> None:
     """By the signal that also reaches it when the command is killed. Here it is a program of ours."""
-    (tmp_path / "ray" / "scripts").mkdir(parents=True)
-    for name, text in (("__init__", ""), ("scripts/__init__", ""), ("scripts/scripts", _RAY)):
-        (tmp_path / "ray" / f"{name}.py").write_text(text)
-    command = [sys.executable, "-m", "pipelines.commands.main", "cluster", "--port", str(free_port())]
-    command += ["--dashboard-port", str(free_port())]
+    command = _with_fake_ray(tmp_path, _RAY)
     with subprocess.Popen(command, cwd=tmp_path, env=os.environ | {"PYTHONPATH": str(tmp_path)}) as process:
         deadline = time.monotonic() + 120
         while not (tmp_path / "started").exists():
@@ -90,6 +96,16 @@ def test_ray_is_told_when_the_command_is_to_end(tmp_path: Path, how: signal.Sign
             time.sleep(0.05)
         process.send_signal(how)
     assert (tmp_path / "told").exists()
+
+
+@pytest.mark.parametrize(("error", "starts"), [("The current node timed out during startup", 3), ("No room", 1)])
+def test_only_a_start_that_timed_out_is_tried_again(tmp_path: Path, error: str, starts: int) -> None:
+    command = _with_fake_ray(tmp_path, f"open('starts', 'a').write('x'); raise Exception({error!r})")
+    environment = os.environ | {"PYTHONPATH": f"{tmp_path}:{PROJECT}", "HOME": str(tmp_path)}
+    ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert (ended.returncode, len((tmp_path / "starts").read_text())) == (connection.NO_RAY, starts)
+    assert f"Ray did not start: {error}." in ended.stderr
+    assert "Ray at http" not in ended.stdout
 
 
 def test_a_port_that_is_taken_is_refused_in_one_line() -> None:
