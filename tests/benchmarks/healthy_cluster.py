@@ -2,9 +2,9 @@
 
     python -m tests.benchmarks.healthy_cluster FOLDER [--release 29de731]
 
-Each side has a head and a worker on separate hosts, which share one core. The sides run at the same time, so that the
-machine's speed is the same for both. A job on one video of a second shows how much later a job starts and ends; then a
-default job curates the videos in FOLDER. CPU time is that of all processes of both hosts.
+Each side has a head and a worker on separate hosts, which share one core. The sides run at the same time and swap cores
+after each run, so that the machine's speed is the same for both. A job on one video of a second shows how much later a
+job starts and ends; then a default job curates the videos in FOLDER. CPU time is that of all processes of both hosts.
 """
 
 import os
@@ -39,8 +39,7 @@ def start_node(host: Host, *options: str) -> None:
 class Side:
     """A cluster of this checkout, or of a release."""
 
-    def __init__(self, stack: ExitStack, release: str | None, videos: Path, core: int) -> None:
-        self._core = core
+    def __init__(self, stack: ExitStack, release: str | None, videos: Path) -> None:
         hosts = stack.enter_context(Hosts(Path(stack.enter_context(tempfile.TemporaryDirectory()))))
         self._shared, self._runs, source = hosts.shared, 0, PROJECT
         if release:
@@ -56,16 +55,14 @@ class Side:
         shutil.copy(head.file(TOKEN), worker.file(TOKEN))
         start_node(worker, "--join=head:6379")
 
-    def pin(self) -> None:
-        """Keep the cluster's processes, and those that they start, on this side's core."""
+    def curate(self, name: str, core: int) -> Cost:
+        """Run a job with all of the cluster's processes, and those that they start, on this core."""
         for process in (process for host in self._hosts for process in host.processes()):
-            subprocess.run(["taskset", "-acp", str(self._core), str(process.pid)], capture_output=True)
-
-    def curate(self, name: str) -> Cost:
+            subprocess.run(["taskset", "-acp", str(core), str(process.pid)], capture_output=True)
         self._runs += 1
         words = ["curate", self._shared / name, "-o", self._shared / f"out{self._runs}", "--address=auto"]
         before, began = self._cpu_times(), time.monotonic()
-        job, seen = self._hosts[0].start("taskset", "--cpu-list", self._core, *CLIPMILL, *words), dict(before)
+        job, seen = self._hosts[0].start("taskset", "--cpu-list", core, *CLIPMILL, *words), dict(before)
         while job.poll() is None:
             seen |= self._cpu_times()
             with suppress(AssertionError):  # it is still running
@@ -89,18 +86,15 @@ def main() -> None:
     parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--release", default="29de731")
-    parser.add_argument("--repeats", type=int, default=3)
+    parser.add_argument("--repeats", type=int, default=2)
     options, rows = parser.parse_args(), []
     with ExitStack() as stack, ThreadPoolExecutor(2) as pool:
-        sides = [
-            Side(stack, release, options.folder, core)
-            for release, core in zip((None, options.release), sorted(os.sched_getaffinity(0)), strict=False)
-        ]
-        list(pool.map(Side.curate, sides, ["tiny.mp4"] * 2))  # the first job fills the caches
-        for side in sides:
-            side.pin()
+        sides = [Side(stack, release, options.folder) for release in (None, options.release)]
+        cores = sorted(os.sched_getaffinity(0))[:2]
+        list(pool.map(Side.curate, sides, ["tiny.mp4"] * 2, cores))  # the first job fills the caches
         for name in ("tiny.mp4", "videos"):
-            runs = [list(pool.map(Side.curate, sides, [name] * 2)) for _ in range(options.repeats)]
+            turns = [cores[::-1] if repeat % 2 else cores for repeat in range(options.repeats)]
+            runs = [list(pool.map(Side.curate, sides, [name] * 2, each)) for each in turns]
             rows.append([name, *map(in_words, zip(*runs, strict=True))])
     print_table(["Input", "Clipmill", options.release], rows)
 

@@ -10,7 +10,8 @@ sampling noise.
     curation        videos with a cut, no motion, bars or a logo after stage II on curated clips, against fixed-length
                     pieces of the same videos; and again after the same stage III
     steering        the tracked travel, by the frame rate and by the motion bucket that are asked for
-    wide_steering   the same after a further stage on 3 to 12 fps, with the still shots that the decision drops
+    wide_steering   the same after a long further stage on 3 to 12 fps, at the noise of stage II, with the still shots
+                    that the decision drops
     image_to_video  videos that keep the image's place, color and shape, with rising guidance against its largest value
     camera          the tracked pan and zoom with a LoRA, against without; and the pan after training all weights
     interpolation   PSNR of the three new frames, against blending the two given ones
@@ -50,7 +51,7 @@ from tests.model.training.training_shards import encode, write_shard
 
 RULES = {"sharpness": None, "block_damage": None, "copies": None}
 DECISIONS = {"usable": RULES, "with-stills": RULES | {"slideshow": None}}
-TASK_STEPS, LORA_STEPS = 200, 120
+TASK_STEPS, LORA_STEPS, WIDE_STEPS = 200, 120, 1500
 IN_PLACE = 1 / 16  # of the side: how far the first frame's shape may be from the image's
 VIEWS, BOXES = 8, 128
 TEST_SEED = 10**6  # of the shots and boxes that are measured on; no corpus has them
@@ -150,7 +151,8 @@ def steering(trial: Trial) -> Comparisons:
 
 def wide_steering(trial: Trial) -> Comparisons:
     data = {"shards": [str(trial.work / "shapes/shards/with-stills")]}
-    stage = trial.task(trial.stages[2]["preset"], fps=[3, FPS], data=data)
+    p_mean = trial.stages[1]["p_mean"]
+    stage = trial.task(trial.stages[2]["preset"], steps=WIDE_STEPS, p_mean=p_mean, fps=[3, FPS], data=data)
     return steered(trial, trial.train("wide", [stage], trial.base()[2])[0], (3, FPS), (127, 0))
 
 
