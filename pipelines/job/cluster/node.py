@@ -27,6 +27,8 @@ _DRAIN = "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S"
 _RAY_DRAIN_S = 30.0
 _ENDING_S = 15  # Ray gives each of its processes a second
 _POLL_S = 0.2
+# By default, Ray's log monitor looks for new files ten times a second, at a cost that grows with every worker.
+_LOG_MONITOR = {"RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0", "LOG_NAME_UPDATE_INTERVAL_S": "2"}
 
 
 class Node:
@@ -38,7 +40,8 @@ class Node:
     """
 
     def __init__(self, options: Sequence[str], drain_s: float) -> None:
-        environment = {_DRAIN: str(drain_s)} | os.environ | {"RAY_AUTH_MODE": "token", "RAY_USAGE_STATS_ENABLED": "0"}
+        defaults = _LOG_MONITOR | {_DRAIN: str(drain_s)}
+        environment = defaults | os.environ | {"RAY_AUTH_MODE": "token", "RAY_USAGE_STATS_ENABLED": "0"}
         environment["PATH"] = f"{Path(sys.executable).parent}:{environment.get('PATH', '')}"
         try:
             self.drain_s = min(max(0.0, float(environment[_DRAIN])), 1e8)  # no timer takes "inf"
