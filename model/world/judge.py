@@ -132,9 +132,9 @@ def judge(config: TrainConfig, model: VideoModel, folder: Path, *, repeats: int,
     ratios = [each.ratio for each in nearest.values()]
     new_ratios = [clips.nearest(rendered_like(model, each, random)).ratio for each in SUBJECTS]
     findings.append(
-        f"copies of the {len(clips)} training clips: {sum(ratio < COPY_RATIO for ratio in ratios)}. The distance to "
-        f"the nearest clip is {np.median(ratios):.2f} of that to the next; for newly rendered shots, "
-        f"{np.median(new_ratios):.2f}; for a copy, 0"
+        f"copies of the {len(clips)} training clips: {sum(ratio < COPY_RATIO for ratio in ratios)}. A copy would be "
+        "far closer to one clip than to all others. The median ratio of the two smallest distances is "
+        f"{np.median(ratios):.2f} for these videos and {np.median(new_ratios):.2f} for newly rendered shots"
     )
     fps = model.description.fps
     cards = {

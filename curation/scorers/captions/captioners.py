@@ -136,6 +136,9 @@ class Captioners:
                     model.forget()
         if self._merge is not None:
             self._merge_captions(clips, rows)
+        for model in self._models.values():
+            if hasattr(model, "warn_of_servers"):
+                model.warn_of_servers()
         for row in rows:
             _judge(row)
         return rows

@@ -29,6 +29,7 @@ from curation.scorers.captions.asking import Question, Result, TimedFrames
 from curation.scorers.captions.caption_flaws import Written
 from curation.scorers.captions.chat_api import PATIENCE_S, Answer, ChatClient, ChatServer, Tokens
 from curation.scorers.captions.merge import EXAMPLES, QUESTION, MergedCaption, check_merged, merge_pairs
+from curation.url_secrets import without_secrets
 from curation.weights.registry import Choice, load
 
 NAME = "chat"
@@ -114,6 +115,11 @@ class _Asker:
         with self._counting:
             spent, self.spent = self.spent, Counter()
         return spent
+
+    def warn_of_servers(self) -> None:
+        """Log each server that could not be reached. A job shows only what is logged while a batch is scored."""
+        for url in self._client.take_unreachable():
+            log.warning("the chat server %s could not be reached; the others take its requests", without_secrets(url))
 
 
 class ChatCaptioner(_Asker):

@@ -157,7 +157,7 @@ class ChatClient:
         limits = httpx.Limits(max_connections=None, max_keepalive_connections=0)
         timeout = httpx.Timeout(server.timeout_s, connect=min(_CONNECT_S, server.timeout_s))
         self._http = httpx.Client(headers=headers, timeout=timeout, limits=limits, verify=_trusted())
-        self._gone = False
+        self._gone, self._unreachable = False, set[str]()
         self._template_reasons: bool | None = None
         self._probing = Lock()
         self._router, self._routing = Router(server.urls, server.requests, server.timeout_s), Lock()
@@ -189,6 +189,10 @@ class ChatClient:
         listed = self._repeated(self._list_models, patience_s)
         return next((str(each.get("owned_by")) for each in listed if each.get("id") == self._server.model), "")
 
+    def take_unreachable(self) -> list[str]:
+        """Return those of several servers that a request has not reached since the last call."""
+        return [self._unreachable.pop() for _ in range(len(self._unreachable))]
+
     def _repeated(self, send: Callable[[str], _T], patience_s: float) -> _T:
         """Call `send` with a server's address until it succeeds. Raises CannotScore."""
         waited, pause, failures, others = 0.0, 1.0, 0, len(self._server.replicas)
@@ -201,6 +205,8 @@ class ChatClient:
             except _Busy as busy:
                 is_repeat = True
                 failures += busy.mine
+                if self._server.replicas and str(busy).startswith("server_unreachable"):
+                    self._unreachable.add(busy.url)
                 if others and failures < _FAILURES and self._router.working(time.monotonic()):
                     others -= 1
                     continue

@@ -9,6 +9,7 @@ share a machine, one that starts deletes what Ray has unpacked for the other.
 """
 
 import importlib
+import logging
 import os
 import shlex
 import shutil
@@ -34,6 +35,7 @@ DEFAULT_ADDRESS = "http://127.0.0.1:8265"
 _CLIPMILL = "exec python -P -m pipelines.cli"  # not from the current folder; a name that all releases know
 _CURATE = f"{_CLIPMILL} curate"
 _NOBODY = "nobody answers there; `clipmill cluster` starts Ray on this machine"
+_UPLOAD_LOGGERS = ("ray.dashboard.modules.dashboard_sdk", "ray._private.runtime_env.packaging")
 _COMMAND_BYTES = 100_000
 """Linux gives a shell commands of up to 128 KiB; a longer spec is uploaded."""
 _NOTHING: Mapping[str, str] = MappingProxyType({})
@@ -111,6 +113,8 @@ class RayJobs:
                     silent_s = _SILENT_S if method == "GET" else _SILENT_AT_WORK_S
                     return super()._do_request(method, endpoint, **{"timeout": silent_s, **options})
 
+            for name in _UPLOAD_LOGGERS:
+                logging.getLogger(name).setLevel(logging.WARNING)
             self._connected = Patient(self.address)
         return self._connected
 

@@ -71,6 +71,16 @@ def test_set_adds_to_the_default_fields_and_turns_one_off(captioned):
     assert list(fields) == ["category", "shot_size", "lighting", "weather"]
 
 
+def test_a_server_that_cannot_be_reached_is_named_and_costs_no_caption(videos, server, nobody, tmp_path, monkeypatch):
+    monkeypatch.setattr("curation.scorers.captions.chat._trial", lambda *_: None)  # it dies after the job's start
+    asked = models(server)
+    asked["chat"]["base_url"] = [f"http://{nobody}/v1", server.url]
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump({"input": {"uris": [str(videos)]}, "models": asked, **SETTINGS}))
+    said = " ".join(run("curate", tmp_path / "job.yaml", "-o", tmp_path / "out").split())
+    assert said.count(f"the chat server http://{nobody}/v1 could not be reached") == 1
+    assert column(tmp_path / "out", "caption_short") == ["The caption_short of a dog."] * 2
+
+
 def test_only_a_new_or_changed_field_is_asked_for_and_other_columns_are_safe(captioned, server, tmp_path):
     out = shutil.copytree(captioned, tmp_path / "out")
     for values in (["sunny", "rain"], ["snow", "fog"]):
