@@ -21,7 +21,7 @@ from tests.released.stored import ARCHIVES, NEWEST, unpacked
 
 RELEASES = [archive.name.partition(".")[0] for archive in ARCHIVES]
 ALWAYS = {("rerun", "0dda533", "clean"), ("rerun", "9e80cf6", "clean"), ("resume", "9e80cf6", "clean")}
-ALWAYS |= {("rerun", NEWEST.name.partition(".")[0], "clean")}
+ALWAYS |= {("rerun", NEWEST.name.partition(".")[0], "clean"), ("add", "0dda533", "finetune")}
 """The rest of the matrix is long."""
 TOO_SMALL = "niqe unscored"
 """NIQE has refused the frames of these videos, which is an answer and no gap."""

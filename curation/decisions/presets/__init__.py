@@ -92,12 +92,15 @@ def _stricter(first: Rule, second: Rule) -> Rule:
 def partly_measured(rules: Mapping[str, Any], scores: "Scores", *, crop: bool) -> list[str]:
     """The rules whose score some clips have, while others have neither a value nor an error.
 
-    Rules with a percentage are not among them: a job measures expensive scores only for the clips that it still keeps.
+    Percentages of a model's score are not among them: a job may run a model only on the clips that it still keeps.
     """
     from curation.decisions.reasons import judged_score, read_for
 
-    absolute = [name for name, rule in rules.items() if name != COPIES and not _PERCENTAGES.intersection(rule or ())]
-    score_of = {name: "crop_area" if name == "crop_loss" else name for name in absolute}
+    def is_for_all_clips(name: str) -> bool:
+        return not _PERCENTAGES.intersection(rules[name] or ()) or scores.score(name).role is None
+
+    names = [name for name in rules if name != COPIES and is_for_all_clips(name)]
+    score_of = {name: "crop_area" if name == "crop_loss" else name for name in names}
     read_for(scores, list(score_of.values()), crop)
     counts = {name: scores.measured[judged_score(scores, score, crop).name] for name, score in score_of.items()}
     return [name for name, count in counts.items() if count.scored + count.failed and count.unscored > count.failed]
