@@ -20,7 +20,7 @@ from curation.scorers.overlays.learning.footage import VIDEOS
 from curation.video.color import shown_frames, to_rgb
 from model.data.decode import turned
 from model.evaluation._video_flaws import _STATIC_MOTION
-from tests.benchmarks.clean_run import stored_clips
+from pipelines.catalog.dataset import Dataset
 from tests.benchmarks.harness import find_listed, read_list
 from tests.model.training.training_shards import encode, write_shard
 
@@ -121,7 +121,7 @@ def _pieces(sources: dict[str, str]) -> Iterator[Clip]:
 
 
 def _exported(dataset: Path, decision: str, sources: dict[str, str]) -> Iterator[Clip]:
-    repositories = {row["clip_id"]: sources[row["source_uri"]] for row in stored_clips(dataset)}
+    repositories = {row["clip_id"]: sources[row["source_uri"]] for row in Dataset(dataset).clips().to_pylist()}
     for shard in sorted(dataset.glob(f"shards/{decision}/*.tar")):
         for key, data in _members(shard, ".mp4"):
             yield Clip(key, repositories[key], small_frames(io.BytesIO(data)))

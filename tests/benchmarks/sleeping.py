@@ -29,7 +29,8 @@ class Sleeper:
 
     def _read(self, uri: str) -> Iterator[pa.Table]:
         source = f"{int(Path(uri).stem.split('_')[0]):032x}"
-        row = {"source_id": source, "source_uri": uri, "status": "ok", "clips": 5, "duration_s": 50.0, "kept_s": 40.0}
+        row = {"source_id": source, "source_uri": uri, "status": "ok", "reason": None}
+        row |= {"clips": 5, "duration_s": 50.0, "kept_s": 40.0}
         row["cuts_s"] = self._sleep(uri, 1)
         # Above 100 kB, so that it goes through the object store as a real segment does.
         yield message("segment", uri, {"source_id": source, "index": 0}, pa.py_buffer(bytes(110_000)))
