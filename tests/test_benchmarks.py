@@ -127,7 +127,7 @@ class Inputs:
             subprocess.run(["ffmpeg", "-v", "error", "-i", plain, *audio, "-vf", title, path], check=True)
             marks = {"logo": [[2, 14, 30, 23]], "inside_bars": [0, 12.5, 100, 87.5], "camera": "horizontal"}
             video = {"source": f"https://github.com/owner/{repository}/blob/HEAD/{name}.mp4", "sha256": file_hash(path)}
-            video |= {"part": "test" if name == "a" else "tuning", "half": "test", "kind": "stock"}
+            video |= {"part": "test" if name == "a" else "tuning", "half": "test", "kind": "stock", "speed": True}
             video |= {"clips": [{"span_s": span} | marks for span in ([0, 5], [5, 8])], "transitions_s": [[5, 5]]}
             listed.append(video)
         first = {"sha256": listed[0]["sha256"]}
