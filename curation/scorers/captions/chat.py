@@ -119,7 +119,7 @@ class _Asker:
     def warn_of_servers(self) -> None:
         """Log each server that could not be reached. A job shows only what is logged while a batch is scored."""
         for url in self._client.take_unreachable():
-            log.warning("the chat server %s could not be reached; the others take its requests", without_secrets(url))
+            log.warning("the chat server %s could not be reached; the others were asked", without_secrets(url))
 
 
 class ChatCaptioner(_Asker):

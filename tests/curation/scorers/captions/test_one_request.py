@@ -67,7 +67,10 @@ def test_captions_fields_and_questions_share_one_request(server, clip) -> None:
     assert (row["caption_short"], row["caption_long"]) == ("The caption_short of a dog.", "The caption_long of a dog.")
     (body,) = server.asked
     assert [part["type"] for part in body["messages"][0]["content"]] == ["image_url"] * 4 + ["text"]
-    assert "What is the weather? Answer with one of: sunny, light rain." in body["messages"][0]["content"][-1]["text"]
+    prompt = body["messages"][0]["content"][-1]["text"]
+    assert "What is the weather? Answer with one of: sunny, light rain." in prompt
+    assert "\ncaption_short: Describe the clip" in prompt  # not its opening, which a small model would copy
+    assert "\ncaption_long: Describe the clip" in prompt
 
 
 def test_an_invalid_value_and_a_caption_that_is_cut_off_cost_nothing_else(server, clip) -> None:
