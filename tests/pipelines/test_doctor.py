@@ -51,5 +51,5 @@ def test_with_an_unusable_gpu_the_rest_is_checked_on_the_cpu(monkeypatch):
 def test_every_real_check_passes():
     result = CliRunner().invoke(main, ["doctor"])
     assert result.exit_code == 0, result.output
-    for name in ("curation job", "aesthetic: niqe", "sampling", "training"):
+    for name in ("curation job", "aesthetic: live_niqe", "sampling", "training"):
         assert f"{name} ok" in " ".join(result.output.split())

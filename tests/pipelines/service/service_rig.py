@@ -28,6 +28,7 @@ QUICK_TO_NOTICE = {
     "OMP_NUM_THREADS": "1",
 }
 """The environment of a Ray that notices within seconds that a node is dead."""
+_ACTOR = "ray::Worker"  # the title of its process
 
 
 def free_port() -> int:
@@ -152,16 +153,11 @@ class Rig:
 
     def kill_driver(self, which: random.Random) -> bool:
         """Kill one `clipmill curate` on the cluster."""
-        return _kill(which, [each for each in self._processes() if "pipelines.commands.main curate" in _command(each)])
+        return _kill(which, [each for each in self._processes() if "pipelines.cli curate" in _command(each)])
 
     def kill_worker(self, which: random.Random) -> bool:
         """Kill one actor that works on sources or writes segments."""
-        return _kill(which, [each for each in self._processes() if "MapWorker" in _command(each)])
-
-    def kill_raylet(self, which: random.Random) -> bool:
-        """Kill the second node's raylet: its workers end with it. Another node takes its place."""
-        os.kill(self._node.all_processes["raylet"][0].process.pid, signal.SIGKILL)
-        return self._replace_node()
+        return _kill(which, [each for each in self._processes() if _ACTOR in _command(each)])
 
     def kill_node(self, which: random.Random) -> bool:
         """Kill everything of the second node at once. Another node takes its place."""
@@ -173,7 +169,7 @@ class Rig:
     def working_nodes(self) -> int:
         """How many nodes have an actor of a job."""
         return sum(
-            any("SourceActor" in _command(each) for each in self._below(node))
+            any(_ACTOR in _command(each) for each in self._below(node))
             for node in self._cluster.list_all_nodes()
         )
 
