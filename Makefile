@@ -35,8 +35,7 @@ TESTING := PYTHONDONTWRITEBYTECODE= RAY_AUTH_MODE=disabled RAY_USAGE_STATS_ENABL
 	OMP_NUM_THREADS=1 OPENCV_FOR_THREADS_NUM=1
 # A test process that dies is a failure with a name; where it is replaced, pytest-xdist 3.8 waits for ever.
 PYTEST := $(BIN)/python -m pytest --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
-FORKING := $(TESTING) $(BIN)/python -m tests.forking
-run_group = $(FORKING) $(PYTEST) -n 3 --group $(1) --durations 15 --junitxml test-results/$(1).xml
+run_group = $(TESTING) $(PYTEST) -n 3 --group $(1) --durations 15 --junitxml test-results/$(1).xml
 STARTED := $(shell date +%s)
 TOOK = took=$$(($$(date +%s) - $(STARTED))); echo "make $@ took $$((took / 60)) min $$((took % 60)) s, set-up included"
 READY := .venv/.ready-$(TORCH)

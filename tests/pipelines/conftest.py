@@ -16,7 +16,6 @@ from typing import Any
 
 import pytest
 
-from tests.forking.ray_workers import forked_workers
 from tests.pipelines.service.service_rig import free_port
 
 
@@ -73,7 +72,7 @@ def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     for attempt in range(5):  # with a port of its own each time: a dashboard that came up late keeps the one before
         dashboard_port = free_port()
         try:
-            with forked_workers(), _any_agent_port():
+            with _any_agent_port():
                 start(2, 1, object_store_memory=512 << 20, include_dashboard=True, dashboard_port=dashboard_port)
             break
         except Exception as error:  # Ray raises plain Exception

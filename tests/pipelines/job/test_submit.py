@@ -22,7 +22,6 @@ from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.spec.changes import Scoring
 from tests.examples import examples
-from tests.forking.ray_workers import ordinary_workers
 from tests.media import small_bikes
 from tests.pipelines.conftest import Cluster
 
@@ -43,8 +42,7 @@ def test_a_job_is_submitted_followed_and_done(
     spec.write_text(f"{spec.read_text()}scorers: ['mine:tall']\n")
     (tmp_path / "mine.py").write_text("import clipmill\n@clipmill.scorer\ndef tall(height): return height")
     monkeypatch.chdir(tmp_path)
-    with ordinary_workers():
-        done = clipmill("submit", str(spec), "--ray", "--address", ray_cluster.dashboard, "--wait")
+    done = clipmill("submit", str(spec), "--ray", "--address", ray_cluster.dashboard, "--wait")
     assert done.exit_code == 0, done.output
     job, *log = done.output.splitlines()
     assert any("1/1 videos" in line for line in log)
