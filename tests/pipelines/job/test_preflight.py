@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from curation.dataset.storage import Storage
 from curation.weights.packaged import WeightsUnavailable
+from curation.weights.registry import load, name_of
 from pipelines.commands.main import main
 from pipelines.job import preflight
 from pipelines.job.preflight import Pool, Pools, Refused, locked, open_output, plan_pools, traceless
@@ -333,9 +334,12 @@ def test_a_role_without_weights_is_refused_with_the_file_and_the_command(
     assert not out.exists()
 
 
-def test_preflight_names_are_the_models_names() -> None:
-    for implementation in ("craft", "craft_all", "ppocr", "off"):
-        preflight.check_weights(spec(scores={"text": implementation}))
+@pytest.mark.parametrize("implementation", ["fast", "craft", "craft_all", "ppocr"])
+def test_preflight_names_are_the_models_names(implementation: str) -> None:
+    job = spec(scores={"text": implementation})
+    preflight.check_weights(job)
+    choice = job.choices()["text"]
+    assert name_of(choice) == load(choice).name
 
 
 @pytest.mark.parametrize(
