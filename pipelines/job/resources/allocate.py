@@ -90,6 +90,7 @@ def allocate(
     cpus.keep([slot for slot in current if slot.stage in on_cpus], fed_rate)
     missing = cpus.complete()
     cpus.grow(cpu_rate)
+    cpus.trim()  # the actors that a stage must have are added also where there is no room
     rate = 0.0 if missing or gpus.missing else min([fed_rate, *map(cpus.rate, on_cpus)])
     cpus.ask_for_nodes(all_cpus - present_cpus, min(gpus.rate, _rate(all_cpus, cpu_cost)))
     return Allocation(cpus.slots() + gpus.actors, missing + gpus.missing, rate, gpus.gpus, gpus.more_gpus, overlaps)
@@ -173,12 +174,17 @@ class _CpuActors:
             is_allowed = len(self._actors[stage]) < demand.most + bool(demand.beyond)
             if node is not None and is_fit and is_allowed:
                 self._add(stage, node)
-        for each in self._nodes.values():
-            while self._is_overbooked(each) and self._evict(0.0, each.id):
+        self.trim()
+        while not self._overlaps and self._used > self._budget + _ROUNDING and self._evict(rate):
+            pass
+
+    def trim(self) -> None:
+        """End the spare actors that overbook a node or exceed the share."""
+        for node in self._nodes.values():
+            while self._is_overbooked(node) and self._evict(0.0, node.id):
                 pass
-        for most, above in () if self._overlaps else ((self._share, 0.0), (self._budget, rate)):
-            while self._used > most + _ROUNDING and self._evict(above):
-                pass
+        while not self._overlaps and self._used > self._share + _ROUNDING and self._evict(0.0):
+            pass
 
     def complete(self) -> list[str]:
         """Add the actors that every stage must have. Returns a stage for each one that has no place."""

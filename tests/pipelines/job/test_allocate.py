@@ -5,7 +5,7 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pipelines.job.errors import Refused
@@ -66,6 +66,14 @@ def test_a_further_node_never_lowers_the_rate(demands, described):
 
 @examples(80)
 @given(stages, st.lists(sizes, min_size=1, max_size=5), limits, st.integers(0, 5))
+@example(dict.fromkeys("abc", Demand(0.5, 8, cost=1.0)), [(1, [], 16, ""), (2, [], 16, "")], Share(), 1)
+@example({"a": Demand(2, cost=1.0, shares_cpus=False)}, [(3, [], 16, ""), (1, [], 16, "")], Share(), 1)
+@example(
+    {"a": Demand(2, cost=1.0, least=2, most=2, shares_cpus=False), "b": Demand(0.5, cost=1.0)},
+    [(2, [], 16, ""), (2, [], 16, ""), (3, [], 16, "a")],
+    Share(4),
+    0,
+)
 def test_no_node_is_overbooked_and_the_share_holds(demands, described, share, earlier):
     """Only the actors that a stage must have may share CPUs. It also holds after nodes have joined or turned bad."""
     nodes = cluster(described)
