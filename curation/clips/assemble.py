@@ -153,7 +153,9 @@ class Job:
             )
         if self.odd:
             raise ClipError(
-                "cannot_copy", f"{info.path}: frames share packets with others, or hide behind an edit list"
+                "cannot_copy",
+                f"{info.path}: packets are marked as damaged, hold several frames, or hide behind an edit list; "
+                "cut it with smart or exact",
             )
         track = self._track()
         try:
