@@ -2,7 +2,6 @@
 
 import os
 import random
-import signal
 import socket
 import subprocess
 import sys
@@ -169,8 +168,7 @@ class Rig:
     def working_nodes(self) -> int:
         """How many nodes have an actor of a job."""
         return sum(
-            any(_ACTOR in _command(each) for each in self._below(node))
-            for node in self._cluster.list_all_nodes()
+            any(_ACTOR in _command(each) for each in self._below(node)) for node in self._cluster.list_all_nodes()
         )
 
     def _replace_node(self) -> bool:
