@@ -114,6 +114,19 @@ def test_a_copy_adds_no_clips(tmp_path: Path, videos: list[bytes], monkeypatch: 
     assert dataset.sources()["status"].to_pylist() == ["ok", "duplicate", "duplicate", "duplicate"]
 
 
+@pytest.mark.parametrize("captioned", ["a", "b"])
+def test_a_copy_in_a_remote_archive_passes_its_caption_on_by_the_next_run(
+    tmp_path: Path, videos: list[bytes], captioned: str
+) -> None:
+    members = {"a.mp4": videos[0], "b.mp4": videos[0], f"{captioned}.txt": b"cars"}
+    packed(tmp_path / "all.zip", members)
+    with serving(tmp_path, Ranged) as server:
+        run(f"{server.url}/all.zip", tmp_path / "out")
+        dataset = run(f"{server.url}/all.zip", tmp_path / "out")
+    assert clips(dataset, "caption_source") == [(30, "cars")]
+    assert sorted(dataset.sources()["status"].to_pylist()) == ["duplicate", "ok"]
+
+
 @pytest.mark.parametrize("name", ["a.zip", "a.tar"])
 @pytest.mark.parametrize("handler", [Plain, Ranged])
 def test_a_remote_archive_is_not_fetched_whole(tmp_path: Path, videos: list[bytes], name: str, handler: type) -> None:
