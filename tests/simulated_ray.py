@@ -347,7 +347,7 @@ class World:
         return [
             RayNode(
                 node.id,
-                f"node{place}",
+                node.host or f"node{place}",
                 {"CPU": node.cpus, "GPU": node.gpus} | (self._resources if place == 0 else {}),
                 node.cpus - node.used_cpus,
                 node.is_draining,

@@ -58,6 +58,7 @@ class Node:
     card_gb: float = math.inf
     speed: float = 1.0
     id: str = ""
+    host: str = ""  # by default, each node has its own
     alive: bool = True
     is_draining: bool = False
     slowdown: float = 1.0  # of its readers

@@ -3,6 +3,8 @@
 A failure that a node could have caused is tried again in another place: on another node, or for a model on another GPU.
 If it succeeds there, the first place is blamed. One that is blamed often has its worker restarted, and is then set
 aside for a while. If it fails there too, the failure is the video's.
+
+A host that reboots returns as a new node, so its losses are counted by its name.
 """
 
 from collections import Counter, defaultdict, deque
@@ -16,6 +18,8 @@ _RESTART_AT, _SET_ASIDE_AT = 2.0, 4.0  # blames. A success halves them, so a fla
 _ASIDE_S, _LONGEST_ASIDE_S = 300.0, 3600.0  # it doubles each time
 _RECENT = 5  # a place is proven if one of its last results was a success
 _MOST_OPINIONS = 5  # from places that are not proven
+_UNSTABLE_AT, _LOSS_COUNTS_S = 3, 900.0  # a host that was lost so often within this time is unstable
+_UNSTABLE = f"was lost {_UNSTABLE_AT} times within {_LOSS_COUNTS_S / 60:.0f} minutes"
 _ALL_STAGES = ""
 _OF_ANY_SOURCE = ("internal_error", "cannot_write", "check_failed", "web_page")
 _OF_STORED_SOURCE = ("missing", "unreadable", "fetch_failed", "damaged_archive", "zero_bytes")
@@ -67,6 +71,7 @@ class Health:
     Args:
         stages: their names, with the reader first and the writer last.
         reads_inputs: whether the reader needs the job's input videos.
+        on_gpus: the stages that need a GPU.
 
     Attributes:
         failures: by node, how many attempts have failed there.
@@ -74,9 +79,16 @@ class Health:
     """
 
     def __init__(
-        self, stages: Sequence[str], reads_inputs: bool, clock: Callable[[], float], warn: Callable[[str], None]
+        self,
+        stages: Sequence[str],
+        reads_inputs: bool,
+        on_gpus: Collection[str],
+        clock: Callable[[], float],
+        warn: Callable[[str], None],
     ) -> None:
         self._stages, self._reads_inputs, self._clock, self._warn = stages, reads_inputs, clock, warn
+        self._on_gpus = on_gpus
+        self._lost_at: dict[str, deque[float]] = defaultdict(lambda: deque(maxlen=_UNSTABLE_AT))  # by host
         self.failures: Counter[str] = Counter()
         self.hosts: dict[str, str] = {}
         self.nodes: dict[str, RayNode] = {}
@@ -89,17 +101,37 @@ class Health:
 
     def see(self, nodes: Iterable[RayNode], findings: Mapping[str, Finding] | None) -> None:
         """Take note of the cluster's nodes, and of the results of their checks."""
+        before = self.nodes
         self.nodes, self._findings = {node.id: node for node in nodes}, findings
+        for host in {node.host for node in before.values() if node.id not in self.nodes and not node.is_draining}:
+            self._lost_at[host].append(self._clock())
         self.hosts |= {name: node.host for name, node in self.nodes.items()}
         for key in [key for key, aside in self._aside.items() if aside.until <= self._clock()]:
             del self._aside[key]
+        for node in self.nodes.values():
+            if self._is_unstable(node.host) and _UNSTABLE in self.problems_of(node.id):
+                self._warn(f"{node.host} is set aside, and tried again later: {_UNSTABLE}")
 
     def is_checked(self, node: str) -> bool:
         """Return whether a node's check is over, or is not needed."""
         return self._findings is None or node in self._findings
 
     def problem(self, place: str, stage: str) -> str | None:
-        """Return why a stage must not run in this place now."""
+        """Return why a stage must not run in this place now. An unstable host keeps what no other can do."""
+        if problem := self._fault(place, stage):
+            return problem
+        is_unstable = self._is_unstable(self.hosts.get(node_of(place), ""))
+        return _UNSTABLE if is_unstable and self._has_stable_node(stage) else None
+
+    def _is_unstable(self, host: str) -> bool:
+        lost_at = self._lost_at.get(host, ())
+        return len(lost_at) == _UNSTABLE_AT and self._clock() - min(lost_at) < _LOSS_COUNTS_S
+
+    def _has_stable_node(self, stage: str) -> bool:
+        able = (node for node in self.nodes.values() if (node.gpus if stage in self._on_gpus else node.cpus))
+        return any(not self._is_unstable(node.host) and not self._fault(node.id, stage) for node in able)
+
+    def _fault(self, place: str, stage: str) -> str | None:
         node = node_of(place)
         finding = (self._findings or {}).get(node, Finding())
         is_reader, is_writer = stage == self._stages[0], stage == self._stages[-1]

@@ -80,6 +80,46 @@ def test_a_node_that_is_killed_every_minute_costs_no_attempt():
     assert any("node1 was lost" in line for line in world.warnings)
 
 
+def run_with_reboots(others, gpus, models, every_s, times):
+    """Run a job beside the host `bad`, which returns as a new node after each reboot. Returns what happened."""
+    items = list(islice(feed(read_s=2), 20))
+    with simulated([*others, bad := Node(8, gpus, 40, host="bad")]) as world:
+        job, left = world.job(stages_of(models), len(items)), iter(items)
+        for reboot in range(1, times + 1):
+            world.run([job], left, every_s * reboot)
+            world.leave(bad)
+            world.join(bad := Node(8, gpus, 40, host="bad"))
+        world.run([job], left, every_s * times + 600)
+    assert_nothing_is_lost(world, items)
+    return world
+
+
+@pytest.mark.parametrize("gpus", [0, 1])
+def test_a_host_that_reboots_again_and_again_is_set_aside(gpus):
+    world = run_with_reboots([Node(1), Node(1)], gpus, {}, every_s=10, times=60)
+    assert sum("bad is set aside" in line for line in world.warnings) == 1, world.warnings
+    assert max(number for (_, kind), number in world.ended.items() if kind == "moved") <= 3
+
+
+def test_a_host_that_reboots_keeps_the_work_that_no_other_can_do():
+    run_with_reboots([Node(4)], 1, MODELS, every_s=10, times=4)
+    alone = run_with_reboots([Node(0)], 0, {}, every_s=10, times=4)
+    assert not any("set aside" in line for line in alone.warnings)
+
+
+def test_a_host_is_used_again_once_it_has_stopped_rebooting():
+    with simulated([Node(2), bad := Node(8, host="bad")]) as world:
+        job, endless = world.job(stages_of({})), feed(read_s=20)
+        for reboot in (1, 2, 3):
+            world.run([job], endless, 30 * reboot)
+            world.leave(bad)
+            world.join(bad := Node(8, host="bad"))
+        world.run([job], endless, 800)
+        assert not bad.actors
+        world.run([job], endless, 1100)
+        assert bad.actors
+
+
 def test_a_draining_node_finishes_its_work_and_gets_no_more():
     items = list(islice(feed(read_s=0.2), 60))
     with simulated([Node(4), leaving := Node(4)]) as world:
