@@ -307,3 +307,20 @@ def test_a_node_that_is_killed_again_and_again_costs_no_attempt(videos, local, t
             time.sleep(0.02)
         assert (running.poll(), kills > 0, "bad was lost" in running.output) == (0, True, True), running.output
         assert result_of(hosts.shared / "out") == local
+
+
+def test_a_host_that_reboots_three_times_is_set_aside(videos, local_with_long, tmp_path):
+    with Hosts(tmp_path) as hosts:
+        rig = Rig(hosts, videos)
+        for host in (rig.head, rig.good, rig.bad):  # so that the job outlasts the reboots
+            host.file("/srv/slow").touch()
+        options = [*OPTIONS, "--scorer", "probe:Probe", "--set", "resources.attempts=1", "--address", "auto"]
+        running = rig.head.start("clipmill", "curate", f"/srv/videos/{WITH_LONG}", "-o", hosts.shared / "out", *options)
+        running.wait_for("curating")
+        for _ in range(3):
+            rig.bad.reboot()
+            rig.bad.join(rig.head, 3)
+        running.wait_for("bad is set aside")
+        running.wait()
+        assert running.poll() == 0, running.output
+        assert result_of(hosts.shared / "out") == local_with_long
