@@ -30,15 +30,19 @@ def test_the_dataset_is_that_of_one_process(s3_bucket: str, tmp_path: Path, monk
     keys = {"decision": {"rules": {"motion.coarse": {"drop_lowest": "30%"}}}, "shards": {"clips": 5}}
     spec = job(f"{s3_bucket}/videos", f"{s3_bucket}/many", resources={"coordinators": NODES, "cpus": NODES}, **keys)
     take, places, seen = _coordinators.Coordinators._take, list[tuple[str, int]](), list[Progress]()
+    killed: list[int] = []
 
     def place(_: Any) -> tuple[str, int]:
         return ray.get_runtime_context().get_node_id(), os.getpid()
 
     def take_and_kill(self: Any, share: Any, *arguments: Any) -> None:
+        if not places:  # asked early, since a coordinator can finish all its videos before it answers
+            places.extend(ray.get([each.handle.__ray_call__.remote(place) for each in self._shares]))
         take(self, share, *arguments)
-        if not places and seen and seen[-1].sources_done >= 3 and share.held:
-            places.extend(ray.get([each.handle.__ray_call__.remote(place) for each in (share, *self._shares)]))
-            os.kill(places[0][1], signal.SIGKILL)
+        if not killed and seen and seen[-1].sources_done >= 3 and share.held:
+            _, pid = places[self._shares.index(share)]
+            os.kill(pid, signal.SIGKILL)
+            killed.append(pid)
 
     def show(progress: Progress) -> None:
         seen.append(progress)
