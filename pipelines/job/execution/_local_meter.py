@@ -20,7 +20,7 @@ class LocalMeter:
 
     def __init__(self, stages: Sequence[Stage]) -> None:
         self._stages = stages
-        self._on_gpu = [stage.name for stage in stages if stage.pool.gpus or stage.pool.footprint]
+        self._on_gpu = [stage.name for stage in stages if stage.uses_gpus]
         self._totals = [Totals() for _ in stages]
         self._latest: dict[str, Entered] = {}
         self._items: dict[str, str] = {}

@@ -83,7 +83,7 @@ def _stage(pool: ActorPool) -> StageUsage:
     sized_by: SizedBy = "spec"
     if stage.balanced:
         sized_by = "gpus" if pool.is_on_gpus else "cpus"
-    elif stage.prefetch_threads and not (pool.is_on_gpus or stage.pool.gpus):
+    elif stage.prefetch_threads and not stage.uses_gpus:
         sized_by = "server"
     totals = replace(pool.totals)
     if not stage.takes_batches:  # such actors report no CPU time, and compute all the time that they work

@@ -66,6 +66,11 @@ class Stage:
         return 2 if self.prefetch_threads else 1
 
     @property
+    def uses_gpus(self) -> bool:
+        """Whether its workers get GPUs, from the allocator or from Ray."""
+        return self.pool.footprint is not None or self.pool.gpus > 0
+
+    @property
     def takes_batches(self) -> bool:
         """Whether its workers are `workers.on_ray.BatchWorker`."""
         return self.batch > 1 or self.prefetch_threads > 0 or self.pool.footprint is not None

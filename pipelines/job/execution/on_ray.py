@@ -97,7 +97,7 @@ class RayExecutor:
         self._least_readers, self._most_readers = readers.least, readers.most
         readers.most = readers.most if readers.stage.balanced else 1
         self._reads_inputs = issubclass(readers.stage.actor, SourceActor)
-        on_gpus = {pool.stage.name for pool in self._pools if pool.is_on_gpus or pool.stage.pool.gpus}
+        on_gpus = {stage.name for stage in stages if stage.uses_gpus}
         self._health = Health([stage.name for stage in stages], self._reads_inputs, on_gpus, now, self._warn)
         self._launcher = Launcher(lambda actor: self._startup.begin(actor, self._grant.markers), self._ended)
         self._startup: Startup = Startup(self._pools, self._launcher, self._health, self._rest, self._warn)

@@ -80,9 +80,9 @@ def test_a_node_that_is_killed_every_minute_costs_no_attempt():
     assert any("node1 was lost" in line for line in world.warnings)
 
 
-def run_with_reboots(others, gpus, models, every_s, times):
+def run_with_reboots(others, gpus, models, times):
     """Run a job beside the host `bad`, which returns as a new node after each reboot. Returns what happened."""
-    items = list(islice(feed(read_s=2), 20))
+    items, every_s = list(islice(feed(read_s=2), 20)), 10
     with simulated([*others, bad := Node(8, gpus, 40, host="bad")]) as world:
         job, left = world.job(stages_of(models), len(items)), iter(items)
         for reboot in range(1, times + 1):
@@ -96,14 +96,14 @@ def run_with_reboots(others, gpus, models, every_s, times):
 
 @pytest.mark.parametrize("gpus", [0, 1])
 def test_a_host_that_reboots_again_and_again_is_set_aside(gpus):
-    world = run_with_reboots([Node(1), Node(1)], gpus, {}, every_s=10, times=60)
+    world = run_with_reboots([Node(1), Node(1)], gpus, {}, times=60)
     assert sum("bad is set aside" in line for line in world.warnings) == 1, world.warnings
     assert max(number for (_, kind), number in world.ended.items() if kind == "moved") <= 3
 
 
 def test_a_host_that_reboots_keeps_the_work_that_no_other_can_do():
-    run_with_reboots([Node(4)], 1, MODELS, every_s=10, times=4)
-    alone = run_with_reboots([Node(0)], 0, {}, every_s=10, times=4)
+    run_with_reboots([Node(4)], 1, MODELS, times=4)
+    alone = run_with_reboots([Node(0)], 0, {}, times=4)
     assert not any("set aside" in line for line in alone.warnings)
 
 
