@@ -61,7 +61,7 @@ class Chat(_Section):
     temperature: float = Field(default=0.0, ge=0)
     """Sampling temperature."""
     requests: Literal["auto"] | PositiveInt = "auto"
-    """Concurrent requests per actor of `resources.captions`, at most. Below it, they follow the throughput."""
+    """Limit on a caption actor's concurrent requests. Up to it, the actor sends more while the throughput rises."""
     timeout: Seconds = 300.0
     """Time limit for one request."""
     extra: dict[str, Any] = Field(default_factory=dict)
@@ -160,7 +160,7 @@ class Models(_Section):
     `fields: default` turns on all built-in ones."""
     read_once: bool | None = None
     """Show frames as a video where the model takes one, and send a clip's questions in one request. By default true,
-    except in a dataset with captions that were made otherwise."""
+    except in a dataset whose captions were made without it."""
     near_duplicates: bool = True
     """Find near-duplicate clips (deduplication), by their fingerprints and any embeddings."""
 

@@ -127,7 +127,7 @@ class Clips(_Section):
     max: Seconds = 20.0
     """Longer shots are split evenly; with the role `speech`, in pauses."""
     audio_track: Annotated[int | str, BeforeValidator(_checked_track)] = "auto"
-    """Of a video with several: a track's number from 1, or a language such as `en` or `deu`. `auto`: the main one."""
+    """The audio track to use: its number from 1, or a language such as `en` or `deu`. `auto`: the main one."""
 
     @model_validator(mode="after")
     def _ordered(self) -> Self:
@@ -203,7 +203,7 @@ class ScoreVersions(_Section):
 
 class Scores(_Section):
     motion: Annotated[Literal["off", "only", "coarse"], Off] = "coarse"
-    """`coarse`: motion, camera, bars and image quality, from the shared decode. `only`: the first two. Or `off`."""
+    """`coarse`: motion, camera, bars and image quality, from the shared decode. `only`: motion and camera. Or `off`."""
     text: TextStage = TextStage()
     """Text detection. Short form: the implementation alone, as in `text: ppocr`."""
     expensive: Literal["auto", "kept", "all"] = "auto"
@@ -273,14 +273,14 @@ class Shards(_Section):
     """`append` puts new clips into new shards; `sorted` reshuffles all; `auto` keeps the existing layout, and appends
     once a version is held."""
     quality: Literal["auto", "high", "compact"] = "auto"
-    """Of the clips that are encoded for the shards. `compact` is smaller and slower; `auto` keeps the existing one."""
+    """Quality of re-encoded clips. `compact` is smaller and slower than `high`. `auto`: as in the existing shards."""
 
 
 class Workers(_Section):
     """The actors of one stage."""
 
     cpus: float = Field(default=1.0, gt=0)
-    """CPUs per actor. On a machine too small for all stages, actors with at most 1 share it."""
+    """CPUs per actor. On a machine too small for all stages, actors that ask for at most 1 share their CPUs."""
     gpus: Gpus = "auto"
     """GPUs per actor: 0, a fraction such as 0.25, or a whole number. `auto`: the stages share the GPUs by cost."""
     actors: _AutoActors = "auto"
@@ -302,7 +302,7 @@ class Resources(_Section):
     source_actors: Actors | None = None
     """Number of source actors, or `[minimum, maximum]`. By default as many as the remaining CPUs allow."""
     coordinators: Annotated[int | Literal["auto"], BeforeValidator(_checked_coordinators)] = "auto"
-    """Processes that dispatch videos to the workers. `auto`: one for every 128 CPUs, above 1000 videos."""
+    """Processes that dispatch videos to the workers. `auto`: one for every 128 CPUs, in a job of over 1000 videos."""
     flow: Workers = Workers()
     """The actors of learned optical flow."""
     captions: Workers = Workers()
