@@ -1,6 +1,6 @@
 """Columns of a Parquet file of `clips/` or `sources/`, as today's schema has them, whichever release wrote the file."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from curation.dataset._prefetch import can_prefetch, prefetch
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
 from curation.dataset.footers import open_parquet
@@ -102,6 +103,7 @@ class ColumnReader:
             file = pq.ParquetFile(
                 self._source, metadata=file.metadata, read_dictionary=self._written(texts), pre_buffer=False
             )
+        self._prefetch(there, range(file.num_row_groups))
         table = _renamed(file.read(self._written(there), use_threads=self._threads), there)
         for name in texts:
             wanted = wanted.set(wanted.get_field_index(name), wanted.field(name).with_type(table[name].type))
@@ -123,6 +125,8 @@ class ColumnReader:
         is_wanted = np.ones(self.rows, bool) if only is None else only
         for group in range(footer.num_row_groups):
             ahead, is_wanted = np.split(is_wanted, [footer.row_group(group).num_rows])
+            if ahead.any():
+                self._prefetch(there, [group])
             batches = file.iter_batches(rows, [group], self._written(there), use_threads=False)
             while ahead.any():
                 table = pa.Table.from_batches([next(batches)])
@@ -136,6 +140,20 @@ class ColumnReader:
         is_wanted = np.zeros(self.rows, bool)
         is_wanted[rows] = True
         return pa.concat_tables(self.batches(columns, schema, _TAKEN_ROWS, is_wanted))
+
+    def _prefetch(self, names: Sequence[str], groups: Iterable[int]) -> None:
+        """From an object store, fetch these columns of these row groups at once. Wide ones are left to be streamed."""
+        if not can_prefetch(self._source):
+            return
+        wanted = set(self._written(names))
+        numbers = [number for number, path in enumerate(self._file.reader.column_paths) if path[0] in wanted]
+        ranges = []
+        for group in map(self._file.metadata.row_group, groups):
+            for chunk in map(group.column, numbers):
+                start = chunk.dictionary_page_offset or chunk.data_page_offset
+                if 0 < chunk.total_compressed_size <= _REQUEST_BYTES:
+                    ranges.append(range(start, start + chunk.total_compressed_size))
+        prefetch(self._source, ranges)
 
     def _written(self, names: Sequence[str]) -> list[str]:
         return [self._written_name[name] for name in names]

@@ -40,7 +40,7 @@ DESKTOP_FILES = ("._", ".DS_Store", "Thumbs.db", "desktop.ini")
 
 _T = TypeVar("_T")
 _File = TypeVar("_File")
-_AT_ONCE = 16  # requests to an object store
+REQUESTS_AT_ONCE = 16  # to an object store
 _DELETED_AT_ONCE = 1000
 _READ_AHEAD_BYTES = 256 << 10  # the small columns of a large Parquet file come in one request
 _LARGE_FOLDERS = ("clips", "media")
@@ -383,7 +383,7 @@ class Storage:
         request, so it gets several at once."""
         if self.is_local:
             return [work(name) for name in names]
-        with ThreadPoolExecutor(_AT_ONCE) as pool:
+        with ThreadPoolExecutor(REQUESTS_AT_ONCE) as pool:
             context = copy_context()
             return list(pool.map(lambda name: context.copy().run(work, name), names))
 

@@ -86,9 +86,14 @@ def forget_listings() -> None:
 
 def version_of(url: str, entry: Entry) -> Hashable | None:
     """Return the key under which this content of a file is kept; None if it is too large or has no hash."""
+    return content_key(url, entry) if entry["size"] <= SMALL_BYTES else None
+
+
+def content_key(url: str, entry: Entry) -> Hashable | None:
+    """Return what tells this content of a file from any other, or None if the store gives no hash."""
     tag = entry.get("ETag") or entry.get("etag")
     made = entry.get("LastModified") or entry.get("last_modified") or entry.get("updated")
-    if not tag or entry["size"] > SMALL_BYTES:
+    if not tag:
         return None
     return url, tag, int(made.timestamp()) if isinstance(made, datetime) else made  # only listings have milliseconds
 
