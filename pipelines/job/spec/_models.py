@@ -61,7 +61,8 @@ class Chat(_Section):
     temperature: float = Field(default=0.0, ge=0)
     """Sampling temperature."""
     requests: Literal["auto"] | PositiveInt = "auto"
-    """Limit on a caption actor's concurrent requests. Up to it, the actor sends more while the throughput rises."""
+    """Limit on a caption actor's concurrent requests. Up to it, the actor sends more while the throughput rises.
+    `auto`: 256."""
     timeout: Seconds = 300.0
     """Time limit for one request."""
     extra: dict[str, Any] = Field(default_factory=dict)
@@ -122,11 +123,11 @@ class _Captioner(_Section):
     prompts: dict[ChatRole, Annotated[str, Field(min_length=1)]] = Field(default_factory=dict)
     """As in `models.chat`."""
     frames: PositiveInt | None = None
-    """Frames per clip."""
+    """Frames per clip. By default 8, or 3 for `smolvlm2_500m`."""
     size: Annotated[int, Field(ge=32)] | None = None
-    """Short side of a frame in pixels."""
+    """Short side of a frame in pixels. By default 448, or 512 for `smolvlm2_500m`."""
     tokens: PositiveInt | None = None
-    """Maximum tokens per answer."""
+    """Maximum tokens per answer. By default 64, or 256 for `caption_long`."""
     int8: bool = True
     """Quantize SmolVLM models on x86 CPUs."""
 

@@ -48,7 +48,8 @@ class Input(_Section):
     columns: list[str] | None = None
     """The other columns of lists and sidecars that clips carry. null: all."""
     sidecars: bool = True
-    """Read the caption in VIDEO.txt, and columns from VIDEO.json and VIDEO.info.json."""
+    """Read the caption in VIDEO.txt, and columns from VIDEO.json and VIDEO.info.json. Also read a folder's
+    tables of captions and LeRobot's episodes."""
     fps: float | None = Field(default=None, ge=0.01, le=1000)
     """Frame rate of folders of numbered images. Without it, they are left out."""
     encoding: str | None = None
@@ -125,7 +126,7 @@ class Clips(_Section):
     min: Seconds = 2.0
     """Shorter shots give no clip. Lowering it for an existing dataset adds them."""
     max: Seconds = 20.0
-    """Longer shots are split evenly; with the role `speech`, in pauses."""
+    """Longer shots are split evenly; with the role `speech`, in pauses. At least twice `min`."""
     audio_track: Annotated[int | str, BeforeValidator(_checked_track)] = "auto"
     """The audio track to use: its number from 1, or a language such as `en` or `deu`. `auto`: the main one."""
 
@@ -203,7 +204,8 @@ class ScoreVersions(_Section):
 
 class Scores(_Section):
     motion: Annotated[Literal["off", "only", "coarse"], Off] = "coarse"
-    """`coarse`: motion, camera, bars and image quality, from the shared decode. `only`: motion and camera. Or `off`."""
+    """`coarse`: motion, camera, bars, overlays, image quality, audio levels and fingerprints. `only`: motion and
+    camera. Or `off`. Cropping needs `coarse`."""
     text: TextStage = TextStage()
     """Text detection. Short form: the implementation alone, as in `text: ppocr`."""
     expensive: Literal["auto", "kept", "all"] = "auto"
@@ -320,7 +322,7 @@ class Resources(_Section):
     attempts: int = Field(default=3, ge=1)
     """Attempts for a source whose worker process dies or exceeds `memory`."""
     failures_in_a_row: int = Field(default=100, ge=0)
-    """The job stops when so many videos fail for one cause outside of them, as in an outage. 0: never."""
+    """The job stops when so many videos in a row fail for one outside cause, as in an outage. 0: never."""
     segment: Bytes = 64 * 10**6
     """Size of the batches in which a source's clips are passed on and stored."""
     round: int = Field(default=4096, ge=1)
