@@ -52,7 +52,7 @@ class FilterCards:
 
     def bring_to_front(self, name: str) -> None:
         self.add(name)
-        self.by_name[name].panel.move(self._front, target_index=0)
+        self.by_name[name].whole.move(self._front, target_index=0)
         self._count()
 
     def arrange(self, what: WhatIf) -> None:
@@ -61,7 +61,7 @@ class FilterCards:
         ruled = {bound.rule.score for bound in what.bounds}
         for name in dict.fromkeys(name for name in (*dropping, *self.by_name) if name in self.by_name):
             group = self._front if name in dropping else self._idle.body if name in ruled else self._unused.body
-            self.by_name[name].panel.move(group)
+            self.by_name[name].whole.move(group)
         self._count()
 
     def _count(self) -> None:

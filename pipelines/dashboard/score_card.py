@@ -20,6 +20,7 @@ from curation.decisions.rules import Rule, write_share
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import Filter
 from pipelines.catalog.words.reasons import filter_words
+from pipelines.dashboard._isolated import Isolated
 from pipelines.dashboard.page import figure, html, part
 from pipelines.report import figures
 
@@ -56,7 +57,8 @@ class ScoreCard:
         self._span: tuple[float, float] | None = None  # of the axis
         self._is_dragged = False  # since the last typed number: the axis then does not shrink under the handle
         self._quiet = False  # while the page, not the person, moves the controls
-        with ui.element("section").classes("panel card").props(f'aria-label="{score.name}"') as self.panel:
+        self.whole = Isolated()
+        with self.whole, ui.element("section").classes("panel card").props(f'aria-label="{score.name}"') as self.panel:
             self._head = html(part("card_head", filter_words(score.name, [score]), score)).classes("about")
             self.words = ui.label().classes("rule")
             self.plot = html().classes("histogram")
@@ -71,7 +73,7 @@ class ScoreCard:
         self.slider.props(f'aria-label="{self.score.name} threshold" dense').set_visibility(False)
         self.axis = html().classes("histogram")
         self.clips = html().classes("edge")
-        with ui.element("div").classes("fields"):
+        with Isolated(), ui.element("div").classes("fields"):
             for key, label in (
                 ("min", "at least"),
                 ("max", "at most"),
@@ -197,6 +199,7 @@ class ScoreCard:
         shares: tuple[float | None, float | None],
     ) -> None:
         """Show what holds now. `summary` is None while a handle moves: the counts follow first, the bars after."""
+        needs_drawing = summary is not None or bound != self.bound
         self.bound, self.rule = (
             bound,
             rule or Rule(self.score.name, frames=self.rule.frames, on_error=self.rule.on_error),
@@ -212,7 +215,7 @@ class ScoreCard:
             if isinstance(drops, Filter):
                 name, color = drops.name, drops.color
             self._head.content = part("card_head", name, self.score, color)
-            if self.summary is not None:
+            if self.summary is not None and needs_drawing:
                 self._draw()
             if self.fields:
                 self._fill()
