@@ -60,7 +60,7 @@ SMOKE_RUNS = {
     "grown_dataset SEED grown --clips 300 --uncompared": "300 clips more",
     "growth --sources 100 --clips 2 --clip-bytes 100 --layout append": "ns a pixel",
     "hidden_cuts VIDEOS": "whip",
-    "large_decisions scale small large --clips 20000": "ten times the clips",
+    "large_decisions GROWN": "report: ",
     "large_tables work --clips 2000 --segments 100 --clusters 64 --shards 20": "the summary of shards",
     "learned_flow --every 100": "RIFE at 128 px",
     "local_captioner VIDEOS cache ours=1 report": "temporal: 1 clips",

@@ -1,12 +1,10 @@
-"""`decide` with percentiles, statistics and the report on a large dataset, and what 1 % more clips cost after that.
+"""A decision and its report on a large dataset, and the part of their cost that a cluster would not divide.
 
-    python -m tests.benchmarks.large_decisions scale SMALL LARGE [--clips 100000000]
-    python -m tests.benchmarks.large_decisions growth FOLDER [--clips 12288000]
-    python -m tests.benchmarks.large_decisions balance FOLDER [--clips 10000000]
+    python -m tests.benchmarks.large_decisions DATASET [--rules clean]
 
-A folder gets the lean dataset of `tests.benchmarks.many_clips` unless it has one; SMALL has a tenth of the clips. Each
-command runs in a process of its own without Ray, so its time and peak memory are those of all tasks and the driver.
-"driver" is the CPU time outside the tasks, which a cluster would not divide.
+DATASET comes from `grown_dataset`. Its cached results are deleted first, and its decision `default` is replaced. Each
+step runs in a process of its own without Ray, so its time and peak memory are those of all tasks and the driver.
+"driver" is the CPU time outside the tasks.
 """
 
 import multiprocessing
@@ -23,11 +21,8 @@ from pipelines.catalog.queries import parted_scores
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.report.page import write_report
 from tests.benchmarks.harness import new_parser, peak_gib, timed
-from tests.benchmarks.many_clips import write_dataset
 
-NAME = "benchmark"
-FIXED = {"motion.coarse": {"min": 0.2}, "aesthetic": {"min": 0.01, "frames": "mean"}, "text_area": {"max": 0.07}}
-BALANCED = FIXED | {"balance": {"budget": "50%", "per_source": 3}, "validation_split": {"fraction": "1%"}}
+NAME = "default"
 
 
 class Cost(NamedTuple):
@@ -63,49 +58,19 @@ def _timed(work: Callable[..., None], *arguments: Any) -> Cost:
     return Cost(cost.wall_s, cost.cpu_s, cost.cpu_s - sum(in_tasks), peak_gib())
 
 
-def measured(label: str, work: Callable[..., None], *arguments: Any) -> Cost:
+def measure(work: Callable[..., None], *arguments: Any) -> None:
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-        cost = pool.submit(_timed, work, *arguments).result()
-    print(f"{label}: {cost}", flush=True)
-    return cost
-
-
-def prepared(root: Path, clips: int) -> Path:
-    """The dataset, with nothing to reuse."""
-    if not (root / "job.yaml").exists():
-        write_dataset(root, clips, lean=True)
-    shutil.rmtree(root / "cache/decisions", ignore_errors=True)
-    return root
-
-
-def both_steps(root: Path, clips: int, rules: Any) -> list[Cost]:
-    return [measured(f"{clips} clips, decide", decide, root, rules), measured(f"{clips} clips, report", report, root)]
+        print(f"{work.__name__}: {pool.submit(_timed, work, *arguments).result()}", flush=True)
 
 
 def main() -> None:
     parser = new_parser(__doc__)
-    parser.add_argument("what", choices=("scale", "growth", "balance"))
-    parser.add_argument("folders", type=Path, nargs="+")
-    parser.add_argument("--clips", type=int)
+    parser.add_argument("dataset", type=Path)
+    parser.add_argument("--rules", default="clean", help="a preset, or a file of rules")
     options = parser.parse_args()
-    root = options.folders[-1]
-    if options.what == "scale":
-        clips = options.clips or 100_000_000
-        small = both_steps(prepared(options.folders[0], clips // 10), clips // 10, "paper")
-        large = both_steps(prepared(root, clips), clips, "paper")
-        for field in ("clock_s", "cpu_s"):
-            ratio = sum(getattr(each, field) for each in large) / sum(getattr(each, field) for each in small)
-            print(f"ten times the clips take {ratio:.1f} times the {field}")
-    elif options.what == "growth":
-        clips = options.clips or 12_288_000  # a hundred files
-        first = both_steps(prepared(root, clips), clips, FIXED)
-        write_dataset(root, clips * 101 // 100, lean=True)
-        second = both_steps(root, clips * 101 // 100, FIXED)
-        for step, before, after in zip(("decide", "report"), first, second, strict=True):
-            print(f"{step}: 1 % more clips take {after.cpu_s / before.cpu_s:.1%} of the CPU time")
-    else:
-        clips = options.clips or 10_000_000
-        measured(f"{clips} clips, decide with balance and split", decide, prepared(root, clips), BALANCED)
+    shutil.rmtree(options.dataset / "cache/decisions", ignore_errors=True)
+    measure(decide, options.dataset, options.rules)
+    measure(report, options.dataset)
 
 
 if __name__ == "__main__":

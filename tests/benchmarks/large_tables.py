@@ -164,7 +164,7 @@ def clusters(count: int) -> None:
 def shards(root: Path, count: int) -> None:
     """A file of `clips/` gives 100 shards, as a real one does. Only the summary depends on the clips of a shard."""
     with patch.multiple(many_clips, ROWS_PER_FILE=100 * SHARD_CLIPS, MEDIA_ABOVE=-1):
-        many_clips.write_dataset(root, count * SHARD_CLIPS, lean=True)
+        many_clips.write_dataset(root, count * SHARD_CLIPS)
     open_clips(root).decide({})
     with patch.object(shard_summary, "FROM_SHARDS", 0), timed(f"exporting {count} shards", count, "shard"):
         index = export(str(root), "default", shard_clips=SHARD_CLIPS)

@@ -1,13 +1,12 @@
-"""A dataset of millions of clips, drawn from a seed, as a finished job would have left it: for benchmarks of deciding.
+"""Many synthetic clips that can be exported, for tests and for benchmarks of shards. `grown_dataset` has real rows.
 
 Every score of the schema has values, one clip in a hundred has an error instead, every caption column has captions.
 Media is there only for the few clips whose motion lies above `MEDIA_ABOVE` (3 in 10,000), tiny and the same for all,
 so that a decision that keeps those can really be looked at and exported; the other clips name tars that are missing.
 
-    python -m tests.benchmarks.many_clips FOLDER [--clips 10000000] [--lean]
+    python -m tests.benchmarks.many_clips FOLDER [--clips 10000000]
 
-With --lean a clip takes a tenth of the bytes: it has the scores of `LEAN` and one caption out of a few thousand. No
-synthetic clip has an embedding, a fingerprint, a transcript or a near-duplicate.
+No synthetic clip has an embedding, a fingerprint, a transcript or a near-duplicate.
 """
 
 import hashlib
@@ -34,11 +33,9 @@ ROWS_PER_FILE = 122_880
 PER_SOURCE = 10
 MEDIA_ABOVE = 3.5  # of motion.coarse
 WORDS = 5000  # of the captions' vocabulary
-LEAN = ("motion.coarse", "camera", "aesthetic", "similarity", "text_area")  # `camera`, and those of the preset `paper`
-_LEAN_CAPTIONS = 4096
 
 
-def write_dataset(root: Path, clips: int, seed: int = 0, captions: bool = True, lean: bool = False) -> None:
+def write_dataset(root: Path, clips: int, seed: int = 0, captions: bool = True) -> None:
     """`clips` rows in clips/, a tenth as many in sources/, and the media described above.
 
     Files that are there stay, so a second call with more clips adds videos.
@@ -49,7 +46,7 @@ def write_dataset(root: Path, clips: int, seed: int = 0, captions: bool = True, 
     for part, index in enumerate(_by_file(clips)):
         path = root / f"clips/part-{part:05d}.parquet"
         if not path.exists() or pq.read_metadata(path).num_rows != len(index):
-            columns = _clips(np.random.default_rng([seed, part]), index, captions, lean)
+            columns = _clips(np.random.default_rng([seed, part]), index, captions)
             _add_media(root / f"media/bench-{part:05d}.tar", columns, film, picture)
             _write(path, columns, schema.CLIPS)
     for part, numbers in enumerate(_by_file(-(-clips // PER_SOURCE))):
@@ -75,7 +72,7 @@ def _sources(numbers: np.ndarray) -> dict[str, Any]:
     }
 
 
-def _clips(rng: np.random.Generator, index: np.ndarray, captions: bool, lean: bool) -> dict[str, Any]:
+def _clips(rng: np.random.Generator, index: np.ndarray, captions: bool) -> dict[str, Any]:
     n = len(index)
     ids = pa.array(np.frombuffer(rng.bytes(16 * n).hex().encode(), "S32")).cast(pa.string())
     sources, source_of = np.unique(index // PER_SOURCE, return_inverse=True)
@@ -94,7 +91,7 @@ def _clips(rng: np.random.Generator, index: np.ndarray, captions: bool, lean: bo
         "media_offset": index % 1000 * 2_000_000 + 512,
         "media_size": rng.integers(10**5, 2 * 10**6, n),
     }
-    for score in map(schema.score, LEAN) if lean else schema.SCORES:
+    for score in schema.SCORES:
         failed = rng.random(n) < 0.01
         if score.kind == "label":
             known = pa.array(LABELS_OF[score.name])
@@ -111,9 +108,7 @@ def _clips(rng: np.random.Generator, index: np.ndarray, captions: bool, lean: bo
             pa.array(np.zeros(n, np.int8), mask=~failed)
         )
         columns[f"{score.column}_model"] = pa.array([f"a model of {score.name}"]).take(pa.array(np.zeros(n, np.int8)))
-    if captions and lean:
-        columns["caption_merged"] = _captions(rng, _LEAN_CAPTIONS).take(rng.integers(0, _LEAN_CAPTIONS, n))
-    elif captions:
+    if captions:
         columns |= {column: _captions(rng, n) for column in caption_columns()}
     return columns
 
@@ -167,9 +162,8 @@ def main() -> None:
     parser = new_parser(__doc__)
     parser.add_argument("root", type=Path)
     parser.add_argument("--clips", type=int, default=10_000_000)
-    parser.add_argument("--lean", action="store_true", help="five scores and one caption")
     args = parser.parse_args()
-    write_dataset(args.root, args.clips, lean=args.lean)
+    write_dataset(args.root, args.clips)
     digest = hashlib.sha256((args.root / "clips/part-00000.parquet").read_bytes()).hexdigest()[:16]
     print(f"{args.root}: {args.clips} clips (first file {digest})")
 
