@@ -276,6 +276,15 @@ class Storage:
         """Names of the files directly inside `folder`, sorted, without temporary ones; none when it does not exist."""
         return list(self.stamps(folder))
 
+    def names(self, folder: str) -> Sequence[str]:
+        """Return all names in `folder`, also the temporary ones. On a disk, this is far faster than `list`."""
+        if not self.is_local:
+            return list(self._entries(folder))
+        try:
+            return os.listdir(self.path(folder))
+        except (FileNotFoundError, NotADirectoryError):
+            return []
+
     def stamps(self, folder: str) -> dict[str, tuple[Any, ...]]:
         """The files of `list`, each with what is different when it is replaced."""
         entries = self._entries(folder).items()
@@ -369,7 +378,7 @@ class Storage:
 
     def remove_leftovers(self, folder: str) -> None:
         """Delete the temporary files that killed writers left in `folder`."""
-        for name in [name for name in self._entries(folder) if name.startswith(TEMPORARY_PREFIX)]:
+        for name in [name for name in self.names(folder) if name.startswith(TEMPORARY_PREFIX)]:
             with suppress(FileNotFoundError), self._faults(folder):
                 self.fs.rm_file(self.path(f"{folder}/{name}".lstrip("/")))
 

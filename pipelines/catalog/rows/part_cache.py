@@ -165,12 +165,11 @@ def reused(storage: Storage, state: str, call: Call, compute: Callable[[], Any])
 
 
 def sweep(storage: Storage, states: Collection[str] = ()) -> None:
-    """Delete the entries of all other states."""
+    """Delete the entries of all other states, and what killed writers have left."""
     with suppress(OSError):
-        spent = [name for name in storage.list(_FOLDER) if name.partition("-")[0] not in states]
+        spent = [name for name in storage.names(_FOLDER) if name.partition("-")[0] not in states]
         if spent:
             storage.remove_all([f"{_FOLDER}/{name}" for name in spent])
-        storage.remove_leftovers(_FOLDER)
 
 
 @cache
