@@ -19,7 +19,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.decisions.by_part import ClipSet, Scores, clip_numbers, most_first, reusable, value_counts
+from curation.decisions.by_part import ClipSet, Scores, most_first, reusable, value_counts
+from curation.decisions.clip_ids import clip_numbers
 from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance

@@ -14,7 +14,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.decisions.by_part import ClipSet, Scores, clips_where, stored_rows, with_ids
+from curation.decisions.by_part import ClipSet, Scores, clips_where, stored_rows
+from curation.decisions.clip_ids import with_ids
 from curation.decisions.copy_merits import CORRECTED, ORDER, advantage, merits_of
 from curation.decisions.copy_merits import is_mute as is_mute
 from curation.decisions.links import chains, links

@@ -25,7 +25,8 @@ import pyarrow.compute as pc
 from curation.dataset import schema
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
-from curation.decisions.by_part import ODD, ClipSet, Scores, Sorted, as_set, clip_numbers, lasting, reusable
+from curation.decisions.by_part import ClipSet, Scores, Sorted, as_set, lasting, reusable
+from curation.decisions.clip_ids import ODD, clip_numbers
 from curation.decisions.columns import Column, precision
 from curation.decisions.copies import was_compared
 from curation.decisions.masking import OVERLAYS

@@ -3,7 +3,8 @@
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import ClipSet, Scores, places_of_ids, stored_rows
+from curation.decisions.by_part import ClipSet, Scores, stored_rows
+from curation.decisions.clip_ids import places_of_ids
 
 
 def links(scores: Scores, naming: ClipSet, column: str) -> np.ndarray:

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import ClipSet, with_ids
+from curation.decisions.by_part import ClipSet
+from curation.decisions.clip_ids import with_ids
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import resolve
 from curation.decisions.masking import OVERLAYS

@@ -14,7 +14,8 @@ import numpy as np
 
 from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
-from curation.decisions.by_part import ClipSet, known_places
+from curation.decisions.by_part import ClipSet
+from curation.decisions.clip_ids import known_places
 from curation.decisions.columns import Column, suggested
 from curation.decisions.decide import outcome
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, choices, crop_limit, has_masks, overridden, reasons

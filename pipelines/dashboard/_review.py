@@ -13,7 +13,8 @@ import pyarrow as pa
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.clips.mask import OVERLAY_BOXES, MaskBox
-from curation.decisions.by_part import at_places, places_of_ids
+from curation.decisions.by_part import at_places
+from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import crop_limit, has_masks
 from curation.decisions.videos import video_numbers

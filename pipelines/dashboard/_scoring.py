@@ -13,8 +13,8 @@ from typing import Any, Literal
 
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.parts import NAME as PARTS
-from curation.decisions.by_part import with_ids
 from curation.decisions.caption_words import uncaptioned_clips
+from curation.decisions.clip_ids import with_ids
 from curation.decisions.decide import judge
 from curation.decisions.statistics import corrected_clips
 from pipelines.catalog.dataset import Dataset, DatasetError

@@ -7,7 +7,7 @@ from urllib.parse import quote, urlencode
 
 from nicegui import ui
 
-from curation.decisions.by_part import places_of_ids
+from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.reasons import crop_limit, has_masks
 from pipelines.catalog.dataset import DatasetError

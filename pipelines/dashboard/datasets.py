@@ -17,8 +17,9 @@ from curation.dataset.schema import BY_HAND
 from curation.dataset.store_cache import as_listed, forget_listings
 from curation.decisions import decide as decisions
 from curation.decisions import distributions, estimates, examples, reasons, statistics
-from curation.decisions.by_part import ClipSet, places_of_ids
+from curation.decisions.by_part import ClipSet
 from curation.decisions.choices import choices_of, with_changes
+from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import LAST_FILTERS, Bound, judged_score
 from curation.decisions.rules import Rule, Rules, parse_rules

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any
 
 from curation.clips.delivery import BOX_COLUMNS
-from curation.decisions.by_part import id_numbers
+from curation.decisions.clip_ids import id_numbers
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import checksum
 from pipelines.catalog.choices.corrections import update_decisions

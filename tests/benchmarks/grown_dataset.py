@@ -24,7 +24,7 @@ import yaml
 from curation.dataset.column_writer import BATCH_ROWS, write_batches
 from curation.dataset.schema import SCORES
 from curation.dataset.segment import FinishedClip, media_file
-from curation.decisions.by_part import id_numbers
+from curation.decisions.clip_ids import id_numbers
 from curation.scorers.duplicates import signature
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.review._mark_cache import MarkCache, write_cache

@@ -14,7 +14,8 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import BY_HAND
 from curation.dataset.storage import Storage
-from curation.decisions.by_part import Scores, id_numbers, with_ids
+from curation.decisions.by_part import Scores
+from curation.decisions.clip_ids import id_numbers, with_ids
 from curation.decisions.decide import checksum
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, Reason, columns_read, reasons

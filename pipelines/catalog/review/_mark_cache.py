@@ -10,7 +10,7 @@ from functools import partial
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import id_numbers
+from curation.decisions.clip_ids import id_numbers
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.recurring import Template
 from pipelines.catalog.dataset import Dataset

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
-from curation.decisions.by_part import ODD, id_numbers
+from curation.decisions.clip_ids import ODD, id_numbers
 from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.reasons import DROPPED_BY_HAND, OCCASIONAL
 from pipelines.catalog.dataset import DatasetError

@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.schema import Score
-from curation.decisions.by_part import ClipSet, Scores, select_clips, with_ids
+from curation.decisions.by_part import ClipSet, Scores, select_clips
+from curation.decisions.clip_ids import with_ids
 from curation.decisions.columns import BOOLEAN, Column, precision
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import judged_score, passing_and_breaking

@@ -24,7 +24,8 @@ import numpy as np
 from PIL import Image, ImageOps, UnidentifiedImageError
 
 from curation.dataset.schema import CAPTIONS
-from curation.decisions.by_part import Scores, places_of_ids
+from curation.decisions.by_part import Scores
+from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.clip_set import ClipSet
 from curation.errors import CannotScore
 from curation.moved import former

@@ -8,7 +8,8 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.schema import clip_caption
-from curation.decisions.by_part import ClipSet, Scores, at_places, places_of_ids
+from curation.decisions.by_part import ClipSet, Scores, at_places
+from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound
 from curation.decisions.score_table import high_column

@@ -9,7 +9,8 @@ from typing import Any, ClassVar, Protocol
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import Scores, clips_where, places_of_ids
+from curation.decisions.by_part import Scores, clips_where
+from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.decide import judge, resolve
 from curation.decisions.rules import Rule, Rules, parse_rules
 from curation.decisions.sampling_rules import SPLIT
