@@ -37,7 +37,8 @@ class Input(_Section):
     """Videos, folders (searched recursively), globs, lists (.csv .xlsx .txt .json .m3u .parquet and the like) and
     archives (.tar .zip); local or any fsspec URL."""
     column: str = "uri"
-    """Column of the lists that names the video. Without `uri`, the usual names are tried: url, video and so on."""
+    """Column of the lists that names the video. With the default, other usual names are tried too:
+    url, video and so on."""
     path: str | None = Field(default=None, min_length=1)
     """Template that names each row's video by its columns, relative to the list, e.g. `videos/{YoutubeID}.mp4`."""
     span: Annotated[str | Annotated[list[str], Field(min_length=1, max_length=3)], Off] = "auto"
@@ -322,7 +323,8 @@ class Resources(_Section):
     attempts: int = Field(default=3, ge=1)
     """Attempts for a source whose worker process dies or exceeds `memory`."""
     failures_in_a_row: int = Field(default=100, ge=0)
-    """The job stops when so many videos in a row fail for one outside cause, as in an outage. 0: never."""
+    """The job stops when so many videos in a row fail for one outside cause, as in an outage. It also stops
+    when so many segments in a row get no scores, or when most captions of so many segments are unusable. 0: never."""
     segment: Bytes = 64 * 10**6
     """Size of the batches in which a source's clips are passed on and stored."""
     round: int = Field(default=4096, ge=1)
