@@ -37,21 +37,30 @@ class Tables:
     """The dataset's current sources, their stored clips, and the clips in its shards."""
 
     def __init__(self, dataset: Dataset) -> None:
-        storage = dataset.storage
+        self._storage = storage = dataset.storage
         self._con = con = current_sources(dataset, ["duplicate_of"])
         empty = CLIPS.empty_table().select(_COLUMNS)
         insert(con, "stored", empty)
         for name in dataset.part_files("clips"):
             insert(con, "stored", pa.concat_tables([empty, *read_columns(storage, name, _COLUMNS)]))
         con.execute("CREATE VIEW clips AS FROM stored SEMI JOIN committed USING (source_id)")
-        con.execute("CREATE TABLE exported (clip_id VARCHAR, shard INTEGER)")
         self._stems: list[str] = []
+
+    def read_shards(self) -> None:
+        """Take in what the shards hold now. Unlike the tables, they are not locked."""
+        con, storage = self._con, self._storage
+        con.execute("CREATE OR REPLACE TABLE exported (clip_id VARCHAR, shard INTEGER)")
+        self._stems.clear()
         contents = (each for folder in shards.folders(storage) for each in shards.contents(storage, folder))
         while some := list(islice(contents, _SHARDS_AT_ONCE)):
             ids = pa.array([ids for _, ids in some], pa.list_(pa.string()))
             numbers = pc.add(pc.list_parent_indices(ids), len(self._stems))
             insert(con, "exported", pa.table({"clip_id": ids.flatten(), "shard": numbers}))
             self._stems += [stem for stem, _ in some]
+
+    def close(self) -> None:
+        """Free the memory."""
+        self._con.close()
 
     def sources(self, column: str, values: Iterable[str | None]) -> list[Source]:
         """Those with one of these values."""

@@ -1,8 +1,10 @@
 """What a removal will delete: found by reading, before anything changes."""
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
+from functools import partial
 from operator import itemgetter
 
 import pyarrow as pa
@@ -69,13 +71,24 @@ class Removal:
     deletion: Deletion
 
 
+Planner = Callable[[Sequence[str]], Removal]
+
+
 def plan_removal(dataset: Dataset, asked: Sequence[str]) -> Removal:
     """Raises DatasetError for a name that matches no video, or several by accident."""
-    with enough_room(DatasetError):
-        return _plan(dataset, Tables(dataset), asked)
+    with planning(dataset) as plan:
+        return plan(asked)
+
+
+@contextmanager
+def planning(dataset: Dataset) -> Iterator[Planner]:
+    """Give a `plan_removal` that reads the tables only once. Each call sees the edits and shards of its moment."""
+    with enough_room(DatasetError), closing(Tables(dataset)) as tables:
+        yield partial(_plan, dataset, tables)
 
 
 def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
+    tables.read_shards()
     edits = Edits(dataset).refresh()
     origins = split_origins(edits) if edits.corrected else {}
     videos, former = _with_former_clips(dataset, _videos(dataset, tables, asked, origins), origins)

@@ -36,7 +36,7 @@ from pipelines.changes.removal._versions import purge_versions
 from pipelines.changes.removal.media import Show, moving_out, show_written
 from pipelines.changes.removal.parts import JOURNAL as JOURNAL
 from pipelines.changes.removal.parts import follow_parts, parts_holding, stranded_clips, uris_of
-from pipelines.changes.removal.plan import Deletion, Removal, plan_removal
+from pipelines.changes.removal.plan import Deletion, Planner, Removal, plan_removal, planning
 from pipelines.export.shards.card import exported_clips, renew_card
 from pipelines.job.errors import Refused
 from pipelines.job.sources.removed import Removed, add_removed, identities
@@ -78,15 +78,16 @@ def remove_videos(path: str | Path, asked: Sequence[str], dry_run: bool, confirm
         raise DatasetError("name at least one video to remove")
     with opened(path, dry_run, show) as dataset:
         show("looking for the clips")
-        plan = plan_removal(dataset, asked)
-        deletion = _with_parts(dataset, plan.videos, plan.deletion)
-        deletion = _with_merged(
-            [dataset, *(Dataset(place) for place, n in deletion.parts.items() if n >= 0)], plan.videos, deletion
-        )
-        if confirm(deletion) and not (dry_run or deletion.done_before):
-            done = _carry_out(dataset, deletion.sources, show, in_parts=True)
-            deletion = replace(deletion, shards=done.shards, exports=deletion.exports | done.exports)
-    return deletion
+        with planning(dataset) as planner:
+            plan = planner(asked)
+            deletion = _with_parts(dataset, plan.videos, plan.deletion)
+            parts = [Dataset(place) for place, clips in deletion.parts.items() if clips >= 0]
+            deletion = _with_merged([dataset, *parts], plan.videos, deletion)
+            if not confirm(deletion) or dry_run or deletion.done_before:
+                return deletion
+            done = _begin(dataset, planner, deletion.sources, show, in_parts=True)
+        finish_removal(dataset, show)
+    return replace(deletion, shards=done.shards, exports=deletion.exports | done.exports)
 
 
 def remove_only_here(dataset: Dataset, videos: Sequence[Removed], show: Show) -> None:
@@ -125,15 +126,19 @@ def _with_merged(changed: list[Dataset], videos: Sequence[Removed], deletion: De
     return deletion
 
 
-def _carry_out(dataset: Dataset, uris: Sequence[str], show: Show, in_parts: bool) -> Deletion:
+def _carry_out(dataset: Dataset, uris: Sequence[str], show: Show, in_parts: bool) -> None:
+    _begin(dataset, partial(plan_removal, dataset), uris, show, in_parts)
+    finish_removal(dataset, show)
+
+
+def _begin(dataset: Dataset, planner: Planner, uris: Sequence[str], show: Show, in_parts: bool) -> Deletion:
     """Edits wait from the plan until its journal is written. From then on, the journal has them refused."""
     with changing(dataset):
-        plan = plan_removal(dataset, uris)
+        plan = planner(uris)
         _copy_stranded(dataset, plan, show)
         journal = {"videos": plan.videos, "seconds": plan.seconds, "media": plan.media, "parts": in_parts}
         journal["exports"] = sorted({folder.split("/")[1] for folder in plan.deletion.shards})
         dataset.storage.write(JOURNAL, json.dumps(journal | {"report": decisions.reported(dataset)}).encode())
-    finish_removal(dataset, show)
     return plan.deletion
 
 
