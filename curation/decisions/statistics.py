@@ -126,7 +126,7 @@ def sources_summary(con: duckdb.DuckDBPyConnection) -> dict[str, Any]:
             for reason, count, examples in _rows(
                 con,
                 "SELECT coalesce(reason, 'unknown'), count(*), "
-                "list({'uri': source_uri, 'message': message} ORDER BY source_uri)[:3] "
+                "min_by({'uri': source_uri, 'message': message}, source_uri, 3) "
                 "FROM sources WHERE status = 'failed' GROUP BY 1 ORDER BY 2 DESC, 1",
             )
         )

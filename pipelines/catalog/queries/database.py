@@ -16,13 +16,12 @@ import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.decisions.score_table import connect, text
+from curation.decisions.score_table import text
 from curation.decisions.statistics import open_sources
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.tables.local_files import current_source_files
-
-_MEMORY_LIMIT = "1500MB"  # what DuckDB sorts beyond that goes to a temporary folder
+from pipelines.catalog.tables.spill import spilling
 
 
 class _Spilled:
@@ -55,7 +54,7 @@ class Database:
         """Return the calling thread's connection. Raises SchemaError."""
         with self._opening:
             if None not in self._by_thread:
-                first = connect(memory_limit=_MEMORY_LIMIT)
+                first = spilling()
                 with readable(self._dataset):
                     open_sources(first, current_source_files(self._dataset, self._folder.name))
                 self._by_thread[None] = first
