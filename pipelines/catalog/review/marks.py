@@ -14,6 +14,8 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.clips.mask import stored_mask
 from curation.errors import CannotDecode
@@ -93,7 +95,7 @@ def _find(dataset: Dataset, show: Show, learn: bool, overlaid_rows: bool) -> lis
             return []
         cache = _learned(dataset, examples, drawn, show)
         _search_new(dataset, clips, cache, show)
-    elif not np.isin(clips.numbers, cache.searched).all():
+    elif len(_unsearched(clips, cache)):
         _search_new(dataset, clips, cache, show)
     marks = [
         _mark(template, clips.rows(numbers), journal, overlaid_rows)
@@ -111,14 +113,20 @@ def _learned(dataset: Dataset, examples: Sequence[Row], drawn: Collection[str], 
     return MarkCache(searched, searched, templates, showing)
 
 
+def _unsearched(clips: SearchedClips, cache: MarkCache) -> np.ndarray:
+    """Return the numbers of the clips that the cache lacks. Among millions, Arrow finds them faster than NumPy."""
+    is_searched = np.asarray(pc.is_in(pa.array(clips.numbers), pa.array(cache.searched)), bool)
+    return np.asarray(clips.numbers[~is_searched])
+
+
 def _search_new(dataset: Dataset, clips: SearchedClips, cache: MarkCache, show: Show) -> None:
     """Search the clips that the cache does not have, and store it with them."""
-    new = np.setdiff1d(clips.numbers, cache.searched)
+    new = _unsearched(clips, cache)
     showing = [array("Q", numbers) for numbers in cache.showing]
     rows = clips.rows(new) if cache.templates else ()
     for number, index in _in_tasks(partial(_search, cache.templates), dataset, rows, len(new), show):
         showing[index].append(number)
-    cache.searched = np.union1d(cache.searched, new)
+    cache.searched = np.sort(np.concatenate([cache.searched, new]))
     cache.showing = [np.sort(np.array(numbers, np.uint64)) for numbers in showing]
     write_cache(dataset, cache)
 
@@ -129,7 +137,7 @@ def forget_marks_of(dataset: Dataset, clip_ids: Collection[str]) -> None:
     if not len(cache.searched) or (cache.templates and np.isin(removed, cache.examples).any()):
         dataset.storage.remove(FILE)
         return
-    cache.searched = np.setdiff1d(cache.searched, removed)
+    cache.searched = cache.searched[~np.isin(cache.searched, removed)]  # `setdiff1d` takes seconds for millions
     cache.examples = np.setdiff1d(cache.examples, removed)
     cache.showing = [np.setdiff1d(numbers, removed) for numbers in cache.showing]
     write_cache(dataset, cache)

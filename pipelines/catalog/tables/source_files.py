@@ -23,7 +23,7 @@ _KEYS = ["source_uri", "source_id", "status", "clips"]
 _FILES_AT_ONCE = 8
 
 # Of two rows for a uri the later one counts. Hashes find the few uris that have several.
-_OUTDATED = """
+FIND_OUTDATED = """
     CREATE TABLE outdated AS
     SELECT file, place FROM rows
     WHERE hash(source_uri) IN (SELECT hash(source_uri) FROM rows GROUP BY ALL HAVING count(*) > 1)
@@ -58,7 +58,7 @@ class SourceFiles:
             insert(self.con, "rows", table, file=index)
             if is_current:
                 self._current_rows[self._names[index]] = len(table)
-        self.con.execute(_OUTDATED)
+        self.con.execute(FIND_OUTDATED)
         if without is not None:
             insert(self.con, "unwanted", pa.table({"source_uri": without}))
             self.con.execute("INSERT INTO outdated SELECT file, place FROM rows SEMI JOIN unwanted USING (source_uri)")

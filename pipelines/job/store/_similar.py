@@ -77,9 +77,8 @@ def matches(
     """
     if clips < 2 or not homes:
         return
-    buckets, centroids = 1, None
-    if clips > neighbours.EXACT_UP_TO:
-        count = neighbours.cluster_count(homes)
+    buckets, centroids, count = 1, None, neighbours.cluster_count(homes)
+    if clips > neighbours.EXACT_UP_TO and count > neighbours.PROBES:  # of fewer clusters, each clip would probe all
         if homes > _HOMES:
             buckets = min(count, max(-(-homes // _HOMES), -(-clips // _VISITORS)))
         sample = _sample(storage, space, batches, count * neighbours.PER_CLUSTER)

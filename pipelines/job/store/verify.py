@@ -14,6 +14,8 @@ import pyarrow.compute as pc
 from curation.dataset.segment import PRUNED
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset, is_compacted
+from pipelines.catalog.tables.files import numbered
+from pipelines.catalog.tables.source_files import FIND_OUTDATED
 from pipelines.catalog.tables.spill import enough_room, insert, number, spilling
 from pipelines.catalog.words.formatting import clip_count, count, some_of
 from pipelines.job.store.commit import replace_sources
@@ -25,10 +27,8 @@ _SOURCES = pa.schema({"source_uri": pa.string(), "source_id": pa.string(), "stat
 _STORED = pa.schema({"source_id": pa.string(), "media_file": pa.string(), "end": pa.int64(), "is_final": pa.bool_()})
 _TARS = pa.schema({"media_file": pa.string(), "bytes": pa.int64()})
 _DAMAGE = f"""
-CREATE TABLE curated AS
-    FROM (SELECT source_uri, unnest(arg_max({{'source_id': source_id, 'status': status, 'clips': clips}}, file))
-          FROM sources GROUP BY source_uri)
-    WHERE status = 'ok';
+{FIND_OUTDATED};
+CREATE VIEW curated AS FROM rows ANTI JOIN outdated USING (file, place) WHERE status = 'ok';
 CREATE TABLE unplayable AS
     SELECT source_id, media_file FROM stored SEMI JOIN curated USING (source_id) LEFT JOIN tars USING (media_file)
     WHERE media_file != '{PRUNED}' AND coalesce(bytes < "end", true);
@@ -78,7 +78,7 @@ def verify(dataset: Dataset) -> Verdict:
         tars = _column(con, "SELECT DISTINCT media_file FROM unplayable ORDER BY ALL")
         verdict.problems.append(f"the media of {clip_count(clips)} are missing or cut off: {some_of(tars)}")
     # The segments of a running job have no row yet, but a compacted file holds only clips whose video has one.
-    unknown = "SELECT count(DISTINCT source_id) FROM stored ANTI JOIN sources USING (source_id) WHERE is_final"
+    unknown = "SELECT count(DISTINCT source_id) FROM stored ANTI JOIN rows USING (source_id) WHERE is_final"
     if videos := number(con, unknown):
         verdict.problems.append(f"sources/ lacks the rows of {count(videos)} of the videos that have clips")
     return verdict
@@ -98,11 +98,11 @@ def forget_damaged(dataset: Dataset) -> Verdict:
 
 
 def _load(con: duckdb.DuckDBPyConnection, dataset: Dataset, unreadable: list[str]) -> None:
-    """Create the tables `sources`, `stored` and `tars`."""
-    insert(con, "sources", _SOURCES.empty_table(), file=0)
+    """Create the tables `rows` (of `sources/`), `stored` and `tars`."""
+    insert(con, "rows", numbered(_SOURCES.empty_table()), file=0)
     for index, name in enumerate(dataset.source_files()):
         try:
-            insert(con, "sources", dataset.source_part(name, _SOURCES.names).select(_SOURCES.names), file=index)
+            insert(con, "rows", numbered(dataset.source_part(name, _SOURCES.names)), file=index)
         except ValueError:
             unreadable.append(f"sources/{name}")
     insert(con, "stored", _STORED.empty_table())
