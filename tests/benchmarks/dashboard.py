@@ -1,21 +1,26 @@
 """What a person waits for in the dashboard, in Chromium, from the command's start through every page.
 
     python -m tests.benchmarks.dashboard DATASET [--release 8d2c42f] [--rounds 1] [--steps decide browse ...]
+    python -m tests.benchmarks.dashboard JOB --service http://127.0.0.1:8000
 
 DATASET comes from `grown_dataset`, and its job has saved the decision `default` and the report (`changes --steps
 decide`). One clip is dropped and one caption edited; both are taken back. Each round starts the dashboard anew, so it
 has only what the dataset's `cache/` holds. With --release, that commit's dashboard takes turns with this one.
+With --service, the pages are those of a job of `clipmill serve`, which already runs on this machine.
+The step `search` needs embeddings, and runs only if it is named.
 
 A time runs from the request or the key until the answer is drawn, with the visible images. The first screen counts from
-the start of the command. CPU time is the dashboard's, without Chromium. The disk cache is warm.
+the start of the command, or for a service from the request.
+CPU time is the dashboard's, without Chromium. The disk cache is warm.
 """
 
 import os
 import time
 from collections import defaultdict
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from unittest.mock import patch
+from urllib.parse import urlsplit
 
 import numpy as np
 import psutil
@@ -54,17 +59,16 @@ LONGEST_WAIT_MS = 900_000
 class Visit:
     """One run of the dashboard. `times` gets the wall and CPU time of each thing waited for."""
 
-    def __init__(self, page, times):
-        self.page, self.times, self.link = page, times, ""
-
-    def server(self):
-        return next((each for each in psutil.Process().children() if "dashboard" in each.cmdline()), None)
+    def __init__(self, page, times, link):
+        self.page, self.times, self.link = page, times, link
+        listening = (each for each in psutil.net_connections() if each.status == psutil.CONN_LISTEN)
+        self.server = psutil.Process(next(each.pid for each in listening if each.laddr.port == urlsplit(link).port))
 
     def cpu_s(self):
-        return sum(server.cpu_times()[:2]) if (server := self.server()) else 0.0
+        return sum(self.server.cpu_times()[:2])
 
     def peak_gib(self):
-        status = Path(f"/proc/{self.server().pid}/status").read_text()
+        status = Path(f"/proc/{self.server.pid}/status").read_text()
         return int(status.partition("VmHWM:")[2].split()[0]) / 2**20
 
     @contextmanager
@@ -119,6 +123,11 @@ class Visit:
         for name, query in VIEWS.items():
             self.open(f"Browse: {name}", f"browse?{query}", ".tile")
 
+    def search(self):
+        self.open("Browse: the first search", "browse?q=a+bird", ".tile")
+        for words in ("cars", "a+rabbit", "a+pan"):
+            self.open("Browse: a further search", f"browse?q={words}", ".tile")
+
     def edit(self):
         page = self.page
         page.goto(f"{self.link}/browse?verdict=kept")
@@ -153,16 +162,17 @@ class Visit:
                 self.page.wait_for_selector(selector)
 
 
-def visit(browser, dataset, steps, times):
+def visit(browser, dataset, steps, times, service):
     """Return the dashboard's peak memory in GiB."""
     with browser.new_context(viewport={"width": 1400, "height": 900}) as window:
         window.set_default_timeout(LONGEST_WAIT_MS)
-        person = Visit(window.new_page(), times)
+        page = window.new_page()
         began = time.perf_counter()
-        with serving(dataset, probe="browse") as address:
-            person.link = f"{address}/d/{dataset.name}"
+        with nullcontext(service) if service else serving(dataset, probe="browse") as address:
+            person = Visit(page, times, f"{address}/d/{dataset.name}")
+            earlier_cpu_s = person.cpu_s() if service else 0.0
             person.first_screen()
-            times["the first screen"].append((time.perf_counter() - began, person.cpu_s()))
+            times["the first screen"].append((time.perf_counter() - began, person.cpu_s() - earlier_cpu_s))
             for step in steps:
                 getattr(person, step)()
             return person.peak_gib()
@@ -171,9 +181,10 @@ def visit(browser, dataset, steps, times):
 def main():
     parser = new_parser(__doc__)
     parser.add_argument("dataset", type=lambda text: Path(text).resolve())
-    parser.add_argument("--steps", nargs="*", choices=STEPS, default=STEPS)
+    parser.add_argument("--steps", nargs="*", choices=(*STEPS, "search"), default=STEPS)
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--release", help="a commit to compare with")
+    parser.add_argument("--service", metavar="URL")
     args = parser.parse_args()
     times, peaks = defaultdict(lambda: defaultdict(list)), defaultdict(list)
     with chromium() as browser, source_of(args.release) as released:
@@ -181,7 +192,7 @@ def main():
         for _ in range(args.rounds):
             for name, folder in codes.items():
                 with patch.dict(os.environ, PYTHONPATH=str(folder), PYTHONSAFEPATH="1"):
-                    peaks[name].append(visit(browser, args.dataset, args.steps, times[name]))
+                    peaks[name].append(visit(browser, args.dataset, args.steps, times[name], args.service))
     header = ["median", *(f"{name}: {kind} s" for name in codes for kind in ("wall", "CPU"))]
     medians = {step: [np.median(times[name][step], axis=0).round(2) for name in codes] for step in times["now"]}
     print_table(header, ([step, *np.concatenate(values)] for step, values in medians.items()))
