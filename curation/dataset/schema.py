@@ -99,7 +99,7 @@ CLIPS: pa.Schema = _table(
         _field("end_pts", pa.int64(), "pts at which the last frame's display ends, exclusive", "time_base"),
         _field("time_base", pa.float64(), "seconds per pts unit of the source", "s"),
         _field("start_s", pa.float64(), "start in the source, from its first frame", "s"),
-        _field("duration_s", pa.float64(), "end_pts - start_pts", "s"),
+        _field("duration_s", pa.float64(), "(end_pts - start_pts) * time_base", "s"),
         _field("start_frame", pa.int64(), "first frame in the source, counted from 0 in presentation order"),
         _field("frames", pa.int32(), "frames in the clip"),
         _field("rate_fps", pa.float32(), "frames / duration", "1/s"),
@@ -124,7 +124,7 @@ CLIPS: pa.Schema = _table(
         _field(CORRECTION, pa.string(), "a corrected clip's frames and stale scores, as JSON; null in the files"),
         _field("gate", pa.string(), "the gate that stopped the clip before the later stages, if any"),
         *[field for each in _COLUMNS for field in all_fields(each)],
-        _field("duplicate_of", pa.string(), "clip_id of the clip that is kept instead of this one"),
+        _field("duplicate_of", pa.string(), "clip_id of the highest-ranked clip in its group of near-duplicates"),
     ]
 )
 
@@ -152,7 +152,7 @@ SOURCES: pa.Schema = _table(
         _field("height", pa.int32(), "shown height", "px"),
         _field("rate_fps", pa.float32(), "nominal frame rate", "1/s"),
         _field("frames", pa.int64(), ""),
-        _field("duration_s", pa.float64(), "duration of the source", "s"),
+        _field("duration_s", pa.float64(), "duration of the source, without gaps in its timestamps", "s"),
         _field("clipmill_version", pa.string(), "the version that curated it; null before 0.7"),
         _field("detector", pa.string(), "the shot detector and the hashes of its weights; null before 0.5"),
         _field("hard_cuts", pa.int32(), ""),
@@ -164,9 +164,9 @@ SOURCES: pa.Schema = _table(
         _field("clips", pa.int32(), "candidate clips"),
         _field(MIN_CLIP, pa.float64(), "the lowest clips.min that it was cut with; null before 0.5", "s"),
         _field("kept_s", pa.float64(), "seconds in candidate clips", "s"),
-        _field("lost_transition_s", pa.float64(), "inside gradual transitions", "s"),
+        _field("lost_transition_s", pa.float64(), "in transitions, and in the margins and trims beside them", "s"),
         _field("lost_short_s", pa.float64(), "in shots below the minimum length", "s"),
-        _field("lost_keyframe_s", pa.float64(), "between a cut and the keyframe it was snapped to", "s"),
+        _field("lost_keyframe_s", pa.float64(), "between a cut or the video's start and the keyframe used", "s"),
         _field("lost_error_s", pa.float64(), "in clips that could not be written or decoded", "s"),
         _field("probe_s", pa.float64(), "CPU time of fetching and probing", "s"),
         _field("cuts_s", pa.float64(), "CPU time of shot detection", "s"),

@@ -104,7 +104,7 @@ class Browser:
         found = finder.find(question, _BEST_MATCHES, within).matching(least)
         if len(found.places) < _BEST_MATCHES:
             return found
-        note = f"these are the best {formatting.count(_BEST_MATCHES)} matches; `clipmill find --save` saves all"
+        note = f"these are the best {formatting.count(_BEST_MATCHES)} matches; `clipmill find -n` gives more"
         return replace(found, notes=[*found.notes, note])
 
     def result(self, key: str) -> listing.Answer:

@@ -15,7 +15,7 @@ from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context
 def _caption(kind: str, doc: str, role: str = "", made_of: tuple[str, ...] = (), *more: pa.Field) -> Column:
     name = f"caption_{kind}"
     flaw = field(f"{name}_flaw", pa.string(), f"what is wrong with the {kind} caption; null if nothing")
-    date = field(f"{name}_date", pa.string(), f"day on which a server wrote the {kind} caption (UTC)")
+    date = field(f"{name}_date", pa.string(), f"day on which a model wrote the {kind} caption (UTC)")
     doc_of_repair = f"the flaw that was removed from the {kind} caption, or `none`; null before 0.8"
     repair = field(f"{name}_repair", pa.string(), doc_of_repair)
     return Column(name, "text", doc=doc, role=role or name, made_of=made_of, beside=(flaw, date, repair, *more))
