@@ -4,7 +4,7 @@ datasets.py   the datasets that are shown, each a `Clips` and what pages ask of 
 view.py       what a page shows, as a link says it
 files.py      clips by HTTP range out of the media tars, thumbnails, downloads
 figures.css.j2, page.css.j2 and the templates of `pipelines.report.figures` draw; NiceGUI (on FastAPI) carries the rest
-_browse_routes.py, _browser.py, _corrections.py, _scoring.py and browse*.j2   Browse, in plain HTML and JSON
+_browse_*.py, _browser.py, _corrections.py, _scoring.py and browse*.j2   Browse, in plain HTML and JSON
 decide_page.py, statistics_page.py, clip_page.py, compare_page.py, errors_page.py, live_page.py   one page each
 export_dialog.py   an export that a person watches and can end
 server.py     puts them together; `clipmill dashboard` runs it, a service mounts it

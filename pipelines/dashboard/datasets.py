@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple, Self, TypeVar
 
 from curation.dataset.public_rows import public_rows
 from curation.dataset.schema import BY_HAND
@@ -29,7 +29,7 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
 from pipelines.catalog.decisions.sets import save_set
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import PartedScores
+from pipelines.catalog.queries.parted_scores import ClipsChanged, PartedScores
 from pipelines.catalog.queries.snapshot import Snapshot, table_files
 from pipelines.catalog.rows.part_cache import use_server_memory
 from pipelines.catalog.rows.parts import Show, is_large, showing
@@ -41,6 +41,19 @@ from pipelines.report.page import sources_of
 _MOST_OPEN = 8  # datasets whose sums and samples are held in memory
 _MOST_ROWS = 1000  # of a dataset, about 10 kB each
 _FOLLOWS_AFTER = 5  # times as long as it took to open, a large dataset is opened again for a running job's new clips
+_RETRIES = 2  # a job replaces its small files, and then those that deduplication changes
+
+_T = TypeVar("_T")
+
+
+def despite_compaction(work: Callable[[], _T]) -> _T:
+    """Do the work again if a job has replaced a file that it read. It must first refresh, and be safe to repeat."""
+    for _ in range(_RETRIES):
+        try:
+            return work()
+        except (ClipsChanged, FileNotFoundError):
+            forget_listings()
+    return work()
 
 
 @dataclass
@@ -128,6 +141,9 @@ class OpenDataset:
         return self.parts if self.snapshot.is_readable() else self.refresh()
 
     def _advance(self) -> Snapshot:
+        return despite_compaction(self._open_latest)
+
+    def _open_latest(self) -> Snapshot:
         forget_listings()  # those that the pages share may be seconds old
         shared, began = self._shared, time.monotonic()
         with as_listed():

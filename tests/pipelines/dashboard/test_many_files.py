@@ -1,6 +1,7 @@
 """Every page sees all clips of a dataset of many files. A sample serves only while a threshold is dragged."""
 
 import json
+import os
 import socket
 import threading
 import time
@@ -19,6 +20,7 @@ from curation.decisions.estimates import sample_of
 from curation.decisions.rules import parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide
+from pipelines.catalog.queries import parted_scores
 from pipelines.catalog.rows.part_cache import exploring
 from pipelines.catalog.search import conditions
 from pipelines.dashboard._browse_routes import browse_routes
@@ -99,6 +101,27 @@ def test_edits_and_saved_views_reach_the_clips_of_all_files(huge, browse):
     post(f"{browse}/edit", **done["undo"], listing=shown["listing"])
     assert clips[cropped].manual_right is None
     assert [each["id"] for each in get(f"{browse}/clips?key={shown['listing']}")["clips"]] == moving[:48]
+
+
+def test_a_request_is_repeated_if_a_job_replaces_a_file_under_it(huge, browse, monkeypatch):
+    due, run = [], parted_scores.run
+
+    def replacing(task, function):
+        if due and task.file.name == "part-00000.parquet":
+            os.utime(huge / "clips" / task.file.name, due.pop())
+        return run(task, function)
+
+    monkeypatch.setattr(parted_scores, "run", replacing)
+    due.append((1, 1))
+    kept = get(f"{browse}/clips?verdict=kept")
+    due.append((2, 2))
+    assert get(f"{browse}/clips?verdict=kept&sort=duration_s")["total"] == kept["total"]
+    due.append((3, 3))
+    dropped = kept["clips"][0]["id"]
+    answer = post(f"{browse}/edit", action="choose", clips=[dropped], choice="drop")
+    assert not due
+    assert answer["undo"]["choices"] == {dropped: ""}
+    assert len(clipmill.open(huge, "default")) == kept["total"] - 1
 
 
 def test_a_long_query_shows_progress_holds_up_nobody_and_ends_when_its_page_leaves(browse, monkeypatch):
