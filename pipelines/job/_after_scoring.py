@@ -21,7 +21,7 @@ _SEGMENT_S_PER_SOURCE = 89e-6
 _CHOOSE_S_PER_SOURCE, _MERGE_S_PER_SOURCE = 2.2e-6, 1.9e-6
 _RANK_S_PER_CLIP, _JOIN_S_PER_CLIP, _COMPACT_S_PER_CLIP = 2.3e-6, 2.5e-6, 1.6e-6
 _TRAIN_S_PER_CLUSTER_SQUARED = {"fingerprint": 0.95e-6, "embedding": 1.4e-6}
-_DECIDE_S_PER_CLIP = 0.63e-6
+_DECIDE_S_PER_CLIP, _REPORT_S_PER_SOURCE = 0.95e-6, 6.8e-6  # the report's driver mostly writes the table of videos
 _INDEX_S_PER_SHARD, _SUMMARY_S_PER_KEPT = 380e-6, 0.05e-6
 
 # In tasks.
@@ -82,6 +82,7 @@ def steps(
         "joining the clips' matches": bool(compared) * in_turn * _JOIN_S_PER_CLIP,
         "compaction": in_turn * _COMPACT_S_PER_CLIP,
         "percentiles, statistics": in_turn * _DECIDE_S_PER_CLIP,
+        "statistics of the videos": (sources / partitions + merged) * _REPORT_S_PER_SOURCE,
         "index of the shards": shards * (tars * _INDEX_S_PER_SHARD + kept * _SUMMARY_S_PER_KEPT),
     }
     found = [Step(name, seconds / 3600) for name, seconds in in_tasks.items() if seconds]
