@@ -12,6 +12,8 @@ from curation.dataset import store_cache
 from curation.dataset.column_reader import open_columns
 from curation.dataset.storage import Storage
 
+pytestmark = pytest.mark.xdist_group("seaweedfs")
+
 ROWS, GROUPS = 40_000, 2
 COLUMN_BYTES = 8 * ROWS
 
