@@ -71,7 +71,8 @@ def subset_index(versions: Versions, source: str, name: str) -> Hold:
     log.info("finding the clips of decision %s in %s", name, shards)
     subset, missing = _subset(versions, listing, decision)
     if missing:
-        raise DataError(f"{shards} lacks {missing} clips of decision {name}. Export it again, {own_shards}")
+        way_out = f"Export {versions.name} again if it keeps them too, {own_shards}"
+        raise DataError(f"{shards} lacks {missing} clips of decision {name}. {way_out}")
     try:
         write_listing(storage, versions.folder(hold.name), subset)
         versions.write_summaries(hold.name)

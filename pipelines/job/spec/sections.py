@@ -243,7 +243,8 @@ class Decision(_Section):
     """Filters, by score or column; see `clipmill decide --help`. Nothing is dropped without a rule.
     `overlays: mask`, here or beside `crop`, keeps clips whose overlays cannot be cropped, with a loss mask."""
     crop: Annotated[Literal["off", "auto"] | None, Off] = None
-    """`auto`: filter and export without bars, logos, subtitles and repeated frames. `off` unless a preset sets it."""
+    """`auto`: filter and export without bars, logos, subtitles, repeated frames and flawed ends. `off` unless a preset
+    sets it."""
 
     @property
     def preset_name(self) -> str:
@@ -326,6 +327,6 @@ class Resources(_Section):
     """The job stops when so many videos in a row fail for one outside cause, as in an outage. It also stops
     when so many segments in a row get no scores, or when most captions of so many segments are unusable. 0: never."""
     segment: Bytes = 64 * 10**6
-    """Size of the batches in which a source's clips are passed on and stored."""
+    """Size of the batches in which a source's clips are passed on and stored. A batch also ends at 64 clips."""
     round: int = Field(default=4096, ge=1)
     """Has no effect: sources are streamed."""
