@@ -83,6 +83,8 @@ def _removal_lines(plan: Deletion) -> list[str]:
     lines += ["Videos with near-duplicates of these clips, which are not removed:"] * bool(plan.similar)
     lines += [f"  {uri}: {clip_count(n)}" for uri, n in list(plan.similar.items())[:_LISTED]]
     lines += [f"  and {count(len(plan.similar) - _LISTED)} more"] * (len(plan.similar) > _LISTED)
+    if plan.similar:
+        lines.append("The next decision may keep those that are now dropped as copies. Name them too to remove them.")
     if plan.namesakes:
         lines += [
             "Other videos that had the same path, which are not removed:",

@@ -52,7 +52,8 @@ def over_parts(
     threads = 1 if is_wide else THREADS
     if number == 1:  # there is no progress to show, and Ctrl-C would wait for a thread
         show, threads = _quiet, 1
-    show(step, 0, number)
+    if number:
+        show(step, 0, number)
     for done, result in enumerate(each(function, ((part, *arguments) for part in parts), local_threads=threads), 1):
         show(step, done, number)
         yield result
