@@ -99,7 +99,7 @@ CLIPS: pa.Schema = _table(
         _field("end_pts", pa.int64(), "pts at which the last frame's display ends, exclusive", "time_base"),
         _field("time_base", pa.float64(), "seconds per pts unit of the source", "s"),
         _field("start_s", pa.float64(), "start in the source, from its first frame", "s"),
-        _field("duration_s", pa.float64(), "(end_pts - start_pts) * time_base", "s"),
+        _field("duration_s", pa.float64(), "end_pts - start_pts", "s"),
         _field("start_frame", pa.int64(), "first frame in the source, counted from 0 in presentation order"),
         _field("frames", pa.int32(), "frames in the clip"),
         _field("rate_fps", pa.float32(), "frames / duration", "1/s"),
