@@ -11,6 +11,7 @@ from typing import Any
 from fsspec.caching import BaseCache
 from fsspec.spec import AbstractBufferedFile
 
+from curation.dataset._byte_ranges import ByteRange, nearby_runs
 from curation.dataset.storage import REQUESTS_AT_ONCE
 
 _GAP_BYTES = 64 << 10  # so many unwanted bytes between two ranges cost less than another request
@@ -23,16 +24,17 @@ def can_prefetch(file: Any) -> bool:
 
 def prefetch(file: AbstractBufferedFile, ranges: Iterable[range]) -> None:
     """Hold these bytes of the file in memory, in place of any earlier ones. Other reads fetch only what they ask."""
-    file.cache = _Prefetched(file.cache, _joined(ranges))
+    wanted = [ByteRange(file.path, each.start, each.stop) for each in ranges]
+    file.cache = _Prefetched(file.cache, nearby_runs(wanted, _GAP_BYTES))
 
 
 class _Prefetched(BaseCache):
     """It uses the file's own fetcher, which on S3 fails if the object has been replaced since it was opened."""
 
-    def __init__(self, earlier: BaseCache, ranges: list[range]) -> None:
+    def __init__(self, earlier: BaseCache, runs: list[list[ByteRange]]) -> None:
         super().__init__(earlier.blocksize, earlier.fetcher, earlier.size)
-        self._starts = [each.start for each in ranges]
-        self._stops = [each.stop for each in ranges]
+        self._starts = [run[0].start for run in runs]
+        self._stops = [run[-1].end for run in runs]
         with ThreadPoolExecutor(REQUESTS_AT_ONCE) as pool:
             self._data: list[bytes] = list(pool.map(self.fetcher, self._starts, self._stops))
 
@@ -42,14 +44,3 @@ class _Prefetched(BaseCache):
             return bytes(super()._fetch(start, stop))
         offset = self._starts[number]
         return self._data[number][start - offset : stop - offset]
-
-
-def _joined(ranges: Iterable[range]) -> list[range]:
-    """Sort ranges that do not overlap, and join those that lie close together."""
-    joined: list[range] = []
-    for each in sorted(ranges, key=lambda each: each.start):
-        if joined and each.start - joined[-1].stop <= _GAP_BYTES:
-            joined[-1] = range(joined[-1].start, each.stop)
-        else:
-            joined.append(each)
-    return joined

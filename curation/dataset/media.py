@@ -7,21 +7,15 @@ with this key (`curation.dataset.parts`), which may be a merged dataset itself.
 import errno
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
 
+from curation.dataset._byte_ranges import ByteRange, nearby_runs
 from curation.dataset.parts import read_parts
 from curation.dataset.storage import Storage
 
 _GAP_BYTES = 128 << 10  # between two clips; to fetch it takes a store less time than another request
-
-
-class _Range(NamedTuple):
-    path: str
-    start: int
-    end: int
-    number: int
 
 
 def is_in_part(media_file: str) -> bool:
@@ -53,15 +47,15 @@ class Media:
     def read_many(self, ranges: Sequence[tuple[str, int, int]]) -> list[bytes | Exception]:
         """`read` of each, or why it failed. An object store gets the requests at once, and one for neighbours."""
         found: dict[int, bytes | Exception] = {}
-        requests: dict[Any, list[_Range]] = defaultdict(list)  # by file system
+        requests: dict[Any, list[ByteRange]] = defaultdict(list)  # by file system
         for number, (media_file, offset, size) in enumerate(ranges):
             try:
                 storage, path = self.locate(media_file)
-                requests[storage.fs].append(_Range(storage.path(path), offset, offset + size, number))
+                requests[storage.fs].append(ByteRange(storage.path(path), offset, offset + size, number))
             except OSError as error:
                 found[number] = error
         for fs, some in requests.items():
-            runs = _runs(some, 0 if isinstance(fs, LocalFileSystem) else _GAP_BYTES)
+            runs = nearby_runs(some, 0 if isinstance(fs, LocalFileSystem) else _GAP_BYTES)
             paths, starts = [run[0].path for run in runs], [run[0].start for run in runs]
             ends = [max(each.end for each in run) for run in runs]
             for run, start, data in zip(
@@ -92,17 +86,6 @@ class Media:
             self._parts = {part.key: Media(Storage(part.location(self._storage))) for part in parts}
         except (ValueError, ImportError) as error:  # the package of a part's store is not installed here
             raise OSError(f"{self._storage.url('parts.json')}: {error}") from None
-
-
-def _runs(ranges: list[_Range], gap_bytes: int) -> list[list[_Range]]:
-    """Group the ranges that lie close together in one file."""
-    runs: list[list[_Range]] = []
-    for each in sorted(ranges):
-        if runs and runs[-1][-1].path == each.path and each.start - runs[-1][-1].end < gap_bytes:
-            runs[-1].append(each)
-        else:
-            runs.append([each])
-    return runs
 
 
 def missing(media_file: str) -> str:
