@@ -10,7 +10,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import wraps
 from itertools import accumulate
@@ -113,7 +113,7 @@ class Scores(ABC):
         self._provenance: dict[str, Provenance] = {}
         self._ranks: dict[str, CountedRanks] = {}
         self.results, self.sample = Results(), dict[str, np.ndarray]()
-        self._answers: dict[Hashable, Any] = {}
+        self._answers = Results()  # apart from `results`, which may evict an answer
 
     def _count(self, schema: pa.Schema, parts: int, known: Sequence[Score] | None = None) -> None:
         self.clip_schema = schema
@@ -193,9 +193,7 @@ class Scores(ABC):
 
     def once(self, key: Hashable, answer: Callable[[], Any]) -> Any:
         """An answer that depends on the clips and on `key` alone: worked out at the first call."""
-        if key not in self._answers:
-            self._answers[key] = answer()
-        return self._answers[key]
+        return self._answers.once(key, answer)
 
     def lasting(self, key: str, answer: Callable[[], Any]) -> Any:
         """Return what `once` does, for an answer that other processes may reuse. See `reusable` for its types."""
@@ -240,11 +238,16 @@ class Scores(ABC):
             only: parts without a clip of this set may be left out.
         """
 
-    @abstractmethod
+    @contextmanager
     def gathered(
         self, relation: str, function: Callable[..., pa.Table], *arguments: Any, step: str, columns: Iterable[str] = ()
-    ) -> AbstractContextManager[None]:
-        """While the block runs, `con` has the tables of `map` as one relation. Those of many parts are on disk."""
+    ) -> Iterator[None]:
+        """While the block runs, `con` has the tables of `map` as one relation. A subclass may keep them on disk."""
+        self.con.register(relation, pa.concat_tables(self.map(function, *arguments, step=step, columns=columns)))
+        try:
+            yield
+        finally:
+            self.con.unregister(relation)
 
 
 def _no_set(name: str) -> pa.Array:

@@ -19,7 +19,6 @@ added.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -119,7 +118,6 @@ class ScoreTable(Scores, PartScores):
         else:
             table = clips if isinstance(clips, pa.Table) else whole.empty_table()
             super().__init__([_InMemory(table, whole)], [0, len(table)], whole, wanted=known)
-        self._ranked: dict[str, Ranked] = {}
         self._count(whole, 1, known)
         self.read(score.name for score in known)
         self.source = np.asarray(self.con.execute("SELECT hash(source_id) AS source FROM clips").fetchnumpy()["source"])
@@ -147,9 +145,8 @@ class ScoreTable(Scores, PartScores):
 
     def ranked(self, column: str) -> Ranked:
         """The finite values of a numeric column of `scores` in order. Kept for the next call."""
-        if column not in self._ranked:
-            self._ranked[column] = Ranked(self.column(column), (*QUANTILES, TOP))
-        return self._ranked[column]
+        ranked: Ranked = self.once(("ranked", column), lambda: Ranked(self.column(column), (*QUANTILES, TOP)))
+        return ranked
 
     def prepare(self) -> None:
         """Put every column in order now, so that the first question need not wait for it."""
@@ -168,14 +165,3 @@ class ScoreTable(Scores, PartScores):
     ) -> Iterator[_T]:
         """As `Scores.map`."""
         yield function(self, *arguments)
-
-    @contextmanager
-    def gathered(
-        self, relation: str, function: Callable[..., pa.Table], *arguments: Any, step: str, columns: Iterable[str] = ()
-    ) -> Iterator[None]:
-        """As `Scores.gathered`."""
-        self.con.register(relation, function(self, *arguments))
-        try:
-            yield
-        finally:
-            self.con.unregister(relation)

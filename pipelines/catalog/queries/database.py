@@ -63,17 +63,8 @@ class Database:
             return self._by_thread[thread]
 
     @contextmanager
-    def in_memory(self, relation: str, table: pa.Table) -> Iterator[None]:
-        """Give the calling thread this relation while the block runs."""
-        self.connection().register(relation, table)
-        try:
-            yield
-        finally:
-            self.connection().unregister(relation)
-
-    @contextmanager
     def on_disk(self, relation: str, tables: Iterator[pa.Table], call: str) -> Iterator[None]:
-        """Do the same through a file. It stays for the next block with the same `call`, which then reads no tables."""
+        """Give the calling thread this relation through a file. The next block with the same `call` reuses the file."""
         spilled = self._spilled.get(relation)
         if spilled is None or spilled.call != call:
             spilled = self._spilled[relation] = _Spilled(self._folder.name, call, tables)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any, Protocol, TypeVar, cast
@@ -232,14 +232,18 @@ class PartedScores(Scores):
         """Each thread that uses it has a connection of its own."""
         return cast("duckdb.DuckDBPyConnection", self._database)
 
+    @contextmanager
     def gathered(
         self, relation: str, function: Callable[..., pa.Table], *arguments: Any, step: str, columns: Iterable[str] = ()
-    ) -> AbstractContextManager[None]:
+    ) -> Iterator[None]:
         """As `Scores.gathered`. The file of several parts stays, for the next block that asks the same."""
-        tables = self.map(function, *arguments, step=step, columns=columns)
         if len(self._parts) == 1:
-            return self._database.in_memory(relation, pa.concat_tables(tables))
-        return self._database.on_disk(relation, tables, part_cache.digest_of(function, arguments))
+            block = super().gathered(relation, function, *arguments, step=step, columns=columns)
+        else:
+            tables = self.map(function, *arguments, step=step, columns=columns)
+            block = self._database.on_disk(relation, tables, part_cache.digest_of(function, arguments))
+        with block:
+            yield
 
 
 def _of_part(argument: Any, rows: slice) -> Any:
