@@ -50,7 +50,11 @@ def listed(
         return find(question, max(1, scores.clips)).matching(least)
 
     found = answer(scores, edits, bounds, query, search, crop)
-    return Listing(found.places, found.similarity, found.notes, found.cutoff, found.crop, found.telling_frame)
+    similarity = None
+    if found.likeness is not None:
+        similarity = np.full(scores.clips, np.nan, np.float32)
+        similarity[list(found.likeness)] = list(found.likeness.values())
+    return Listing(found.places, similarity, found.notes, found.cutoff, found.crop, found.telling_frame)
 
 
 def ordered(scores: ScoreTable, edits: Edits, places: np.ndarray, sort: str, crop: bool = False) -> np.ndarray:

@@ -80,15 +80,6 @@ class Answer:
         """The places of all its clips."""
         return self.clips.places
 
-    @property
-    def similarity(self) -> np.ndarray | None:
-        """`likeness` for all clips of the dataset, with NaN for those that do not match."""
-        if self.likeness is None:
-            return None
-        values = np.full(self.clips.scores.clips, np.nan, np.float32)
-        values[list(self.likeness)] = list(self.likeness.values())
-        return values
-
 
 def answer(
     scores: Scores,
