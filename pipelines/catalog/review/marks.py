@@ -94,9 +94,9 @@ def _find(dataset: Dataset, show: Show, learn: bool, overlaid_rows: bool) -> lis
         if len(examples) < 2 and not drawn:
             return []
         cache = _learned(dataset, examples, drawn, show)
-        _search_new(dataset, clips, cache, show)
-    elif len(_unsearched(clips, cache)):
-        _search_new(dataset, clips, cache, show)
+        _search_new(dataset, clips, _unsearched(clips, cache), cache, show)
+    elif len(new := _unsearched(clips, cache)):
+        _search_new(dataset, clips, new, cache, show)
     marks = [
         _mark(template, clips.rows(numbers), journal, overlaid_rows)
         for template, numbers in zip(cache.templates, cache.showing, strict=True)
@@ -119,9 +119,8 @@ def _unsearched(clips: SearchedClips, cache: MarkCache) -> np.ndarray:
     return np.asarray(clips.numbers[~is_searched])
 
 
-def _search_new(dataset: Dataset, clips: SearchedClips, cache: MarkCache, show: Show) -> None:
-    """Search the clips that the cache does not have, and store it with them."""
-    new = _unsearched(clips, cache)
+def _search_new(dataset: Dataset, clips: SearchedClips, new: np.ndarray, cache: MarkCache, show: Show) -> None:
+    """Search the clips with the numbers `new`, and store the cache with them."""
     showing = [array("Q", numbers) for numbers in cache.showing]
     rows = clips.rows(new) if cache.templates else ()
     for number, index in _in_tasks(partial(_search, cache.templates), dataset, rows, len(new), show):
