@@ -118,12 +118,20 @@ class Dataset:
         order = pc.sort_indices(table, [("source_id", "ascending"), ("start_pts", "ascending")])
         return reordered(table, np.asarray(order, np.int64))
 
-    def clip_part(self, name: str, columns: list[str] | None = None, schema: pa.Schema | None = None) -> pa.Table:
+    def clip_part(
+        self,
+        name: str,
+        columns: list[str] | None = None,
+        schema: pa.Schema | None = None,
+        *,
+        encoded: Collection[str] = (),
+    ) -> pa.Table:
         """These columns, by default all, of one file of `clips/`. Columns of `schema` that the file lacks are empty.
 
         `schema`: by default `schema.CLIPS` and the file's own extra columns.
+        `encoded`: text columns with few values, which may be given as dictionaries.
         """
-        return self._read(f"clips/{name}", schema, columns)
+        return self._read(f"clips/{name}", schema, columns, encoded)
 
     @contextmanager
     def local_clip_file(self, name: str) -> Iterator[str]:
@@ -163,10 +171,12 @@ class Dataset:
         """One Parquet file of the dataset."""
         return pq.read_table(arrow_file(self.storage.read(name)), columns=columns)
 
-    def _read(self, name: str, whole: pa.Schema | None, columns: list[str] | None) -> pa.Table:
+    def _read(
+        self, name: str, whole: pa.Schema | None, columns: list[str] | None, encoded: Collection[str] = ()
+    ) -> pa.Table:
         """Columns of `whole` from a Parquet file, which may be older than some of them."""
         with open_columns(self.storage, name, download=is_segment(name.rpartition("/")[2])) as file:
-            return file.read(columns, whole)
+            return file.read(columns, whole, encoded)
 
 
 def check_is_dataset(dataset: Dataset) -> None:

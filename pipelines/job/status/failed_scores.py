@@ -7,13 +7,12 @@ import pyarrow.compute as pc
 from rich.table import Table
 from rich.text import Text
 
-from curation.dataset.column_reader import open_columns
 from curation.decisions.flawed_captions import without_answers
 from curation.decisions.lacking import FAILURES
 from curation.errors import NO_AUDIO
 from curation.scorers.captions.caption_flaws import BAD_ANSWERS
 from curation.scoring.column import NON_FINITE
-from pipelines.catalog.dataset import Dataset, is_segment
+from pipelines.catalog.dataset import Dataset
 
 
 @dataclass
@@ -39,8 +38,7 @@ def failed_scores(dataset: Dataset) -> dict[str, Failed]:
     columns = [name for name in schema.names if {f"{name}_error", f"{name}_model"} <= set(schema.names)]
     errors, models = [f"{name}_error" for name in columns], [f"{name}_model" for name in columns]
     for part in dataset.part_files("clips"):
-        with open_columns(dataset.storage, f"clips/{part}", download=is_segment(part)) as file:
-            clips = file.read(errors + models, schema, encoded=models)
+        clips = dataset.clip_part(part, errors + models, schema, encoded=models)
         for name in columns:
             found[name].clips += clips.num_rows - clips[f"{name}_model"].null_count
             for each in pc.value_counts(without_answers(clips[f"{name}_error"].drop_null())).to_pylist():
