@@ -167,9 +167,11 @@ def reused(storage: Storage, state: str, call: Call, compute: Callable[[], Any])
 def sweep(storage: Storage, states: Collection[str] = ()) -> None:
     """Delete the entries of all other states, and what killed writers have left."""
     with suppress(OSError):
-        spent = [name for name in storage.names(_FOLDER) if name.partition("-")[0] not in states]
+        spent = [f"{_FOLDER}/{name}" for name in storage.names(_FOLDER) if name.partition("-")[0] not in states]
+        if storage.is_local:  # another program's subfolder would stop `remove_all`
+            spent = [name for name in spent if not Path(storage.path(name)).is_dir()]
         if spent:
-            storage.remove_all([f"{_FOLDER}/{name}" for name in spent])
+            storage.remove_all(spent)
 
 
 @cache

@@ -381,3 +381,14 @@ def test_the_command_shows_its_steps(large: Path, monkeypatch: pytest.MonkeyPatc
     result = CliRunner().invoke(decide_command, [str(large), "--preset", "paper"])
     assert "finding percentiles: 5/5 files" in result.stderr
     assert "of 120 clips kept" in result.stdout
+
+
+def test_a_subfolder_does_not_end_the_sweep_of_the_cache(tmp_path: Path) -> None:
+    folder = tmp_path / "cache/decisions"
+    (folder / "subfolder").mkdir(parents=True)
+    (folder / "old-result").touch()
+    (folder / "current-result").touch()
+    storage = Dataset(tmp_path).storage
+    with patch.object(type(storage), "names", return_value=["subfolder", "old-result", "current-result"]):
+        part_cache.sweep(storage, {"current"})
+    assert sorted(os.listdir(folder)) == ["current-result", "subfolder"]
