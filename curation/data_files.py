@@ -16,6 +16,7 @@ from curation.url_secrets import without_secrets
 _LOADER: type[yaml.SafeLoader] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _DEPTH = 32  # nothing that is read here needs a tenth of it, and readers that call themselves have an end
 _FENCES = ("```", "~~~")
+_COMMENT = re.compile(r"(^|[ \t])#.*")
 _NON_BREAKING = "[\u00a0\u2007\u202f]"
 _MISPLACED_SPACE = re.compile(f"(^|[ :,-]){_NON_BREAKING}|{_NON_BREAKING}($|[ #])")
 """A non-breaking space where YAML needs a plain one. Between two words, it is part of the text."""
@@ -58,7 +59,7 @@ def _pasting_mistake(text: str, error: Exception) -> str | None:
             return f"line {number} has a tab; YAML is indented with spaces"
     # The parser takes such a space for text, so it often fails only on a later line.
     for number, line in enumerate(lines[: mark.line + 1], start=1):
-        if _MISPLACED_SPACE.search(line):
+        if _MISPLACED_SPACE.search(_COMMENT.sub("", line)):
             return f"line {number} {_REPLACE_SPACE} (line {mark.line + 1}: {error.problem})"
     return None
 

@@ -59,7 +59,7 @@ def load_config(path: str | Path) -> TrainConfig:
     try:
         config = parse_config(text, str(path))
     except ConfigError as error:
-        if hint:
+        if hint and "non-breaking space" not in str(error):
             raise ConfigError(f"{error}. Note that {hint}") from error
         raise
     if hint:

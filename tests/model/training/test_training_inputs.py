@@ -133,5 +133,9 @@ def test_a_run_file_is_utf_8_in_any_locale_and_a_pasted_space_is_named(tmp_path,
     assert load_config(path).seed == 0
     assert not caplog.text
     path.write_text(text.replace("output: ", "output:\xa0"), encoding="utf-8")
-    with pytest.raises(ConfigError, match=r"line 2 has a no-break space \(U\+00A0\)"):
+    with pytest.raises(ConfigError, match="line 2 has a non-breaking space") as refusal:
+        load_config(path)
+    assert str(refusal.value).count("plain space") == 1
+    path.write_text(text.replace("output: ", "output:\u2009"), encoding="utf-8")
+    with pytest.raises(ConfigError, match=r"line 2 has a thin space \(U\+2009\)"):
         load_config(path)
