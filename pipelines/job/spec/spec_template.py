@@ -86,7 +86,7 @@ shards:
   layout: auto            # append: new videos go into new shards, and the others are not written again
 
 resources:
-  cpus: null              # of a Ray started for this job; null: all of this machine
+  cpus: null              # the most that the job may use; null: all of the machine, or its fair share of a cluster
   source_cpus: 1          # per source actor
   source_actors: null     # a number, or [2, 64]; null: as many as the remaining CPUs allow
   coordinators: auto      # processes that dispatch videos to the workers; auto: one for every 128 CPUs
@@ -101,7 +101,8 @@ resources:
   timeout: 1 h            # time limit for one source
   memory: null            # that a worker may take besides its models, e.g. 8 GB; null: half of its machine's
   attempts: 3             # attempts for a source whose worker process dies
-  failures_in_a_row: 100  # the job stops when so many videos fail for one outside cause, as in an outage
+  failures_in_a_row: 100  # stop after so many videos fail for one outside cause, or so many segments get no scores
+                          # or mostly unusable captions; 0: never
   segment: 64 MB          # clips of one source that are stored together
   round: 4096             # has no effect: sources are streamed
 """
