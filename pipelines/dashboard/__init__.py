@@ -1,6 +1,7 @@
 """The dashboard: a web page on which thresholds are chosen, looked at, saved and exported.
 
-datasets.py   the datasets that are shown, each a `Clips` and what pages ask of it
+registry.py   the datasets that are shown, by name
+datasets.py   one of them: a `Clips` and what pages ask of it
 view.py       what a page shows, as a link says it
 files.py      clips by HTTP range out of the media tars, thumbnails, downloads
 figures.css.j2, page.css.j2 and the templates of `pipelines.report.figures` draw; NiceGUI (on FastAPI) carries the rest

@@ -33,8 +33,9 @@ from pipelines.dashboard._corrections import footage_of
 from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
 from pipelines.dashboard._job_notice import job_words, read_job
 from pipelines.dashboard._long_requests import LongRequests
-from pipelines.dashboard.datasets import OpenDataset, Registry, despite_compaction
+from pipelines.dashboard.datasets import OpenDataset, despite_compaction
 from pipelines.dashboard.page import _links, head
+from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.save_dialog import replaced
 from pipelines.dashboard.static_files import static_link
 from pipelines.dashboard.view import read_view, search_in_browse

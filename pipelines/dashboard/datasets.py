@@ -1,15 +1,13 @@
-"""The datasets that a dashboard shows. Nothing else on the machine can be named by a request.
+"""The open datasets of a dashboard, and the queries that its pages run on them.
 
 Each is a `pipelines.catalog.clips.Clips`. Pages name clips by their places, so a page or a request is `pinned` to one
 snapshot of it until `refresh`: under a running job, every query would have another.
 """
 
 import copy
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import PurePosixPath
 from typing import Any, NamedTuple, Self, TypeVar
 
 from curation.dataset.public_rows import public_rows
@@ -24,6 +22,7 @@ from curation.decisions.decide import Outcome
 from curation.decisions.reasons import LAST_FILTERS, Bound, judged_score
 from curation.decisions.rules import Rule, Rules, parse_rules
 from curation.decisions.score_table import ScoreTable, high_column, low_column
+from curation.moved import former
 from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
@@ -31,14 +30,14 @@ from pipelines.catalog.decisions.sets import save_set
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import ClipsChanged, PartedScores
 from pipelines.catalog.queries.snapshot import Snapshot, table_files
-from pipelines.catalog.rows.part_cache import use_server_memory
 from pipelines.catalog.rows.parts import Show, is_large, showing
 from pipelines.catalog.search.find import Finder, Found, Question, finder_of, told
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.words import formatting
 from pipelines.report.page import sources_of
 
-_MOST_OPEN = 8  # datasets whose sums and samples are held in memory
+__getattr__ = former(__name__, "pipelines.dashboard.registry")
+
 _MOST_ROWS = 1000  # of a dataset, about 10 kB each
 _FOLLOWS_AFTER = 5  # times as long as it took to open, a large dataset is opened again for a running job's new clips
 _RETRIES = 2  # a job replaces its small files, and then those that deduplication changes
@@ -405,61 +404,3 @@ def _sides(scores: PartedScores, bound: Bound) -> Iterator[tuple[str, str, examp
     if bound.high is not None:
         yield side("Just inside: kept by this rule", "kept", high_column(score, frames), "<=", bound.high)
         yield side("Just above: dropped", "dropped", high_column(score, frames), ">", bound.high)
-
-
-class Registry:
-    """The datasets by the name that links use.
-
-    Given a list of places, a name is the last part of the path, numbered where two are the same. Given a callable, it
-    is asked at every request and says {name: place}: a service lists the datasets of its jobs, and whom it lets see
-    which is its own affair. A dataset that is no longer listed cannot be named any more.
-    """
-
-    def __init__(self, roots: Iterable[str] | Callable[[], Mapping[str, str]], *, all_clips: bool = False) -> None:
-        use_server_memory()
-        if callable(roots):
-            self._listed = roots
-        else:
-            named = _named(roots)
-            self._listed = lambda: named
-        self._lock = threading.Lock()
-        self._known: dict[str, OpenDataset] = {}  # the one used last is the last one
-
-    def _now(self) -> list[OpenDataset]:
-        listed = self._listed()
-        with self._lock:
-            for name in [name for name, each in self._known.items() if listed.get(name) != str(each.dataset)]:
-                self._known.pop(name).close()
-            for name, root in listed.items():
-                if name not in self._known:
-                    self._known[name] = OpenDataset(name, Dataset(root))
-            return [self._known[name] for name in listed]
-
-    def __iter__(self) -> Iterator[OpenDataset]:
-        return iter(self._now())
-
-    def __len__(self) -> int:
-        return len(self._listed())
-
-    def get(self, name: str) -> OpenDataset | None:
-        """The dataset of that name, if it is one of those shown. Others that were not asked for lately are closed."""
-        self._now()
-        with self._lock:
-            found = self._known.pop(name, None)
-            if found is not None:
-                self._known[name] = found
-            idle = [each for each in self._known.values() if each.is_open][:-_MOST_OPEN]
-        for each in idle:
-            each.close()
-        return found
-
-
-def _named(roots: Iterable[str]) -> dict[str, str]:
-    found: dict[str, str] = {}
-    for root in roots:
-        leaf = PurePosixPath(root.rstrip("/").rpartition("://")[2] or root).name or "dataset"
-        name, k = leaf, 2
-        while name in found:
-            name, k = f"{leaf}-{k}", k + 1
-        found[name] = root
-    return found

@@ -34,7 +34,8 @@ from pipelines.catalog.tables.media import KeyFrame, clip_thumbnail
 from pipelines.catalog.words.display import Part, delivered_thumbnail, part_of
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.dashboard._delivered_media import DeliveredVideos
-from pipelines.dashboard.datasets import OpenDataset, Registry
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_file
 from pipelines.dashboard.view import read_view
 

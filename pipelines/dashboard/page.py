@@ -11,7 +11,8 @@ from curation.decisions.reasons import Bound, choices, crop_limit, has_masks, ju
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.reasons import reasons_words
 from pipelines.dashboard._page_work import add_progress_bar, in_thread
-from pipelines.dashboard.datasets import OpenDataset, Registry
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
 

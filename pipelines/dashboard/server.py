@@ -22,13 +22,14 @@ from pipelines.dashboard._marks_page import MarksPage
 from pipelines.dashboard._page_work import query
 from pipelines.dashboard.clip_page import read_clip, show_clip
 from pipelines.dashboard.compare_page import ComparePage
-from pipelines.dashboard.datasets import OpenDataset, Registry
+from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.decide_page import DecidePage
 from pipelines.dashboard.errors_page import read_errors, show_errors
 from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.live_page import LivePage
 from pipelines.dashboard.page import background, fault, frame, head, notice
+from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.statistics_page import read_statistics, show_statistics
 from pipelines.dashboard.view import View, read_view
 

@@ -71,7 +71,7 @@ def create_app(
     nothing = _Nothing(app.router.routes[:])
     app.router.routes += [Route("/api", nothing), Route("/api/{rest:path}", nothing)]
     if dashboard:
-        from pipelines.dashboard.datasets import Registry
+        from pipelines.dashboard.registry import Registry
         from pipelines.dashboard.server import attach
 
         datasets = Registry(lambda: {job.record.id: jobs.storage(job.record.id).root for job in jobs.list()})

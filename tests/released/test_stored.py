@@ -26,7 +26,7 @@ from starlette.testclient import TestClient
 
 from curation.weights.registry import name_of
 from pipelines.catalog.decisions.files import read_rows
-from pipelines.dashboard.datasets import Registry
+from pipelines.dashboard.registry import Registry
 from pipelines.job.spec import Spec
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs

@@ -18,13 +18,14 @@ from curation.decisions.score_table import SchemaError
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard._browse_routes import _check_may_change
-from pipelines.dashboard.datasets import OpenDataset, Registry
+from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.export_page import _left_out
 from pipelines.dashboard.export_page._choices import Choices, command
 from pipelines.dashboard.export_page._preview import Preview, TooLarge
 from pipelines.dashboard.export_page._writing import Writing
 from pipelines.dashboard.files import check_parts
 from pipelines.dashboard.page import _links, head
+from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link
 from pipelines.export.trainers.all import TRAINERS
 from pipelines.export.trainers.drop import Dropped, drop_piece, restore_piece

@@ -15,7 +15,7 @@ from starlette.testclient import TestClient
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.dashboard.datasets import Registry
+from pipelines.dashboard.registry import Registry
 from pipelines.job.curate import curate
 from pipelines.service.app import create_app
 from pipelines.service.client import Client

@@ -13,8 +13,8 @@ from playwright.sync_api import Browser, BrowserContext, Page
 
 from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes
+from pipelines.dashboard.registry import Registry
 from tests.pipelines.catalog.copied import copied_dataset
 from tests.pipelines.catalog.topics import topic_dataset
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, serving_app, watched

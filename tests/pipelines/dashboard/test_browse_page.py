@@ -18,8 +18,8 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.catalog.rows.journal import Edits
 from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes
+from pipelines.dashboard.registry import Registry
 from pipelines.service.auth import Failures, Gate
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, opened, serving_app, wait_in_browse

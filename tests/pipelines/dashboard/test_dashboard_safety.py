@@ -55,8 +55,8 @@ def test_a_dataset_cannot_point_the_server_at_other_files(tmp_path: Path, media_
     import httpx
     from fastapi import FastAPI
 
-    from pipelines.dashboard.datasets import Registry
     from pipelines.dashboard.files import routes
+    from pipelines.dashboard.registry import Registry
 
     made = make_dataset(
         tmp_path / "data",

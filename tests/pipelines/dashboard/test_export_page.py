@@ -23,10 +23,10 @@ from starlette.testclient import TestClient
 import clipmill
 from pipelines.commands.main import main
 from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.export_page import _preview
 from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
+from pipelines.dashboard.registry import Registry
 from tests.pipelines.dashboard.pages import WAIT_MS, serving_app, watched
 from tests.pipelines.export.long_clips import long_dataset
 

@@ -21,8 +21,8 @@ from pipelines.catalog.rows.journal import Edits
 from pipelines.changes.join import join
 from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.main import main
-from pipelines.dashboard.datasets import Registry
 from pipelines.dashboard.files import routes
+from pipelines.dashboard.registry import Registry
 from pipelines.job.store import commit
 from pipelines.job.store.commit import compact
 from pipelines.job.store.output import locked, open_output

@@ -1,0 +1,69 @@
+"""The datasets that a dashboard shows. Nothing else on the machine can be named by a request."""
+
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import PurePosixPath
+
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.rows.part_cache import use_server_memory
+from pipelines.dashboard.datasets import OpenDataset
+
+_MOST_OPEN = 8  # datasets whose sums and samples are held in memory
+
+
+class Registry:
+    """The datasets by the name that links use.
+
+    Given a list of places, a name is the last part of the path, numbered where two are the same. Given a callable, it
+    is asked at every request and says {name: place}: a service lists the datasets of its jobs, and whom it lets see
+    which is its own affair. A dataset that is no longer listed cannot be named any more.
+    """
+
+    def __init__(self, roots: Iterable[str] | Callable[[], Mapping[str, str]], *, all_clips: bool = False) -> None:
+        use_server_memory()
+        if callable(roots):
+            self._listed = roots
+        else:
+            named = _named(roots)
+            self._listed = lambda: named
+        self._lock = threading.Lock()
+        self._known: dict[str, OpenDataset] = {}  # the one used last is the last one
+
+    def _now(self) -> list[OpenDataset]:
+        listed = self._listed()
+        with self._lock:
+            for name in [name for name, each in self._known.items() if listed.get(name) != str(each.dataset)]:
+                self._known.pop(name).close()
+            for name, root in listed.items():
+                if name not in self._known:
+                    self._known[name] = OpenDataset(name, Dataset(root))
+            return [self._known[name] for name in listed]
+
+    def __iter__(self) -> Iterator[OpenDataset]:
+        return iter(self._now())
+
+    def __len__(self) -> int:
+        return len(self._listed())
+
+    def get(self, name: str) -> OpenDataset | None:
+        """The dataset of that name, if it is one of those shown. Others that were not asked for lately are closed."""
+        self._now()
+        with self._lock:
+            found = self._known.pop(name, None)
+            if found is not None:
+                self._known[name] = found
+            idle = [each for each in self._known.values() if each.is_open][:-_MOST_OPEN]
+        for each in idle:
+            each.close()
+        return found
+
+
+def _named(roots: Iterable[str]) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for root in roots:
+        leaf = PurePosixPath(root.rstrip("/").rpartition("://")[2] or root).name or "dataset"
+        name, k = leaf, 2
+        while name in found:
+            name, k = f"{leaf}-{k}", k + 1
+        found[name] = root
+    return found
