@@ -10,7 +10,7 @@ all that the processes read, their own code included, and the table files that t
 takes out a video of the first file that is the nearest to a clip of another video, and `remove-unnamed` one that is
 not. `join` gives every clip a new column, and its peer `pyarrow` reads the same files in batches and writes them with
 one more column. `export` writes the seed's clips for a trainer, and `shards` as shards; the grown ones have no media of
-their own. `prune` deletes the media of one video.
+their own. `prune` deletes the media of one video. `score` gives the seed's clips one more score.
 """
 
 import json
@@ -29,8 +29,9 @@ import pyarrow.parquet as pq
 from tests.benchmarks.harness import new_parser, print_table, timed
 
 USUAL_STEPS = ("decide", "verify", "add", "remove", "join", "pyarrow")
-STEPS = (*USUAL_STEPS, "remove-unnamed", "marks", "export", "shards", "prune", "merge")
+STEPS = (*USUAL_STEPS, "remove-unnamed", "marks", "export", "shards", "prune", "score", "merge")
 GROWN = "/corpus/"  # how the URIs of the grown videos begin
+ONLY_SEED = {"source_uri": {"not_matches": [f"{GROWN}*"]}}
 CLIPMILL = Path(sys.executable).with_name("clipmill")
 PLAIN_REWRITE = """
 import sys, numpy as np, pyarrow as pa, pyarrow.parquet as pq
@@ -92,12 +93,15 @@ def command_of(step, root, video, work):
         case "pyarrow":
             return [sys.executable, "-c", PLAIN_REWRITE, work / "plain.parquet", *files]
         case "export" | "shards":
-            decide(root, work, "seed", {"source_uri": {"not_matches": [f"{GROWN}*"]}})
+            decide(root, work, "seed", ONLY_SEED)
             for_trainer = ["--for", "folder", "--caption", "none", "--trigger", "seed", "-o", work / "export"]
             return [CLIPMILL, "export", root, "--decision", "seed", *(for_trainer if step == "export" else [])]
         case "prune":
             decide(root, work, "most", {"source_uri": {"not_in": [some_video(files, is_named=False)]}})
             return [CLIPMILL, "prune", root, "most", "--yes"]
+        case "score":
+            decide(root, work, "seed", ONLY_SEED)
+            return [CLIPMILL, "score", root, "--decision", "seed", "--set", "models.roles.speech=silero_vad"]
         case "merge":
             return [CLIPMILL, "merge", root, "-o", work / "merged"]
     return [CLIPMILL, step, root]

@@ -29,7 +29,7 @@ from curation.scorers.duplicates import signature
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.review._mark_cache import MarkCache, write_cache
 from pipelines.catalog.tables.files import file_name
-from pipelines.job.store.commit import ROWS_PER_FILE
+from pipelines.job.store.commit import table_layout
 from tests.benchmarks.harness import new_parser
 
 COPY_EVERY = 20
@@ -41,7 +41,9 @@ COEFFICIENTS = slice(signature.KEY_SIZE + 1, signature.KEY_SIZE + 1 + 12 * 8 * 8
 
 
 def random_ids(random, count):
-    return pa.array(np.sort(np.frombuffer(random.bytes(16 * count).hex().encode(), "S32"))).cast(pa.string())
+    ids = np.sort(np.frombuffer(random.bytes(16 * count).hex().encode(), "S32"))
+    # As one array: `pa.array` would make chunks, which every `take` joins anew.
+    return pa.Array.from_buffers(pa.binary(32), count, [None, pa.py_buffer(ids)]).cast(pa.string())
 
 
 def with_columns(table, columns):
@@ -168,7 +170,8 @@ def write_table(dataset, table, key, own, numbers, per_file, per_batch, rows_of)
             write_batches(file, batches(numbers[start : start + per_file]))
 
 
-def grow(seed_root, root, clips, per_video=10, is_compared=True, rows_per_file=ROWS_PER_FILE, has_vectors=True):
+def grow(seed_root, root, clips, per_video=10, is_compared=True, rows_per_file=None, has_vectors=True):
+    rows_per_file = rows_per_file or table_layout().new_file_rows(clips)
     seed, dataset = Dataset(seed_root), Dataset(root)
     own, sources = seed.clips(), seed.sources()
     kinds = own.filter(pc.field("embedding").is_valid() & pc.field("copy_signature").is_valid())

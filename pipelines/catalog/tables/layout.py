@@ -18,7 +18,8 @@ from pipelines.catalog.tables.files import file_name, file_number, is_compacted,
 from pipelines.catalog.tables.spill import number
 
 _OVERFULL = 1.25  # of a file's usual rows; a sorted table is divided anew only after it has grown by a quarter
-_SMALL, _TINY = 1 / 2, 1 / 128  # of a file's usual rows: one that may be absorbed, and one that always is
+_SHORTER = 1 / 2  # a large table's files against a sorted one's, since a change of one row rewrites its whole file
+_SMALL, _TINY = 1 / 2, 1 / 64  # of a new file's rows: one that may be absorbed, and one that always is
 _ABSORBED_RATIO = 4  # a new file absorbs one of up to so many times its rows, so the small files stay few
 _MOST_ABSORBED = 32  # a task has them open together
 
@@ -48,7 +49,7 @@ class Layout(NamedTuple):
     """How a table is divided into files.
 
     Attributes:
-        rows_per_file: where a new file ends. It ends between two videos.
+        rows_per_file: where a file of a sorted table ends. It ends between two videos.
         sorted_files: a table of up to so many files is sorted as a whole.
         joins_files: whether small files are joined. None joins them when there are new rows.
     """
@@ -56,6 +57,14 @@ class Layout(NamedTuple):
     rows_per_file: int
     sorted_files: int
     joins_files: bool | None = None
+
+    def is_sorted(self, rows: int, files: int = 0) -> bool:
+        """Whether a table is sorted as a whole that is to have so many rows, and has so many files today."""
+        return max(ceil(rows / self.rows_per_file), files) <= self.sorted_files
+
+    def new_file_rows(self, rows: int, files: int = 0) -> int:
+        """Return where a new file of such a table ends."""
+        return self.rows_per_file if self.is_sorted(rows, files) else ceil(_SHORTER * self.rows_per_file)
 
 
 class PlannedFile(NamedTuple):
@@ -117,16 +126,17 @@ def _place(con: duckdb.DuckDBPyConnection, names: Sequence[str], layout: Layout)
     compacted = sum(map(is_compacted, names))
     spans = [_Span(*row) for row in con.execute(_SPANS, [compacted]).fetchall()]
     rows = number(con, "SELECT sum(size) FROM kept")
-    needed = ceil(rows / layout.rows_per_file)
+    file_rows = layout.new_file_rows(rows, compacted)
     con.execute("CREATE OR REPLACE TABLE placed (target INTEGER, file INTEGER, key VARCHAR, size BIGINT)")
-    if max(needed, compacted) > layout.sorted_files:
+    if not layout.is_sorted(rows, compacted):
         new_rows = rows - sum(span.rows for span in spans)
-        absorbed = _absorbed(spans, new_rows, layout)
+        joins_files = bool(new_rows) if layout.joins_files is None else layout.joins_files
+        absorbed = _absorbed(spans, new_rows, file_rows) if joins_files else []
         _keep_in_place(con, names, [span for span in spans if span not in absorbed])
-        con.execute(_IN_NEW_FILES.format(order="file, key", first=next_number(names), rows=layout.rows_per_file))
-    elif len(spans) != needed or not _place_in_ranges(con, names, spans, layout):
+        con.execute(_IN_NEW_FILES.format(order="file, key", first=next_number(names), rows=file_rows))
+    elif len(spans) != ceil(rows / file_rows) or not _place_in_ranges(con, names, spans, layout):
         con.execute("DELETE FROM placed")
-        con.execute(_IN_NEW_FILES.format(order="key", first=0, rows=layout.rows_per_file))
+        con.execute(_IN_NEW_FILES.format(order="key", first=0, rows=file_rows))
     con.execute("CREATE OR REPLACE TABLE placed AS FROM placed ORDER BY target")
 
 
@@ -152,16 +162,13 @@ def _place_in_ranges(
     return number(con, _LARGEST) <= _OVERFULL * layout.rows_per_file
 
 
-def _absorbed(spans: Sequence[_Span], new_rows: int, layout: Layout) -> list[_Span]:
+def _absorbed(spans: Sequence[_Span], new_rows: int, file_rows: int) -> list[_Span]:
     """Return the small files whose rows move into the new file."""
-    joins_files = bool(new_rows) if layout.joins_files is None else layout.joins_files
-    if not joins_files:
-        return []
-    absorbed, rows = [], new_rows % layout.rows_per_file
+    absorbed, rows = [], new_rows % file_rows
     for span in sorted(spans, key=lambda span: span.rows)[:_MOST_ABSORBED]:
-        if max(rows, span.rows) >= _SMALL * layout.rows_per_file:
+        if max(rows, span.rows) >= _SMALL * file_rows:
             break
-        if rows and span.rows > max(_ABSORBED_RATIO * rows, _TINY * layout.rows_per_file):
+        if rows and span.rows > max(_ABSORBED_RATIO * rows, _TINY * file_rows):
             break
         absorbed.append(span)
         rows += span.rows

@@ -58,6 +58,7 @@ class PartChoices:
         if columns or joined_columns(merged.clip_schema()):  # the rows of all other videos bring their values along
             videos |= sources.videos_cut_differently()
         self._videos = {self._renamed.get(video, video) for video in videos}
+        self._in_parts = sources.videos_in(None, self._videos)
         for number, member in enumerate(members):
             with reading(member):
                 self._read(member, sources.videos_in(number, self._videos) | recorded[number])
@@ -87,7 +88,7 @@ class PartChoices:
         if not merged.storage.exists(HELD):
             return {}
         with changing(merged) as catalog:
-            videos = self._sources.videos_in(None, self._videos) | read_records(merged).keys()
+            videos = self._in_parts | read_records(merged).keys()
             following = Following(catalog.edits, videos, self._renamed)
             following.take_in_held()
             conflicts = _Conflicts(set(), set(), set())

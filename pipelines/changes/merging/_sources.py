@@ -142,7 +142,8 @@ class MergedSources:
 
         Returns the first `source_id` of every bucket but the first, and the number of clips in all.
         """
-        self._con.execute(_BUCKETS, {"rows": commit.ROWS_PER_FILE, "only_new": only_new})
+        _, all_clips, _ = self.totals()
+        self._con.execute(_BUCKETS, {"rows": commit.table_layout().new_file_rows(all_clips), "only_new": only_new})
         sql = "SELECT min(source_id), coalesce(sum(clips), 0) FROM buckets GROUP BY bucket ORDER BY bucket"
         buckets = self._con.execute(sql).fetchall()
         return [first for first, _ in buckets[1:]], sum(clips for _, clips in buckets)
@@ -164,7 +165,8 @@ class MergedSources:
             return self._files[file], self._con.sql(f"FROM changes WHERE file = {file}").to_arrow_table()
 
         rows = {number: file.rows for number, file in enumerate(self._files)}
-        groups = zip(names_after([]), list(in_groups(rows, commit.ROWS_PER_FILE)) or [[]], strict=False)
+        file_rows = commit.table_layout().new_file_rows(sum(rows.values()))
+        groups = zip(names_after([]), list(in_groups(rows, file_rows)) or [[]], strict=False)
         return list(
             wide_tasks(_write, ((merged.storage.uri, name, list(map(with_changes, some))) for name, some in groups))
         )
@@ -205,6 +207,10 @@ class MergedSources:
     def lost_ids(self) -> set[str]:
         """Return the `source_id` of each source of the merged dataset that no part has."""
         return self._set("SELECT source_id FROM earlier ANTI JOIN chosen USING (source_id)")
+
+    def close(self) -> None:
+        """Free the memory, which deduplication needs next."""
+        self._con.close()
 
     def _set(self, sql: str) -> set[str]:
         return {value for (value,) in self._con.execute(sql).fetchall()}

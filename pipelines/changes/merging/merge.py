@@ -134,6 +134,7 @@ def _merge(run: _Run, spec: Spec) -> Merged:
     choices = PartChoices(run.members, dataset, sources, progress.warnings)
     progress.sources, progress.clips, copies = sources.totals()
     parts = _write_tables(run, sources, spec, before_commit=choices.hold)
+    sources.close()
     progress.sources_done = progress.sources
 
     def decided() -> None:

@@ -268,13 +268,18 @@ def compact(
     change = packing(dataset.storage).then(Change.of(complete))
     if is_part(dataset.storage):
         joins_files = False  # the next merge reads only a part's new files, as long as the others stay
-    layout = Layout(ROWS_PER_FILE, parts.SMALL_FILES, joins_files)
+    layout = table_layout(joins_files)
     _remove_orphans(dataset, write_tables(dataset, change, layout, show, spent=spent, without=without))
 
 
 def compact_sources(dataset: Dataset, without: pa.Array | None = None) -> None:
     """The same for `sources/` alone, which then has one row for each uri. `without`: uris whose rows are deleted."""
-    write_sources(dataset, Layout(ROWS_PER_FILE, parts.SMALL_FILES), without)
+    write_sources(dataset, table_layout(), without)
+
+
+def table_layout(joins_files: bool | None = None) -> Layout:
+    """Return how a dataset's tables are divided into files."""
+    return Layout(ROWS_PER_FILE, parts.SMALL_FILES, joins_files)
 
 
 def _remove_unfinished(dataset: Dataset) -> None:
