@@ -56,18 +56,27 @@ class HaarAutoencoder(nn.Module):
 
     With a `scaling_factor` above 1, the network's target is mostly the clean latent. A narrow network learns that
     sooner than it learns to pass on the noise.
+
+    `gain` multiplies the unscaled latents, which are those of a conditioning frame. The KL autoencoder's have a
+    deviation of about 5.5, and with much weaker ones a short run half ignores its image.
     """
 
     kind = "haar"
     scaling_factor = 1.0
 
-    def __init__(self, levels: int = 2, scaling_factor: float = 1.0) -> None:
+    def __init__(self, levels: int = 2, scaling_factor: float = 1.0, gain: float = 1.0) -> None:
         super().__init__()
         if not 1 <= levels <= len(DETAIL_GAINS):
             raise ValueError(f"a Haar pyramid of {levels} levels: 1 to {len(DETAIL_GAINS)} are supported")
         self.levels, self.scaling_factor = levels, scaling_factor
+        self.gain = gain
         self.factor = 2**levels
         self.channels = 3 * 4**levels
+
+    @property
+    def detail_gains(self) -> list[float]:
+        """What the details of each level are multiplied by."""
+        return [self.gain * each for each in DETAIL_GAINS[: self.levels]]
 
     def encode(self, frames: Tensor, *, sample: bool = False, generator: torch.Generator | None = None) -> Tensor:
         """Frames (N, 3, H, W) on [-1, 1] -> (N, 3 * 4^levels, H/f, W/f); no posterior, so `sample` changes nothing.
@@ -79,7 +88,7 @@ class HaarAutoencoder(nn.Module):
             raise ValueError(
                 f"frames of {frames.shape[-1]} x {frames.shape[-2]}: a multiple of {self.factor} is needed"
             )
-        low, bands = frames, []
+        low, bands = frames * self.gain, []
         for level in range(self.levels):
             low, details = haar_split(low)
             bands.append(F.pixel_unshuffle(details * DETAIL_GAINS[level], 2 ** (self.levels - 1 - level)))
@@ -93,4 +102,4 @@ class HaarAutoencoder(nn.Module):
         for level, band in zip(reversed(range(self.levels)), bands, strict=True):
             details = F.pixel_shuffle(band, 2 ** (self.levels - 1 - level)) / DETAIL_GAINS[level]
             low = haar_join(low, details)
-        return low
+        return low / self.gain

@@ -46,6 +46,8 @@ def posterior(autoencoder: Autoencoder, frames: Tensor, *, chunk: int = 16) -> t
 def autoencoder_hash(autoencoder: Autoencoder) -> str:
     """What tells an autoencoder from every other: its kind, its shape and its weights."""
     digest = hashlib.sha256(f"{autoencoder.kind} {autoencoder.factor} {autoencoder.channels}".encode())
+    if (gain := getattr(autoencoder, "gain", 1)) != 1:
+        digest.update(f" gain {gain:g}".encode())
     weights = autoencoder.state_dict() if isinstance(autoencoder, nn.Module) else {}
     for _, weight in sorted(weights.items()):
         digest.update(weight.detach().to("cpu", torch.float32).contiguous().numpy().data)

@@ -25,7 +25,7 @@ import torch
 from safetensors import SafetensorError
 
 from curation.moved import former
-from model.conditioning.haar import DETAIL_GAINS, HaarAutoencoder
+from model.conditioning.haar import HaarAutoencoder
 from model.conditioning.image import ImageEncoder, OpenClipImageEncoder, TransformersImageEncoder
 from model.conditioning.latents import Autoencoder, KLAutoencoder
 from model.conditioning.open_clip_weights import CONFIG_FILE, load_tower, save_tower
@@ -104,9 +104,10 @@ def _write(model: ModelParts, directory: Path) -> None:
     save_unet(model.unet, directory)
     index["unet"] = ["diffusers", "UNetSpatioTemporalConditionModel"]
     if isinstance(model.autoencoder, HaarAutoencoder):
-        levels = model.autoencoder.levels
-        stored = {"_class_name": "HaarAutoencoder", "levels": levels, "detail_gains": DETAIL_GAINS[:levels]}
-        _write_json(directory / "vae" / "config.json", stored | {"scaling_factor": model.autoencoder.scaling_factor})
+        haar = model.autoencoder
+        stored = {"_class_name": "HaarAutoencoder", "levels": haar.levels, "detail_gains": haar.detail_gains}
+        stored |= {"scaling_factor": haar.scaling_factor, "gain": haar.gain}
+        _write_json(directory / "vae" / "config.json", stored)
         index["vae"] = ["clipmill", "HaarAutoencoder"]
     elif isinstance(model.autoencoder, KLAutoencoder):
         model.autoencoder.model.save_pretrained(directory / "vae")
@@ -215,12 +216,13 @@ def _load_autoencoder(folder: Path, dtype: torch.dtype, allow_pickle: bool = Fal
         levels = config.get("levels")
         if not isinstance(levels, int):
             raise ModelDirectoryError(f"{folder / 'config.json'}: levels {levels!r}; a whole number is needed")
-        if config.get("detail_gains") != list(DETAIL_GAINS[:levels]):
+        haar = HaarAutoencoder(levels, float(config.get("scaling_factor", 1)), float(config.get("gain", 1)))
+        if config.get("detail_gains") != haar.detail_gains:
             raise ModelDirectoryError(
                 f"{folder / 'config.json'}: detail_gains {config.get('detail_gains')}; they are "
-                f"{list(DETAIL_GAINS[:levels])} in this version of Clipmill: train, or `clipmill sample init`, again"
+                f"{haar.detail_gains} in this version of Clipmill: train, or `clipmill sample init`, again"
             )
-        return HaarAutoencoder(levels, float(config.get("scaling_factor", 1)))
+        return haar
     from curation.weights.compat import ensure_torchvision
 
     ensure_torchvision()

@@ -182,8 +182,9 @@ class ModelConfig:
     """Channels per level instead of those of the size (each a multiple of 32)."""
     autoencoder: str = "from start"
     """`haar` (invertible wavelet, no weights: 48 channels at a quarter of the size), `haar-1` (12 channels at half the
-    size: what a network of 32 channels can learn), `haar-1x4` (the same, four times as strong against the noise), a
-    directory with `vae/`, or the one in `start`."""
+    size: what a network of 32 channels can learn), `haar-1x4` (the same, four times as strong against the noise),
+    `haar-1x4-strong` (also with a conditioning image as strong as in SVD), a directory with `vae/`, or the one in
+    `start`."""
     text_encoder: str = "from start"
     """`untrained` (a small frozen random network: text acts as a label), `words` (one token, the sum of a random vector
     for each word: short captions are learned much sooner), a directory with `text_encoder/`, or the one in `start`."""

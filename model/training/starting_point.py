@@ -33,8 +33,8 @@ from model.training.config import ModelConfig, StageConfig, TrainConfig
 from model.training.config_file import ConfigError
 
 SCALARS = {"orbit": 4}
-HAAR_LEVELS = {"haar": 2, "haar-1": 1, "haar-1x4": 1}
-_HAAR_GAINS = {"haar-1x4": 4.0}
+HAAR_LEVELS = {"haar": 2, "haar-1": 1, "haar-1x4": 1, "haar-1x4-strong": 1}
+_HAAR_GAINS = {"haar-1x4": {"scaling_factor": 4.0}, "haar-1x4-strong": {"scaling_factor": 0.5, "gain": 8.0}}
 _MINI_SAMPLING: dict[str, Any] = {"steps": 12, "sigma_min": 1.0, "max_guidance": 2.5}
 """The short run of `mini` seldom sees low noise, and strong guidance distorts its few pixels."""
 
@@ -206,7 +206,7 @@ def _shape(
 
 def _autoencoder(model: ModelConfig) -> Autoencoder:
     if model.autoencoder in HAAR_LEVELS:
-        return HaarAutoencoder(HAAR_LEVELS[model.autoencoder], _HAAR_GAINS.get(model.autoencoder, 1.0))
+        return HaarAutoencoder(HAAR_LEVELS[model.autoencoder], **_HAAR_GAINS.get(model.autoencoder, {}))
     source = model.start if model.autoencoder == "from start" else model.autoencoder
     if source == "random":
         raise ConfigError(
