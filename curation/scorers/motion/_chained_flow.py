@@ -36,7 +36,7 @@ _STEP_PX = 3.5  # how far the fastest things should move in a step
 _LOST_PX = 7.0
 _LOST_CONTRAST = 0.4  # the fraction of a frame's contrast that flow may leave unexplained
 _NOISE = 2.0  # levels
-_FASTEST = 98  # percentile of the pixels
+_FASTEST = 0.98  # quantile of the pixels
 _FEWEST_STEPS = 2  # in one step, a small and fast object leaves no sign that it was lost
 _GROWTH = 2  # of the stride from step to step, since a repeated frame looks like a standstill
 
@@ -86,7 +86,7 @@ def _chained_flows(frames: Sequence[Frame], numbers: Sequence[int]) -> Iterator[
             stride = round((end - at) / steps_left)
             before, after = frames[at], frames[at + stride]
             flow = _short_flow(before, after)
-            distance_px = float(np.percentile(np.linalg.norm(flow[::4, ::4], axis=-1), _FASTEST))
+            distance_px = _fastest_px(flow)
             is_unexplained = _differs(before, _sampled(after, pixels + flow))
             if stride > 1 and (is_unexplained or distance_px > _LOST_PX):
                 stride //= 2
@@ -107,10 +107,20 @@ def _short_flow(before: Frame, after: Frame) -> Flow:
     return np.asarray(flow, np.float32)
 
 
+def _fastest_px(flow: Flow) -> float:
+    """Return how far the fastest things move. `np.quantile` takes several times as long."""
+    distances = np.sort(np.hypot(flow[::4, ::4, 0], flow[::4, ::4, 1]), axis=None)
+    ranks = np.arange(len(distances))
+    return float(np.interp(_FASTEST * ranks[-1], ranks, distances))
+
+
 def _sampled(image: np.ndarray, places: np.ndarray) -> np.ndarray:
     """Return the image at these places. What has left the frame moves on like the frame's edge."""
-    return cv2.remap(image, places[..., 0], places[..., 1], cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
+    no_second_map: Any = None  # separate maps of x and y would be copied
+    return cv2.remap(image, places, no_second_map, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
 
 
 def _differs(frame: Frame, warped: Frame) -> bool:
-    return bool(cv2.absdiff(frame, warped).mean() > _LOST_CONTRAST * frame.std() + _NOISE)
+    difference = cv2.norm(frame, warped, cv2.NORM_L1) / frame.size
+    _, contrast = cv2.meanStdDev(frame)
+    return bool(difference > _LOST_CONTRAST * contrast.item() + _NOISE)

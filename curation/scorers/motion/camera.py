@@ -85,10 +85,13 @@ def fit_global_motion(fields: NDArray[np.floating], confidence: NDArray[np.float
     ones, zeros = np.ones(cells), np.zeros(cells)
     flat_x, flat_y = x.ravel(), y.ravel()
     design = np.stack([np.stack([ones, zeros, flat_x, -flat_y], -1), np.stack([zeros, ones, flat_y, flat_x], -1)])
+    # What each cell adds to the normal equations is the same in every iteration, except for its weight.
+    cell_normals = np.einsum("cnk,cnl->nkl", design, design)
+    cell_targets = flow[..., :1] * design[0] + flow[..., 1:] * design[1]
 
     def residuals(parameters: NDArray[np.float64]) -> NDArray[np.float64]:
-        fitted = np.einsum("cnk,pk->pnc", design, parameters)
-        return np.linalg.norm(flow - fitted, axis=-1)
+        fitted_x, fitted_y = parameters @ design.mT
+        return np.asarray(np.sqrt((flow[..., 0] - fitted_x) ** 2 + (flow[..., 1] - fitted_y) ** 2))
 
     # The median start keeps a moving object of up to half the picture from deciding what the camera does.
     parameters = np.zeros((pairs, 4))
@@ -100,8 +103,8 @@ def fit_global_motion(fields: NDArray[np.floating], confidence: NDArray[np.float
         scale = np.maximum(1.4826 * _weighted_median(distance, trusted), _SCALE_FLOOR_PX)[:, None]
         robust = 1 / (1 + (distance / (2 * scale)) ** 2) ** 2
         weight = trusted * robust
-        normal = np.einsum("cnk,pn,cnl->pkl", design, weight, design)
-        target = np.einsum("cnk,pn,pnc->pk", design, weight, flow)
+        normal = np.tensordot(weight, cell_normals, 1)
+        target = (weight[:, None] @ cell_targets)[:, 0]
         normal += 1e-9 * np.trace(normal, axis1=1, axis2=2)[:, None, None] * np.eye(4)
         parameters = np.linalg.solve(normal, target[..., None])[..., 0]
     return GlobalMotion(
