@@ -150,6 +150,9 @@ def _shown(patch: Luma, peaks: Masks) -> NDArray[np.bool_]:
     detail = np.stack([detail_of(each).ravel() for each in patch])
     detail /= np.linalg.norm(detail, axis=1, keepdims=True) + 1
     likeness = detail @ detail[peaks.argmax()]
+    # What is the same at both ends has hardly left in between: an editor's zoom or shake has displaced it.
+    if min(likeness[0], likeness[-1]) > _ALIKE:
+        return np.ones(len(patch), bool)
     return np.asarray((peaks > _GONE) | (likeness > _ALIKE))
 
 

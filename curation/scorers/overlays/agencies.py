@@ -33,6 +33,9 @@ _FFT_ROWS = 32  # a band is padded to a multiple
 _SMOOTHING = 0.4  # pixels of a template
 _FOUND = 0.22  # correlation; title cards come close, and other tuning videos stay below 0.17
 _OUTSTANDING = 8  # deviations; a detailed scene lowers all correlations, and other tuning videos stay near 7 or below
+_SUSPECTED = 0.15  # correlation from which a second search, without upright lines, is worth its time
+_UPRIGHT = 1, 15  # pixels of such a line
+_OUTSTANDING_AGAIN = 8.5  # deviations; a marked street reached 9.5, and 75 unmarked clips 7.2
 
 
 class Match(NamedTuple):
@@ -71,8 +74,13 @@ def agency_mark(frames: Luma, picture: Box) -> Box | None:
     middle = picture._replace(
         top=picture.top + round(_TOP * picture.height), bottom=picture.top + round(_BOTTOM * picture.height)
     )
-    match = best_match(lasting_detail(middle.of(frames)))
+    detail = lasting_detail(middle.of(frames))
+    match = best_match(detail)
     is_found = match.correlation >= _FOUND or match.deviations >= _OUTSTANDING
+    if not is_found and match.correlation >= _SUSPECTED:
+        # The edges of buildings and poles resemble the stems of letters everywhere, so that no place stands out.
+        match = best_match(np.asarray(detail - cv2.blur(detail, _UPRIGHT), np.float32))
+        is_found = match.deviations >= _OUTSTANDING_AGAIN
     return match.box.moved(middle.left, middle.top) if is_found else None
 
 

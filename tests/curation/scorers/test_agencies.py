@@ -53,3 +53,11 @@ def test_a_mark_on_a_detailed_scene_stands_out_although_its_correlation_is_low()
     assert best_match(lasting_detail(crowded[:, 86:230])).correlation < 0.22
     assert agency_mark(crowded, FRAME) == pytest.approx(agency_mark(frames, FRAME), abs=4)
     assert agency_mark((STILL + detail).clip(0, 255).astype(np.uint8), FRAME) is None
+
+
+def test_a_mark_is_found_among_the_upright_edges_of_a_street():
+    frames, _ = marked(6, 290, 146)
+    edges = cv2.resize(np.random.default_rng(0).normal(0, 20, (12, 512)), (512, 288))
+    street = (frames + edges).clip(0, 255).astype(np.uint8)
+    assert agency_mark(street, FRAME) == pytest.approx(agency_mark(frames, FRAME), abs=4)
+    assert agency_mark((STILL + edges).clip(0, 255).astype(np.uint8), FRAME) is None

@@ -7,9 +7,11 @@ from curation.decisions import presets
 from curation.scorers.overlays import _repair
 from curation.scorers.overlays._crop import best_rectangle
 from curation.scorers.overlays._fades import dark_ranges
+from curation.scorers.overlays._regions import _shown
 from curation.scorers.overlays._repair import Flaw, Overlay, Timeline, best_repair, trim_reason
 from curation.scorers.overlays.bars import Box
 from curation.video.repeats import stutter
+from tests.curation.scorers.test_overlays import write
 from tests.curation.scorers.test_quality import SHOTS, luma
 
 FRAME, SUBTITLE, TITLE = Box(0, 0, 512, 288), Box(100, 230, 400, 288), Box(60, 100, 450, 180)
@@ -49,6 +51,14 @@ def test_a_repair_aims_at_what_the_preset_keeps():
     assert rules["overlay_left"]["max"] == _repair.LIKELY
     assert rules["continuity"]["min"] == pytest.approx(1 - _repair.POSSIBLE_CUT)
     assert "crop_loss" not in rules  # so its limit is the default, from which `ENOUGH` follows
+
+
+@pytest.mark.parametrize(("last_text", "is_shown_between"), [("HEALTH 100", True), ("see you soon", False)])
+def test_only_the_same_overlay_at_both_ends_counts_in_between(last_text, is_shown_between):
+    frames = np.full((3, 30, 160), 90, np.uint8)
+    write(frames[:1], "HEALTH 100", 5, 20)
+    write(frames[2:], last_text, 5, 20)
+    assert _shown(frames, peaks=np.array([0.9, 0, 0.8])).tolist() == [True, is_shown_between, True]
 
 
 def test_a_range_that_is_too_short_is_no_repair():
