@@ -22,7 +22,7 @@ class Flaws:
     """Of one video."""
 
     motion: float
-    """As the score `motion.coarse`."""
+    """As version 1 of the score `motion.coarse`, which is the paper's and underrates fast motion."""
     cuts: bool
     bars: bool
 

@@ -21,6 +21,7 @@ from curation.decisions.clip_ids import with_ids
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import resolve
 from curation.decisions.masking import OVERLAYS
+from curation.decisions.mixed_versions import mixed_version_warnings
 from curation.decisions.reasons import crop_limit
 from curation.decisions.rules import Rules
 from curation.decisions.trims import delivered_s
@@ -281,7 +282,10 @@ class Clips:
             raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")
         with self.catalog.lock, transaction(self.dataset):
             scores = whole_scores(self.catalog)
-            return write_decision(self.dataset, scores, read_rules(rules, self.dataset, scores, _warn), name, seen)
+            record = write_decision(self.dataset, scores, read_rules(rules, self.dataset, scores, _warn), name, seen)
+        for warning in mixed_version_warnings(scores, record["rules"], str(self.dataset)):
+            warnings.warn(warning, stacklevel=2)
+        return record
 
     def save(self, name: str) -> Self:
         """Save the selection as a decision, replacing the rules of one with that name. Returns the decision's clips.

@@ -16,6 +16,7 @@ from curation.dataset.parts import partial_notice
 from curation.dataset.schema import BY_HAND, Score
 from curation.dataset.store_cache import as_listed
 from curation.decisions import presets
+from curation.decisions.mixed_versions import mixed_version_warnings
 from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.rules import EXTENDS, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
@@ -151,6 +152,8 @@ def decide_command(
             rules = parse_rules(saved, scores=scores.filterable)
         record = write_decision(where, scores, _sampling.applied(rules, sampling), name)
     click.echo(as_table(record, scores.known))
+    for warning in mixed_version_warnings(scores, record["rules"], str(where)):
+        click.echo(f"warning: {warning}", err=True)
     _warn_if_incomplete(where)
 
 

@@ -6,12 +6,15 @@ from pathlib import Path
 import av
 import cv2
 import numpy as np
+import pyarrow.parquet as pq
 import pytest
 import yaml
+from click.testing import CliRunner
 
 import clipmill
 from curation.weights.versions import REVISED, second_version
 from pipelines.catalog.dataset import Dataset
+from pipelines.commands.decide import decide_command
 from pipelines.job.curate import curate
 from pipelines.job.score import score
 from pipelines.job.spec import SpecError
@@ -114,6 +117,23 @@ def test_a_merge_of_both_versions_says_so_and_finds_the_copies_between_them(root
         clipmill.merge([old, tmp_path / "new"], tmp_path / "both")
     assert "--set scores.versions.motion_coarse=2" in capsys.readouterr().err
     assert {"fast", "mirrored"} <= copies(clips_of(tmp_path / "both"))
+
+
+@pytest.mark.filterwarnings("error:.*has version 1")
+def test_a_filter_on_a_score_in_both_versions_warns(root, tmp_path):
+    out, rules = shutil.copytree(root / "old", tmp_path / "out"), {"motion.coarse": {"min": 0.1}}
+    clipmill.open(out).decide(rules)
+    part = next((out / "clips").glob("*.parquet"))
+    clips = pq.read_table(part)
+    at = clips.column_names.index("motion_coarse_model")
+    models = [second_version("motion_coarse"), *clips[at].to_pylist()[1:]]  # as an interrupted `score` leaves them
+    pq.write_table(clips.set_column(at, clips.field(at), [models]), part)
+    clipmill.open(out).decide({"sharpness": {"min": 0.1}})
+    with pytest.warns(UserWarning, match="motion.coarse has version 1 in 5 of 6 clips"):
+        clipmill.open(out).decide(rules)
+    (tmp_path / "rules.yaml").write_text(yaml.safe_dump({"rules": rules}))
+    result = CliRunner().invoke(decide_command, [str(out), "--rules", str(tmp_path / "rules.yaml")])
+    assert "--set scores.versions.motion_coarse=2" in result.stderr
 
 
 def test_the_profile_paper_measures_motion_as_the_paper_does():
