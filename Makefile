@@ -7,7 +7,7 @@
 #   make test-install  the wheel, unpinned, with the newest and the lowest versions, and on Python 3.13 (CI: VERSIONS=short)
 #   make properties    property tests with twenty times as many, new examples (or TIMES=…)
 #   make test-long     those, a two-node cluster whose processes are killed, and
-#                      large models from the Hugging Face hub
+#                      large models from the Hugging Face hub; each of LONG_GROUPS is a target too
 #   make format        apply the code style
 #   TORCH=cuda make …  set up with the CUDA build of torch instead of the CPU build
 
@@ -16,6 +16,7 @@ PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d"
 	$$system -c 'import ensurepip' 2>/dev/null && echo $$system || echo python3)
 TORCH ?= cpu
 GROUP := slow
+LONG_GROUPS := long-benchmarks long-walk-throughs long-models long-jobs long-datasets
 VERSIONS ?= newest lowest python3.13
 export ORT_DISABLE_TELEMETRY := 1
 # Clipmill refuses a GPU that torch cannot use, so the CPU build is not shown one.
@@ -47,7 +48,7 @@ AZURITE_VERSION := 3.35.0
 AZURITE := .venv/azurite-$(AZURITE_VERSION)/node_modules/.bin/azurite-blob
 ACTIONLINT := .venv/actionlint/bin/actionlint
 
-.PHONY: demo test test-groups test-install test-long properties system models lint lint-workflow types tests fast format setup clean
+.PHONY: demo test test-groups test-install test-long $(LONG_GROUPS) properties system models lint lint-workflow types tests fast format setup clean
 
 setup: $(READY) ; @:
 
@@ -119,10 +120,13 @@ fast: setup system models
 test-install: setup system models
 	@$(TESTING) $(if $(FIND),UV_FIND_LINKS=$(FIND)) $(BIN)/python -m tests.deploy.fresh_install $(VERSIONS)
 
-test-long: setup system models
+test-long:
+	@$(MAKE) --no-print-directory --keep-going -j 1 $(LONG_GROUPS) properties
+
+$(LONG_GROUPS): setup system models
 	@deploy/system-packages.sh long
-	@RAY_USAGE_STATS_ENABLED=0 HF_HUB_OFFLINE=1 OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n 0 -m long
-	@$(MAKE) --no-print-directory properties
+	@PYTHONDONTWRITEBYTECODE= RAY_USAGE_STATS_ENABLED=0 HF_HUB_OFFLINE=1 OMP_NUM_THREADS=1 \
+	$(BIN)/python -m pytest -n 0 -m long --group $@ --junitxml test-results/$@.xml
 
 properties: setup system
 	@HYPOTHESIS_PROFILE=long $(TESTING) $(BIN)/python -m pytest -n 2 --dist worksteal --timeout 3600 -m hypothesis

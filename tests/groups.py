@@ -1,7 +1,7 @@
-"""Divides the tests into `quick`, which `make test` runs, and the groups of `make test-groups`.
+"""Divides the tests into `quick`, which `make test` runs, and the groups of `make test-groups` and `make test-long`.
 
-`group_of` gives every test exactly one group, or `long`. `pytest --group ray,browser` runs some, and `--group slow` all
-but `quick`.
+`group_of` gives every test exactly one group. `pytest --group ray,browser` runs some, and `--group slow` all those of
+`make test-groups`. A group of long tests also needs `-m long`.
 """
 
 from collections import Counter
@@ -25,6 +25,17 @@ BY_FOLDER = {
 }
 """The group of a test that is not quick and needs neither Ray nor a browser. The first folder that fits counts."""
 SLOW = ("ray", "browser", *dict.fromkeys(BY_FOLDER.values()))
+LONG_BY_PATH = {
+    "test_benchmarks.py": "long-benchmarks",
+    "test_walk_throughs.py": "long-walk-throughs",
+    "curation/": "long-models",
+    "model/": "long-models",
+    "pipelines/job/": "long-jobs",
+    "": "long-datasets",
+}
+"""The same for a test that is marked as long."""
+LONG_GROUPS = tuple(dict.fromkeys(LONG_BY_PATH.values()))
+_NAMES = (QUICK, "slow", *SLOW, *LONG_GROUPS)
 _OWN_SERVERS = {"ranks", "seaweedfs"}  # as `xdist_group` names them
 _FILES_SHOWN = 15
 
@@ -33,7 +44,7 @@ def group_of(item: pytest.Item) -> str:
     file = item.path.relative_to(TESTS).as_posix()
     shares = {marker.args[0] for marker in item.iter_markers("xdist_group")}
     if item.get_closest_marker(LONG):
-        return LONG
+        return next(group for path, group in LONG_BY_PATH.items() if file.startswith(path))
     if f"{file}::{item.originalname}" in quick_lines():
         return QUICK
     if "ray" in shares or "ray_cluster" in item.fixturenames:
@@ -57,13 +68,13 @@ def is_quick_file(file: str) -> bool:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--group", default="", help=f"run only these, with commas: {QUICK}, slow, {', '.join(SLOW)}")
+    parser.addoption("--group", default="", help=f"run only these, with commas: {', '.join(_NAMES)}")
 
 
 def _chosen(config: pytest.Config) -> set[str]:
     names = {name for name in config.getoption("--group").split(",") if name}
-    if unknown := names - {QUICK, "slow", *SLOW}:
-        raise pytest.UsageError(f"no group of tests is called {min(unknown)}; there are: {QUICK}, {', '.join(SLOW)}")
+    if unknown := names - set(_NAMES):
+        raise pytest.UsageError(f"no group of tests is called {min(unknown)}; there are: {', '.join(_NAMES)}")
     return names | set(SLOW) if "slow" in names else names
 
 

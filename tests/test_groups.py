@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from tests import groups
-from tests.groups import QUICK, SLOW, TESTS, group_of, quick_lines
+from tests.groups import LONG_GROUPS, QUICK, SLOW, TESTS, group_of, quick_lines
 
 LINES = ["curation/*", "!curation/test_slow.py", "pipelines/job/test_a.py::test_main"]
 
@@ -30,7 +30,7 @@ def item(file, name="test_any", fixtures=(), shares="file", is_long=False):
         (item("curation/test_slow.py"), "curation"),
         (item("curation/test_new.py", shares="seaweedfs"), "curation"),
         (item("curation/test_new.py", fixtures=["one_browser"]), "browser"),
-        (item("curation/test_new.py", is_long=True), "long"),
+        (item("curation/test_new.py", is_long=True), "long-models"),
         (item("pipelines/job/test_a.py"), "jobs"),
         (item("pipelines/job/test_a.py", fixtures=["ray_cluster"]), "ray"),
         (item("pipelines/job/test_a.py", "test_main", shares="ray"), QUICK),
@@ -58,3 +58,5 @@ def test_the_workflow_runs_every_group_and_every_target_of_ci():
     assert sorted(re.findall(r"GROUP=(\w+)", " ".join(targets))) == sorted(SLOW)
     in_script = re.findall(r"^make (?!setup)([\w-]+)", (TESTS.parent / ".ci/run").read_text(), re.M)
     assert {target.split()[0] for target in targets} == set(in_script)
+    assert workflow["jobs"]["night"]["strategy"]["matrix"]["target"] == [*LONG_GROUPS, "properties"]
+    assert f"LONG_GROUPS := {' '.join(LONG_GROUPS)}\n" in (TESTS.parent / "Makefile").read_text()

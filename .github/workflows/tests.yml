@@ -73,6 +73,7 @@ jobs:
       options: --init --shm-size 4g --privileged
     timeout-minutes: 360
     strategy:
+      fail-fast: false
       matrix:
-        target: [test-long]
+        target: [long-benchmarks, long-walk-throughs, long-models, long-jobs, long-datasets, properties]
     steps: *steps
