@@ -12,49 +12,35 @@ sampling noise.
     steering        the tracked travel, by the frame rate and by the motion bucket that are asked for
     wide_steering   the same after a long further stage on 3 to 12 fps, at the noise of stage II, with the still shots
                     that the decision drops
-    image_to_video  videos that keep the image's place, color and shape, with rising guidance against its largest value
-    camera          the tracked pan and zoom with a LoRA, against without; and the pan after training all weights
-    interpolation   PSNR of the three new frames, against blending the two given ones
-    multi_view      PSNR of a turning box, from the video model against the image model and against random weights
+
+`paper_network` has the findings on the other tasks.
 """
 
 import csv
 import json
 from collections.abc import Callable, Iterator, Sequence
-from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-import cv2
 import numpy as np
 import torch
 import yaml
 from scipy import stats
 
-from model.diffusion.guidance import LinearPredictionGuider, VanillaCFG
-from model.tasks.camera_lora import LoraAdapters
-from model.tasks.image_to_video import ImageToVideo
-from model.tasks.interpolation import Interpolation
-from model.tasks.orbit import Orbit
 from model.tasks.video_model import VideoModel
 from model.training.config_file import parse_config
 from model.training.recipe import recipe
 from model.training.run import run, stage_folder
-from model.training.validation import psnr
-from model.video_io import film_frames, from_bytes, to_bytes
+from model.video_io import film_frames, to_bytes
 from model.world.corpus import LIST
-from model.world.judge import Sample, rendered_like, right_fractions, sample_subjects
-from model.world.scenes import COLORS, FPS, SEEN, SHOT_FRAMES, SIDE_PX, Shot
-from model.world.tracker import _SATURATED, _SIDE_PX, _resized, track
+from model.world.judge import Sample, right_fractions, sample_subjects
+from model.world.scenes import FPS, SEEN, SHOT_FRAMES
 from tests.benchmarks.harness import new_parser, of_command, print_table
 from tests.model.training.training_shards import encode, write_shard
 
 RULES = {"sharpness": None, "block_damage": None, "copies": None}
 DECISIONS = {"usable": RULES, "with-stills": RULES | {"slideshow": None}}
-TASK_STEPS, LORA_STEPS, WIDE_STEPS = 200, 120, 1500
-IN_PLACE = 1 / 16  # of the side: how far the first frame's shape may be from the image's
-VIEWS, BOXES = 8, 128
-TEST_SEED = 10**6  # of the shots and boxes that are measured on; no corpus has them
+WIDE_STEPS = 1500
 
 Comparisons = dict[str, tuple[float, float]]
 """By the name of a measure, its value with what the paper proposes, and without."""
@@ -73,8 +59,6 @@ class Trial:
     def train(self, name: str, stages: Sequence[dict[str, Any]], start: Path | None = None) -> list[Path]:
         """The folder of each stage."""
         model = self._recipe["model"] | {"start": str(start / "model") if start else "random"}
-        if any(stage["preset"] not in {each["preset"] for each in self.stages} for stage in stages):
-            model["image_encoder"] = "untrained"
         stages = [stage | ({"steps": self._steps} if self._steps else {}) for stage in stages]
         output = str(self.work / f"seed-{self.seed}" / name)
         changes = {"output": output, "seed": self.seed, "model": model, "stages": stages}
@@ -86,20 +70,8 @@ class Trial:
         """The three stages of the README's run."""
         return self.train("base", self.stages)
 
-    def task(self, preset: str, **changes: Any) -> dict[str, Any]:
-        """A stage of another task, with the settings of stage III and the learning rate of stage II."""
-        own = {"preset": preset, "name": preset, "steps": TASK_STEPS, "learning_rate": self.stages[1]["learning_rate"]}
-        return self.stages[2] | own | changes
-
     def samples(self, stage: Path, **asked: Any) -> list[Sample]:
         return sample_subjects(load(stage), self.subjects, self.seed, **asked)
-
-    def first_frames(self, model: VideoModel) -> torch.Tensor:
-        random = np.random.default_rng(TEST_SEED)
-        return from_bytes(np.stack([rendered_like(model, each, random)[0] for each in self.subjects]))
-
-    def image_to_video(self) -> Path:
-        return self.train("image-to-video", [self.task("image-to-video-320")], self.base()[2])[0]
 
 
 def load(stage: Path) -> VideoModel:
@@ -151,8 +123,8 @@ def steering(trial: Trial) -> Comparisons:
 
 def wide_steering(trial: Trial) -> Comparisons:
     data = {"shards": [str(trial.work / "shapes/shards/with-stills")]}
-    p_mean = trial.stages[1]["p_mean"]
-    stage = trial.task(trial.stages[2]["preset"], steps=WIDE_STEPS, p_mean=p_mean, fps=[3, FPS], data=data)
+    stage = trial.stages[2] | {key: trial.stages[1][key] for key in ("p_mean", "learning_rate")}
+    stage |= {"steps": WIDE_STEPS, "fps": [3, FPS], "data": data}
     return steered(trial, trial.train("wide", [stage], trial.base()[2])[0], (3, FPS), (127, 0))
 
 
@@ -169,112 +141,8 @@ def steered(trial: Trial, stage: Path, rates: tuple[int, int], buckets: tuple[in
     }
 
 
-def image_to_video(trial: Trial) -> Comparisons:
-    model = load(trial.image_to_video())
-    images = trial.first_frames(model)
-
-    def kept(guider: Any) -> dict[str, float]:
-        videos = ImageToVideo(model)(images, options=model.options(seed=trial.seed, guider=guider))
-        pairs = [
-            (track(to_bytes(image[None])), track(to_bytes(video))) for image, video in zip(images, videos, strict=True)
-        ]
-        return {
-            "place": np.mean([np.linalg.norm(made.path[0] - given.path[0]) < IN_PLACE for given, made in pairs]),
-            "color": np.mean([made.color == given.color for given, made in pairs]),
-            "shape": np.mean([made.shape == given.shape for given, made in pairs]),
-        }
-
-    rising, constant = kept(LinearPredictionGuider(2.5, 1.0)), kept(VanillaCFG(2.5))
-    return {f"{word} is kept, rising against constant guidance": (rising[word], constant[word]) for word in rising}
-
-
-def camera_move(video: np.ndarray) -> tuple[float, float]:
-    """The pan to the right, as a fraction of the side, and the zoom (0: none), from the first frame to the last.
-
-    Each step is the shift and the scale at which the gray parts of two frames differ least.
-    """
-    frames = np.stack([_resized(frame) for frame in video])
-    ground = np.where(np.ptp(frames, axis=-1) < _SATURATED / 3, frames.mean(axis=-1), np.nan).astype(np.float32)
-    moves = [(shift, 1.0) for shift in range(-12, 13)] + [(0, 1.03**power) for power in range(-7, 8)]
-    moves.sort(key=lambda move: abs(move[0]) + abs(move[1] - 1))  # of equal ones, the smallest wins
-
-    def error(before: np.ndarray, after: np.ndarray, shift: float, scale: float) -> float:
-        offset = (1 - scale) * (_SIDE_PX - 1) / 2
-        matrix = np.array([[scale, 0, offset - shift], [0, scale, offset]])
-        difference = cv2.warpAffine(before, matrix, before.shape, borderValue=(np.nan,)) - after
-        known = difference[np.isfinite(difference)]
-        return float(known.std()) if known.size else np.inf
-
-    pairs = pairwise(ground)
-    shifts, scales = np.array([min(moves, key=lambda move: error(*pair, *move)) for pair in pairs]).T
-    return float(shifts.sum() / _SIDE_PX), float(scales.prod() - 1)
-
-
-def camera(trial: Trial) -> Comparisons:
-    def moves(model: VideoModel) -> np.ndarray:
-        videos = ImageToVideo(model)(trial.first_frames(model), options=model.options(seed=trial.seed))
-        return np.mean([camera_move(to_bytes(video)) for video in videos], axis=0)
-
-    start, found = trial.image_to_video(), {}
-    without = moves(load(start))
-    for index, (move, label) in enumerate({"pan": "horizontal", "zoom": "zooming"}.items()):
-        (lora,), model = trial.train(move, [trial.task(f"camera-{label}", steps=LORA_STEPS)], start), load(start)
-        LoraAdapters(model.unet).load(lora / "lora")
-        found[f"{move}, with its LoRA against without"] = (moves(model)[index], without[index])
-    on_pans = trial.task("image-to-video-320", steps=LORA_STEPS, camera=["horizontal"])
-    (tuned,) = trial.train("pan-all-weights", [on_pans], start)
-    return found | {"pan, with all weights trained against without": (moves(load(tuned))[0], without[0])}
-
-
-def interpolation(trial: Trial) -> Comparisons:
-    stride = 3
-    stage = trial.task("interpolation", fps=[FPS / stride] * 2)
-    model = load(trial.train("interpolation", [stage], trial.base()[2])[0])
-    random = np.random.default_rng(TEST_SEED)
-    truth = torch.stack([small(Shot.random(random, each).frames()[::stride], model) for each in trial.subjects])
-    start, end = truth[:, 0], truth[:, -1]
-    made = Interpolation(model)(start, end, options=model.options(seed=trial.seed))
-    blended = torch.stack([torch.lerp(start, end, weight) for weight in (0.25, 0.5, 0.75)], dim=1)
-    return {"PSNR, against blending": (psnr(made[:, 1:-1], truth[:, 1:-1]), psnr(blended, truth[:, 1:-1]))}
-
-
-def small(frames: np.ndarray, model: VideoModel) -> torch.Tensor:
-    size = (model.description.width, model.description.height)
-    return from_bytes(np.stack([cv2.resize(frame, size, interpolation=cv2.INTER_AREA) for frame in frames]))
-
-
-def turning_box(random: np.random.Generator) -> np.ndarray:
-    """Views of one turn. Its four sides have the four colors, always in the same order, so one view implies all."""
-    half_width, half_height = random.uniform(0.2, 0.33, 2) * SIDE_PX
-    views = np.full((VIEWS, SIDE_PX, SIDE_PX, 3), random.integers(50, 80), np.uint8)
-    for view, angle in zip(views, random.uniform(0, 2 * np.pi) + np.arange(VIEWS) * 2 * np.pi / VIEWS, strict=True):
-        edges = SIDE_PX / 2 + half_width * np.sqrt(2) * np.sin(angle + np.arange(5) * np.pi / 2)
-        for left, right, color in zip(edges, edges[1:], COLORS.values(), strict=False):
-            if left < right:  # it faces the camera
-                view[
-                    round(SIDE_PX / 2 - half_height) : round(SIDE_PX / 2 + half_height), round(left) : round(right)
-                ] = color
-    return views
-
-
-def multi_view(trial: Trial) -> Comparisons:
-    if not (shard := trial.work / "boxes.tar").exists():
-        random = np.random.default_rng(0)
-        boxes = [(f"box{n}", encode(turning_box(random)), {"elevation_deg": 0.0}, "") for n in range(BOXES)]
-        write_shard(shard.with_suffix(".tmp"), boxes).rename(shard)
-    stage = trial.task("multi-view", frames=VIEWS, data={"shards": [str(shard)]})
-    images, _, videos = trial.base()
-    found = {}
-    for name, start in {"video": videos, "image": images, "random": None}.items():
-        model, random = load(trial.train(f"views-from-{name}", [stage], start)[0]), np.random.default_rng(TEST_SEED)
-        truth = torch.stack([small(turning_box(random), model) for _ in trial.subjects])
-        found[name] = psnr(Orbit(model)(truth[:, 0], options=model.options(seed=trial.seed))[:, 1:], truth[:, 1:])
-    return {f"PSNR, from the video model against {name}": (found["video"], found[name]) for name in ("image", "random")}
-
-
 ROWS: dict[str, Callable[[Trial], Comparisons]] = {
-    row.__name__: row
-    for row in (image_start, curation, steering, wide_steering, image_to_video, camera, interpolation, multi_view)
+    row.__name__: row for row in (image_start, curation, steering, wide_steering)
 }
 
 
@@ -293,11 +161,11 @@ def prepare(work: Path, videos: int) -> None:
             of_command("export", dataset, "--decision", name)
 
 
-def table_rows(name: str, trials: Sequence[Trial]) -> Iterator[list[str]]:
-    results = []
+def table_rows(compare: Callable[[Any], Comparisons], trials: Sequence[Any]) -> Iterator[list[str]]:
+    name, results = compare.__name__, []
     for trial in trials:
         if not (path := trial.work / f"{name}-{trial.seed}.json").exists():
-            path.write_text(json.dumps(ROWS[name](trial)))
+            path.write_text(json.dumps(compare(trial)))
         results.append(json.loads(path.read_text()))
     for measure in results[0]:
         ours, other = np.array([each[measure] for each in results]).T
@@ -320,7 +188,7 @@ def main() -> None:
     work = given.work.resolve()
     prepare(work, given.videos)
     trials = [Trial(work, seed, given.steps, given.repeats) for seed in given.seeds]
-    rows = (row for name in given.rows for row in table_rows(name, trials))
+    rows = (row for name in given.rows for row in table_rows(ROWS[name], trials))
     print_table(["Row", "Measure", "With", "Without", "Difference"], rows)
 
 
