@@ -104,6 +104,8 @@ def spec_keys() -> str:
             doc = docs.get(name) or sentences().get(key, "")
             if inner is None:
                 default = "required" if field.is_required() else f"`{_as_yaml(defaults[name])}`"
+                if field.is_required() and "By default" in doc:  # a validator of its section fills it in
+                    default = ""
                 choices = [each for each in _choices(field.annotation) if f"{each}" not in doc]
                 listed = ", ".join(f"`{each}`" for each in _choices(field.annotation))
                 yield [f"`{key}`", default, _sentence(doc) + (f" One of {listed}." if choices and doc else "")]

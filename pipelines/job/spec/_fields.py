@@ -35,7 +35,7 @@ class CaptionField(_Section):
     """A label that the captioner chooses for each clip."""
 
     ask: Text
-    """The question."""
+    """The question. By default it is a built-in field's own, or asks what the NAME is."""
     values: list[_Value] = Field(min_length=2, max_length=100)
     """The allowed answers."""
 
