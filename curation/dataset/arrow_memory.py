@@ -9,6 +9,6 @@ def arrow_file(content: bytes) -> pa.BufferReader:
     Arrow's threads let go of what they have read a moment after the table is there. Were it Python's memory, they would
     need Python for that, and a program that ends right then would be aborted.
     """
-    copy = pa.BufferOutputStream()
-    copy.write(content)
-    return pa.BufferReader(copy.getvalue())
+    copy = pa.allocate_buffer(len(content))  # a growing stream would keep up to twice as much
+    pa.FixedSizeBufferWriter(copy).write(content)
+    return pa.BufferReader(copy)

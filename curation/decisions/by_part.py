@@ -31,7 +31,7 @@ from curation.decisions.ranks import CountedRanks, select
 from curation.decisions.results import Results
 from curation.decisions.rules import RulesError
 from curation.decisions.score_columns import Provenance, _codes, columns_of, nullable, whole_us
-from curation.decisions.survey import Survey, survey_part
+from curation.decisions.survey import Survey, group_of, survey_part
 from curation.moved import former
 
 if TYPE_CHECKING:
@@ -143,21 +143,36 @@ class Scores(ABC):
         return list(map(slice, self.part_starts, self.part_starts[1:]))
 
     def read(self, names: Iterable[str]) -> None:
-        """Read the scores and columns with these names, in one pass over the parts. It ignores other names."""
+        """Read the scores and columns with these names, in one pass for each kind. It ignores other names."""
         unread = sorted(set(names).difference(self.measured).intersection(self.by_name))
         if not (scores := [self.by_name[name] for name in unread]):
             return
         for score in scores:
             if isinstance(score, Column) and score.kind == "label":
                 self.labels.setdefault(score.name, frequent_values(self, score.name))
+        for group in sorted(set(map(group_of, scores))):
+            self._survey(group, [score for score in scores if group_of(score) == group])
+
+    def _survey(self, group: str, scores: Sequence[Score]) -> None:
+        def add_up(missing: list[int]) -> list[dict[str, Any]]:
+            return self._summed(group, [scores[number] for number in missing])
+
+        # The sums are much faster to read again than the results of hundreds of parts.
+        sums = self.results.each(("sums", group), [score.name for score in scores], add_up, is_lasting=True)
+        for score, found in zip(scores, sums, strict=True):
+            survey = Survey(score)
+            survey.add(found)
+            self._publish(score, survey)
+
+    def _summed(self, group: str, scores: Sequence[Score]) -> list[dict[str, Any]]:
+        """Return for all clips what `survey_part` does for those of a part."""
         surveys = [Survey(score) for score in scores]
         columns = [columns_of(score)[0] for score in scores]
-        asked = (unread, self._counts_ranks, self.sample_stride)
+        asked = (group, [score.name for score in scores], self._counts_ranks, self.sample_stride)
         for found in self.map(survey_part, *asked, step="reading scores", columns=columns):
             for survey, some in zip(surveys, found, strict=True):
                 survey.add(some)
-        for score, survey in zip(scores, surveys, strict=True):
-            self._publish(score, survey)
+        return [survey.as_one_part() for survey in surveys]
 
     def _publish(self, score: Score, survey: Survey) -> None:
         """Other threads see a score only once it is whole, so an interrupted pass leaves nothing behind."""

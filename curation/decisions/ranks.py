@@ -43,16 +43,17 @@ class DigitCounts:
         self._pieces.append((digits, counts))
         self.total += int(counts.sum())
         if len(self._pieces) > _PIECES:
-            self._sums()
+            self.sums()
 
     def narrowed(self, prefix: int, place: int) -> tuple[int, int]:
         """Return the prefix with the next digit of the key at `place`, and its place among the keys that begin so."""
-        digits, counts = self._sums()
+        digits, counts = self.sums()
         ends = np.cumsum(counts)
         at = int(np.searchsorted(ends, place, "right"))
         return prefix << _BITS | int(digits[at]), place - int(ends[at] - counts[at])
 
-    def _sums(self) -> tuple[np.ndarray, np.ndarray]:
+    def sums(self) -> tuple[np.ndarray, np.ndarray]:
+        """Return the digits that occur, and their counts. There must be at least one."""
         pieces = self._pieces
         if len(pieces) > 1:
             digits, counts = map(np.concatenate, zip(*pieces, strict=True))

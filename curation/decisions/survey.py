@@ -15,7 +15,17 @@ from curation.decisions.results import digest_of
 from curation.decisions.score_columns import Provenance, _absent, columns_of, recoded
 
 
-def survey_part(part: PartScores, names: Sequence[str], with_digits: bool, stride: int | None) -> list[dict[str, Any]]:
+def group_of(score: Score) -> str:
+    """Return the name of the surveys that are stored together.
+
+    Plain columns are asked for one by one, which must not rewrite the large entry of all scores each time.
+    """
+    return "column survey" if isinstance(score, Column) else "survey"
+
+
+def survey_part(
+    part: PartScores, group: str, names: Sequence[str], with_digits: bool, stride: int | None
+) -> list[dict[str, Any]]:
     """Return what `Survey.add` takes, for each of these scores. `stride` is that of the sample, if there is one."""
     scores = [part.by_name[name] for name in names]
 
@@ -25,7 +35,7 @@ def survey_part(part: PartScores, names: Sequence[str], with_digits: bool, strid
         return [_survey(part, scores[number], with_digits, rows) for number in missing]
 
     keys = [digest_of(name, part.frequent_labels(name)) for name in names]
-    return part.results.each(("survey", with_digits, stride), keys, compute, is_lasting=True)
+    return part.results.each((group, with_digits, stride), keys, compute, is_lasting=True)
 
 
 def sample_rows(part: PartScores, stride: int) -> np.ndarray:
@@ -42,12 +52,16 @@ def _survey(part: PartScores, score: Score, with_digits: bool, rows: np.ndarray 
     is_unscored = _absent(values[columns_of(score)[0]]) & (part.gate_codes == 0)
     is_ranked = with_digits and provenance.scored and score.kind != "label"
     return {
-        "provenance": vars(provenance) | {"models": dict(provenance.models), "errors": dict(provenance.errors)},
+        "provenance": _as_data(provenance),
         "unscored": int(np.count_nonzero(is_unscored)),
         "labels": part.labels.get(score.name, []),
         "digits": {column: first_digits(each) for column, each in values.items()} if is_ranked else {},
         "sample": {} if rows is None else {column: each[rows] for column, each in values.items()},
     }
+
+
+def _as_data(provenance: Provenance) -> dict[str, Any]:
+    return vars(provenance) | {"models": dict(provenance.models), "errors": dict(provenance.errors)}
 
 
 class Survey:
@@ -71,6 +85,16 @@ class Survey:
             self.digits[column].add(*digits)
         if found["sample"]:
             self._samples.append((found["labels"], found["sample"]))
+
+    def as_one_part(self) -> dict[str, Any]:
+        """Return the sum in the form that `add` takes."""
+        return {
+            "provenance": _as_data(self.provenance),
+            "unscored": self.unscored,
+            "labels": self.labels(),
+            "digits": {column: digits.sums() for column, digits in self.digits.items() if digits.total},
+            "sample": self.sample(),
+        }
 
     def labels(self) -> list[str]:
         """Return what the codes of every part stand for, from 1 on."""

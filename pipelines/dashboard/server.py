@@ -11,6 +11,7 @@ from nicegui import app as pages
 from nicegui import ui
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 
+from curation.decisions.decide import can_mask
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import DatasetError
@@ -177,6 +178,7 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
     async def decide(request: Request, name: str) -> None:
         dataset = await opened(name, "")
         if dataset is not None:
+            await background(can_mask, dataset.parts)  # else a switch would read it while all other users wait
             page = DecidePage(dataset, await asked(dataset, request), base)
             await ui.context.client.connected()
             await page.refresh()

@@ -19,7 +19,7 @@ from curation.dataset.parts import partial_notice
 from curation.dataset.public_rows import public_rows
 from curation.dataset.store_cache import as_listed
 from curation.decisions.by_part import ClipSet, Scores
-from curation.decisions.decide import Judged, judge, repaired
+from curation.decisions.decide import Judged, can_mask, judge, repaired
 from curation.decisions.distributions import slider_summaries
 from curation.decisions.estimates import sample_of
 from curation.decisions.examples import some_of, with_reasons
@@ -74,6 +74,7 @@ def write_report(dataset: str | Dataset, name: str, scores: Scores | None = None
         page = render(where, name, found, scores, bounds, decision)
         if sample_of(scores):  # with so many clips, the dashboard's first screen needs these from the cache
             slider_summaries(scores, bounds)
+            can_mask(scores)
     where.storage.write("report.html", page.encode())
     return where.storage.url("report.html")
 

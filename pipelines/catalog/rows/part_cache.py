@@ -9,7 +9,9 @@ or an Arrow file, never a pickle: opening somebody's dataset must not run their 
 """
 
 import base64
+import ctypes
 import json
+import platform
 import zlib
 from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -36,10 +38,11 @@ _ARRAY = "\0array"  # no label or message has this key
 _ARROW = b"ARROW1"  # how an Arrow file begins
 _MOST_KEYS = 128  # of an entry that depends on thresholds: those of a few decisions
 _OBJECT_BYTES = 100
+_M_ARENA_MAX = -8  # of malloc.h
 
 # A pass over many columns would push all small results out of a common cache.
 _RESULTS, _COLUMNS = MemoryCache(96 << 20), MemoryCache(128 << 20)
-_SERVER_BYTES = {_RESULTS: 896 << 20, _COLUMNS: 640 << 20, FOOTERS: 256 << 20}
+_SERVER_BYTES = {_RESULTS: 640 << 20, _COLUMNS: 512 << 20, FOOTERS: 320 << 20}
 _exploring = ContextVar("exploring", default=False)
 
 
@@ -47,6 +50,8 @@ def use_server_memory() -> None:
     """Let this process keep what repeated queries on 20 million clips need. A command keeps far less."""
     for memory, limit_bytes in _SERVER_BYTES.items():
         memory.limit_bytes = limit_bytes
+    if platform.libc_ver()[0] == "glibc":  # its eight heaps a core would each keep the gaps that evictions leave
+        ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from curation.dataset.column_reader import ColumnReader
 from curation.dataset.schema import SOURCES
-from curation.decisions import distributions, other_columns
+from curation.decisions import by_part, distributions, other_columns
 from curation.decisions.by_part import ClipSet
 from curation.decisions.decide import resolve
 from curation.decisions.rules import RulesError, parse_rules
@@ -33,6 +33,7 @@ from pipelines.catalog.decisions.files import bounds_of, decision_parts, open_de
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import PartedScores, whole_scores
 from pipelines.catalog.rows import part_cache, parts
+from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands import _part_progress
@@ -136,6 +137,22 @@ def test_a_set_of_clips_is_joined_and_cut_at_any_row(pieces: list[list[bool]]) -
     assert joined.where.tolist() == whole
     assert [joined.of_part(rows).where.tolist() for rows in map(slice, starts, starts[1:])] == pieces
     assert ClipSet.at(starts[-1], [np.flatnonzero(joined.where)]).has(np.arange(starts[-1])).tolist() == whole
+
+
+def test_the_next_process_reads_the_sum_of_the_parts_surveys(large: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def surveyed() -> tuple[Any, ...]:
+        part_cache._RESULTS.clear()
+        scores = PartedScores(Dataset(large), Edits(Dataset(large)))
+        scores.read(score.name for score in scores.known)
+        provenances = [scores.provenance(score) for score in scores.known]
+        return scores.measured, scores.labels, scores.sample, provenances, scores.ranked("sharpness").count
+
+    monkeypatch.setattr(by_part, "_SAMPLED_ABOVE", 1)
+    first = surveyed()
+    with patch.object(by_part, "survey_part", side_effect=AssertionError):
+        np.testing.assert_equal(surveyed(), first)
+    min(large.glob("clips/*.parquet")).unlink()
+    assert surveyed()[0] != first[0]
 
 
 def files_read(root: Path, rules: dict[str, Any]) -> set[str]:
