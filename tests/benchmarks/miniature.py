@@ -2,9 +2,9 @@
 
     python -m tests.benchmarks.miniature WORK [--rows steering ...] [--seeds 0 1 2]
 
-It renders and curates the README's corpus, and trains the README's run for each seed. Everything stays in WORK, so the
-same command resumes, and seeds can run side by side. Both sides of a comparison get the same steps and the same
-sampling noise.
+It renders the README's corpus, curates it as `prepare` says, and trains the README's stages for each seed. Everything
+stays in WORK, so the same command resumes, and seeds can run side by side. Both sides of a comparison get the same
+steps and the same sampling noise.
 
     image_start     words that are right after stage II, from stage I against from random weights
     curation        videos with a cut, no motion, bars or a logo after stage II on curated clips, against fixed-length
