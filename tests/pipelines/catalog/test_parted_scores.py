@@ -151,7 +151,7 @@ def test_the_next_process_reads_the_sum_of_the_parts_surveys(large: Path, monkey
     first = surveyed()
     with patch.object(by_part, "survey_part", side_effect=AssertionError):
         np.testing.assert_equal(surveyed(), first)
-    min(large.glob("clips/*.parquet")).unlink()
+    max(large.glob("clips/*.parquet"), key=os.path.getsize).unlink()
     assert surveyed()[0] != first[0]
 
 
