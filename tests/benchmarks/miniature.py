@@ -18,6 +18,7 @@ steps and the same sampling noise.
 
 import csv
 import json
+from argparse import ArgumentParser
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -176,20 +177,29 @@ def table_rows(compare: Callable[[Any], Comparisons], trials: Sequence[Any]) -> 
         yield [name, measure, f"{ours.mean():.3f}", f"{other.mean():.3f}", difference]
 
 
-def main() -> None:
-    parser = new_parser(__doc__)
+def print_comparisons(rows: Sequence[Callable[[Any], Comparisons]], trials: Sequence[Any]) -> None:
+    lines = (line for compare in rows for line in table_rows(compare, trials))
+    print_table(["Row", "Measure", "With", "Without", "Difference"], lines)
+
+
+def trial_parser(docstring: str | None, rows: list[str], repeats: int) -> ArgumentParser:
+    parser = new_parser(docstring)
     parser.add_argument("work", type=Path)
-    parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS))
+    parser.add_argument("--rows", nargs="+", choices=rows, default=rows)
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
-    parser.add_argument("--videos", type=int, default=40, help="of the corpus")
-    parser.add_argument("--repeats", type=int, default=2, help="samples for each prompt; 0 takes two in all")
+    parser.add_argument("--repeats", type=int, default=repeats, help="samples for each prompt; 0 takes two in all")
     parser.add_argument("--steps", type=int, help="of every stage, for a trial in a WORK of its own")
+    return parser
+
+
+def main() -> None:
+    parser = trial_parser(__doc__, list(ROWS), repeats=2)
+    parser.add_argument("--videos", type=int, default=40, help="of the corpus")
     given = parser.parse_args()
     work = given.work.resolve()
     prepare(work, given.videos)
     trials = [Trial(work, seed, given.steps, given.repeats) for seed in given.seeds]
-    rows = (row for name in given.rows for row in table_rows(ROWS[name], trials))
-    print_table(["Row", "Measure", "With", "Without", "Difference"], rows)
+    print_comparisons([ROWS[name] for name in given.rows], trials)
 
 
 if __name__ == "__main__":

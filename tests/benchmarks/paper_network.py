@@ -17,7 +17,6 @@ Everything stays in WORK, so the same command resumes. WORK also gets an animati
 import logging
 import re
 from itertools import pairwise
-from pathlib import Path
 
 import cv2
 import numpy as np
@@ -38,8 +37,7 @@ from model.video_io import from_bytes, to_bytes
 from model.world import scenes
 from model.world.judge import _animation, _sheet, right_fractions, sample_subjects
 from model.world.tracker import _SATURATED, _SIDE_PX, _resized
-from tests.benchmarks.harness import new_parser, print_table
-from tests.benchmarks.miniature import load, table_rows
+from tests.benchmarks.miniature import load, print_comparisons, trial_parser
 from tests.benchmarks.paper_runs import FPS, SIDE_PX, Runs
 from tests.benchmarks.rendered_clips import CAMERA_LABELS, HighContrastShot, orbit, resized
 
@@ -224,20 +222,14 @@ ROWS = {row.__name__: row for row in (attention, guidance, camera, interpolation
 
 
 def main():
-    parser = new_parser(__doc__)
-    parser.add_argument("work", type=Path)
-    parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS))
-    parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
+    parser = trial_parser(__doc__, list(ROWS), repeats=1)
     parser.add_argument("--clips", type=int, default=1800, help="to train on")
-    parser.add_argument("--repeats", type=int, default=1, help="samples for each prompt; 0 takes two in all")
-    parser.add_argument("--steps", type=int, help="of every stage, for a trial in a WORK of its own")
     given = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
     work = given.work.resolve()
     runs = Runs(work, given.clips, given.steps)
     trials = [Trial(work, runs, seed, given.repeats) for seed in given.seeds]
-    rows = (row for name in given.rows for row in table_rows(ROWS[name], trials))
-    print_table(["Row", "Measure", "With", "Without", "Difference"], rows)
+    print_comparisons([ROWS[name] for name in given.rows], trials)
 
 
 if __name__ == "__main__":
