@@ -12,6 +12,7 @@ from nicegui import ui
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 
 from curation.decisions.decide import can_mask
+from curation.decisions.mixed_versions import mixed_version_warnings
 from curation.decisions.rules import Rules, RulesError
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import DatasetError
@@ -179,6 +180,8 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
         dataset = await opened(name, "")
         if dataset is not None:
             await background(can_mask, dataset.parts)  # else a switch would read it while all other users wait
+            for warning in mixed_version_warnings(dataset.parts, dataset.parts.measured, str(dataset.dataset)):
+                notice(f"{warning}.")
             page = DecidePage(dataset, await asked(dataset, request), base)
             await ui.context.client.connected()
             await page.refresh()

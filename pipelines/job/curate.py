@@ -274,6 +274,7 @@ def finish(
 
     `rules`: of the decision, where they are not to be the spec's. `on_decided` is called once it is saved.
     """
+    from curation.decisions.mixed_versions import mixed_version_warnings
     from pipelines.catalog.decisions.files import write_decision
     from pipelines.catalog.queries.cache import open_catalog
     from pipelines.catalog.queries.parted_scores import whole_scores
@@ -297,10 +298,12 @@ def finish(
             with transaction(dataset):  # a person may be saving filters just now
                 changes = SavedChanges(spec, dataset, scores, gaps)
                 changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
-                progress.warn(changes.remember(write_decision(dataset, scores, changed, name)))
+                record = write_decision(dataset, scores, changed, name)
+                progress.warn(changes.remember(record))
         else:
             gaps = Gaps()
-            write_decision(dataset, scores, job_rules(spec, scores, rules), name)
+            record = write_decision(dataset, scores, job_rules(spec, scores, rules), name)
+        progress.warn(mixed_version_warnings(scores, record["rules"], str(dataset)))
     record_left_out(dataset, gaps)
     progress.warn(gaps.warnings(spec))
     on_decided()

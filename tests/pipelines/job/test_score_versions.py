@@ -14,6 +14,7 @@ from click.testing import CliRunner
 import clipmill
 from curation.weights.versions import REVISED, second_version
 from pipelines.catalog.dataset import Dataset
+from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.decide import decide_command
 from pipelines.job.curate import curate
 from pipelines.job.score import score
@@ -134,6 +135,9 @@ def test_a_filter_on_a_score_in_both_versions_warns(root, tmp_path):
     (tmp_path / "rules.yaml").write_text(yaml.safe_dump({"rules": rules}))
     result = CliRunner().invoke(decide_command, [str(out), "--rules", str(tmp_path / "rules.yaml")])
     assert "--set scores.versions.motion_coarse=2" in result.stderr
+    with in_process():
+        merged = merge([str(out)], str(tmp_path / "merged"), Options())
+    assert any("motion.coarse has version 1 in 5 of 6 clips" in line for line in merged.warnings)
 
 
 def test_the_profile_paper_measures_motion_as_the_paper_does():
