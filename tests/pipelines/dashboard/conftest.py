@@ -70,6 +70,10 @@ def server(root: Path, others: Path) -> Iterator[str]:
         row["motion_coarse"], row["motion_coarse_error"] = None, "broken: always"
 
     make_dataset(others / "failing", clips=6, media=False, change=fail)
+    models = ("farneback", "motion_coarse@2")
+    make_dataset(
+        others / "mixed", clips=2, media=False, change=lambda i, row: row.update(motion_coarse_model=models[i])
+    )
     without = {"motion_coarse": math.nan, "text_area": [0.1, None, math.nan]}
     make_dataset(others / "nan", clips=9, change=lambda i, row: row.update(without))
     torn = make_dataset(others / "torn", clips=9, media=False)
@@ -90,6 +94,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
         *(others / name for name in names),
         flawed_dataset(others / "flawed"),
         others / "masked",
+        others / "mixed",
         curate(logo_videos(others / "logos"), others / "marked"),
         topic_dataset(others / "topics"),
         huge_dataset(others / "huge"),

@@ -69,6 +69,11 @@ def sent(server: str, path: str) -> str:
     return html.unescape(html.unescape(body.decode()))
 
 
+def test_a_score_in_two_versions_is_named_above_the_filters(server: str) -> None:
+    assert "motion.coarse has version 1 in 1 of 2 clips" in sent(server, "/d/mixed")
+    assert "has version 1" not in sent(server, "/d/films")
+
+
 def test_a_column_that_is_all_errors_and_a_single_clip_have_pages(page: Page, server: str) -> None:
     page.goto(f"{server}/d/failing")
     expect(page.get_by_label("motion.coarse", exact=True)).to_contain_text("No clip could be scored.", timeout=WAIT_MS)
