@@ -12,10 +12,10 @@ import numpy as np
 import pytest
 
 import clipmill
-from curation.weights.registry import choose, is_present
 from tests.benchmarks.__main__ import programs
 from tests.benchmarks.grown_dataset import grow
 from tests.benchmarks.harness import file_hash, of_command
+from tests.large_models import pull
 from tests.media import Join, Shot, make_film
 from tests.media.sounds import SENTENCES, speech, video_with
 from tests.references import ROOT
@@ -211,18 +211,12 @@ def inputs(tmp_path_factory):
     return Inputs(tmp_path_factory.mktemp("inputs"))
 
 
-def skip_without_model(role: str, implementation: str) -> None:
-    choice = choose("off", {role: {"implementation": implementation}})[role]
-    if not all(map(is_present, choice.weights)):
-        pytest.skip(f"run: clipmill models pull --role {role} --implementation {implementation}")
-
-
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("command", SMOKE_RUNS)
 def test_a_benchmark_runs(command, inputs, tmp_path):
     if command in EXTRA_MODELS:
-        skip_without_model(*EXTRA_MODELS[command])
+        pull(*EXTRA_MODELS[command])
     name, *arguments = shlex.split(command)
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     if {"VIDEOS", "DATASET"}.intersection(arguments):

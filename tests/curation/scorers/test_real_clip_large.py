@@ -1,9 +1,5 @@
 """The paper's CLIP ViT-L/14 and LAION's heads with their published weights, against their publishers' arithmetic."""
 
-import os
-import subprocess
-import sys
-
 import numpy as np
 import pytest
 import torch
@@ -13,6 +9,7 @@ from torch import nn
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, load
+from tests.large_models import pull
 from tests.media import film_frames
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]
@@ -27,9 +24,7 @@ def embeddings():
     ensure_torchvision()
     import open_clip
 
-    online = {name: value for name, value in os.environ.items() if name != "HF_HUB_OFFLINE"}
-    pull = ["models", "pull", "--role", "similarity", "--implementation", CLIP]
-    subprocess.run([sys.executable, "-m", "pipelines.commands.main", *pull], env=online, check=True)
+    pull("similarity", CLIP)
     choice = choose("off", {"similarity": {"implementation": CLIP}})["similarity"]
     frames = [film_frames(name, 6, step=10)[5] for name in ("bikes.mp4", "bigbuckbunny.mp4", "carphone_pristine.mp4")]
     clip = load(choice)

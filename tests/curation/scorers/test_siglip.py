@@ -8,8 +8,9 @@ from safetensors.torch import load_file, save_file
 from curation.scorers.duplicates.groups import threshold_of
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
-from curation.weights.registry import choose, is_present, load, load_texts, name_of
+from curation.weights.registry import choose, load, load_texts, name_of
 from tests.curation import tiny_siglip
+from tests.large_models import pull
 from tests.media import film_frames
 
 
@@ -55,9 +56,8 @@ def test_the_published_model_agrees_with_transformers_and_tells_shots_apart():
     ensure_torchvision()
     from transformers import SiglipImageProcessor, SiglipModel
 
+    pull("similarity", "siglip2_b16")
     choice = siglip()
-    if not is_present(choice.weights[0]):
-        pytest.skip("clipmill models pull --role similarity --implementation siglip2_b16")
     frames = [film_frames(name, 2, step=10)[1] for name in ("bigbuckbunny.mp4", "carphone_pristine.mp4")]
     model = load(choice)
     images = model.embed_images(frames)

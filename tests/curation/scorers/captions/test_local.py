@@ -18,6 +18,7 @@ from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import Choice, load, name_of
 from pipelines.job.spec import SpecError, parse_spec
 from tests.curation import tiny_vlm
+from tests.large_models import pull
 from tests.media import film_frames
 
 KINDS = ("spatial", "temporal", "short", "long")
@@ -137,6 +138,7 @@ def test_a_question_goes_to_the_jobs_captioner_and_needs_yes_or_no(smolvlm: Path
 
 @pytest.mark.long
 def test_smolvlm2_answers_a_question_where_the_job_has_no_captioner() -> None:
+    pull("caption_spatial", "smolvlm2_500m")
     data = {"input": {"uris": ["videos"]}, "concepts": {"cartoon": {"ask": "Is this a cartoon?"}}}
     model = load(parse_spec(data, "test").choices()["concepts.cartoon"])
     rabbit, street = model.probability_of_yes([film_frames(name, 3) for name in ("bigbuckbunny.mp4", "bikes.mp4")])
