@@ -102,6 +102,10 @@ class Finite(click.FloatRange):
             self.fail(f"{value} is not a finite number", param, ctx)
         return number
 
+    def _describe_range(self) -> str:
+        """Without bounds, click's help would say `x<=None`."""
+        return "" if self.min is None and self.max is None else super()._describe_range()
+
 
 class Device(click.ParamType):
     """A device of PyTorch's that this machine has."""

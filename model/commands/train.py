@@ -70,7 +70,8 @@ def run_command(
     logging.basicConfig(
         level=logging.WARNING if quiet else logging.INFO, format="%(asctime)s %(message)s", datefmt="%H:%M:%S"
     )
-    if os.environ.get("RANK", "0") == "0":
+    is_first_rank = os.environ.get("RANK", "0") == "0"
+    if is_first_rank:
         logging.getLogger("clipmill.train").info("starting %s: loading PyTorch", config)
     from model.training.config_file import from_anywhere, load_config
 
@@ -88,7 +89,9 @@ def run_command(
             return
         from model.training.run import run
 
-        click.echo(f"done: {run(loaded)}")
+        trained = run(loaded)
+        if is_first_rank:
+            click.echo(f"done: {trained}")
 
     explained(act)
 
