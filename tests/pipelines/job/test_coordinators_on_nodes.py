@@ -11,6 +11,7 @@ import ray
 
 import clipmill
 from pipelines.job import _coordinators
+from pipelines.job.cluster import membership
 from pipelines.job.cluster.health_record import Fault, HealthRecord, Scope
 from pipelines.job.curate import curate
 from pipelines.job.status.live import Progress
@@ -57,6 +58,8 @@ def test_the_dataset_is_that_of_one_process(s3_bucket: str, tmp_path: Path, monk
             raise KeyboardInterrupt
 
     monkeypatch.setattr(_coordinators.Coordinators, "_take", take_and_kill)
+    # A node that answers its check late gets no coordinator, and on a busy machine any node may be late.
+    monkeypatch.setattr(membership, "_USUAL_CHECK_S", membership.ANSWER_S)
     with nodes(NODES, 2):
         assert {node["NodeManagerAddress"] for node in ray.nodes()} == {"127.0.0.1"}
         with pytest.raises(KeyboardInterrupt):
