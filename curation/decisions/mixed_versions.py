@@ -8,7 +8,7 @@ from curation.weights.versions import REVISED, second_version
 
 
 def mixed_version_warnings(scores: Scores, filtered: Collection[str], dataset: str) -> list[str]:
-    """Return a line for each mixed score among the named ones. It reads none that a decision or a page has read."""
+    """Return a line for each mixed score among the named ones. Scores that were read already cost nothing."""
     warnings = []
     for score in scores.known:
         if score.column not in REVISED or score.name not in filtered:
