@@ -6,6 +6,7 @@
 #   make test-groups   the other tests that CI runs; GROUP=ray,browser chooses among those of tests/groups.py
 #   make test-install  the wheel, unpinned, with the newest and the lowest versions, and on Python 3.13 (CI: VERSIONS=short)
 #   make properties    property tests with twenty times as many, new examples (or TIMES=…)
+#   make sequences     the same for the state machine that changes datasets
 #   make test-long     those, a two-node cluster whose processes are killed, and
 #                      large models from the Hugging Face hub; each of LONG_GROUPS is a target too
 #   make format        apply the code style
@@ -37,6 +38,9 @@ TESTING := PYTHONDONTWRITEBYTECODE= RAY_AUTH_MODE=disabled RAY_USAGE_STATS_ENABL
 # A test process that dies is a failure with a name; where it is replaced, pytest-xdist 3.8 waits for ever.
 PYTEST := $(BIN)/python -m pytest --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
 run_group = $(TESTING) $(PYTEST) -n 3 --group $(1) --durations 15 --junitxml test-results/$(1).xml
+NEW_EXAMPLES = HYPOTHESIS_PROFILE=long $(TESTING) $(BIN)/python -m pytest -n 2 -m hypothesis --timeout 3600 \
+	--max-worker-restart 0 --junitxml test-results/$@.xml
+STATE_MACHINE := tests/pipelines/together/test_sequences.py
 STARTED := $(shell date +%s)
 TOOK = took=$$(($$(date +%s) - $(STARTED))); echo "make $@ took $$((took / 60)) min $$((took % 60)) s, set-up included"
 READY := .venv/.ready-$(TORCH)
@@ -48,7 +52,7 @@ AZURITE_VERSION := 3.35.0
 AZURITE := .venv/azurite-$(AZURITE_VERSION)/node_modules/.bin/azurite-blob
 ACTIONLINT := .venv/actionlint/bin/actionlint
 
-.PHONY: demo test test-groups test-install test-long $(LONG_GROUPS) properties system models lint lint-workflow types tests fast format setup clean
+.PHONY: demo test test-groups test-install test-long $(LONG_GROUPS) properties sequences system models lint lint-workflow types tests fast format setup clean
 
 setup: $(READY) ; @:
 
@@ -121,15 +125,18 @@ test-install: setup system models
 	@$(TESTING) $(if $(FIND),UV_FIND_LINKS=$(FIND)) $(BIN)/python -m tests.deploy.fresh_install $(VERSIONS)
 
 test-long:
-	@$(MAKE) --no-print-directory --keep-going -j 1 $(LONG_GROUPS) properties
+	@$(MAKE) --no-print-directory --keep-going -j 1 $(LONG_GROUPS) properties sequences
 
 $(LONG_GROUPS): setup system models
 	@deploy/system-packages.sh long
 	@PYTHONDONTWRITEBYTECODE= RAY_USAGE_STATS_ENABLED=0 HF_HUB_OFFLINE=1 OMP_NUM_THREADS=1 \
 	$(BIN)/python -m pytest -n 0 -m long --group $@ --junitxml test-results/$@.xml
 
-properties: setup system
-	@HYPOTHESIS_PROFILE=long $(TESTING) $(BIN)/python -m pytest -n 2 --dist worksteal --timeout 3600 -m hypothesis
+properties: setup system models
+	@$(NEW_EXAMPLES) --dist worksteal --ignore $(STATE_MACHINE)
+
+sequences: setup system models
+	@$(NEW_EXAMPLES) --dist load $(STATE_MACHINE)
 
 format: setup
 	@$(BIN)/ruff check --fix .
