@@ -52,7 +52,7 @@ DRAWN = """async () => {
 }"""
 COUNTS = """() => [...document.querySelectorAll('[data-test="alone"]')].map((each) => each.textContent).join()"""
 DRAGGED, MOVES = "sharpness", 5
-DRAGGED_PX = (250, 150)  # in turn; so far apart that the counts change in a small dataset too
+DRAGGED_PX = (250, 0)  # there and back, so that each move passes a clip in a small dataset too
 LONGEST_WAIT_MS = 900_000
 
 
