@@ -13,6 +13,7 @@ A key is literal text: `?`, `#` and `%` have no special meaning in it. Nothing h
 
 import os
 import re
+from collections.abc import Iterable
 from typing import NamedTuple, Self
 
 from fsspec.config import conf
@@ -96,6 +97,21 @@ def spellings(uri: str) -> set[str]:
         places += [f"{parsed.bucket}@{account}.{service}.core.windows.net" for service in ("dfs", "blob")]
         places.append(f"{account}.dfs.core.windows.net/{parsed.bucket}")
     return {uri} | {f"{scheme}://{place}{parsed.path}" for scheme in SCHEMES[parsed.store] for place in places}
+
+
+def distinct(uris: Iterable[str]) -> dict[str, str]:
+    """Return the first spelling of each of these inputs, by the text that all its spellings share."""
+    found: dict[str, str] = {}
+    for uri in uris:
+        member = member_of(uri)
+        shared = member._replace(archive=canonical(member.archive)).uri if member else canonical(uri)
+        found.setdefault(shared, uri)
+    return found
+
+
+def are_same(some: Iterable[str], others: Iterable[str]) -> bool:
+    """Return whether two lists name the same inputs in the same order, however each is spelled."""
+    return list(distinct(some)) == list(distinct(others))
 
 
 def default_account() -> str | None:

@@ -7,6 +7,7 @@ import pyarrow as pa
 from curation.dataset.entries import CAPTION, types_of
 from curation.dataset.list_layout import plain_name
 from curation.fetch.opt_out import SKIP
+from curation.fetch.store_urls import distinct
 from curation.scorers.captions.fields import is_field
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
@@ -35,11 +36,9 @@ def with_earlier_inputs(spec: Spec) -> tuple[Spec, list[str]]:
     except SpecError as error:
         raise Refused(f"--add: {error}") from None
     gone = [uri for uri in earlier if not is_there(uri)]
-    uris = dict.fromkeys(
-        absolute(uri) for uri in (*earlier, *spec.input.uris) if uri not in gone or uri in spec.input.uris
-    )
+    uris = distinct(absolute(uri) for uri in (*earlier, *spec.input.uris) if uri not in gone or uri in spec.input.uris)
     remarks = [f"the dataset's input {uri} is no longer there; its clips stay" for uri in gone]
-    return spec.with_input(uris=list(uris)), remarks
+    return spec.with_input(uris=list(uris.values())), remarks
 
 
 def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:

@@ -15,6 +15,7 @@ from typing import Any
 
 from curation.dataset.storage import Storage
 from curation.fetch.input_policy import InputPolicy
+from curation.fetch.store_urls import distinct
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
@@ -228,9 +229,9 @@ class Jobs:
             record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
             spec = self._store.spec(job)
             check_inputs(spec.with_input(uris=list(uris)), self.policy)
-            every = dict.fromkeys([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
+            every = distinct([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
             try:
-                open_output(spec.with_input(uris=list(every)), add=True)
+                open_output(spec.with_input(uris=list(every.values())), add=True)
             except Refused as error:
                 raise JobError(409, str(error)) from None
             self._store.write(record.but(submitted=now(), **_AGAIN))

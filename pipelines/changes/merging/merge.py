@@ -20,6 +20,7 @@ from curation.dataset.storage import DESKTOP_FILES, TEMPORARY_PREFIX, Storage
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
+from curation.fetch.store_urls import distinct
 from curation.weights.versions import REVISED, have_one_scale, second_version
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.snapshot import table_files
@@ -198,7 +199,8 @@ def _spec(run: _Run) -> Spec:
     if dataset.storage.exists("job.yaml"):
         with reading(dataset):
             data = resolve(str(dataset), ()).model_dump(mode="json")
-    data["input"] |= {"uris": list({uri: None for each in members for uri in each.spec.input.uris}), "partition": None}
+    uris = distinct(uri for each in members for uri in each.spec.input.uris)
+    data["input"] |= {"uris": list(uris.values()), "partition": None}
     data["output"] = local_uri(str(dataset))
     data["shards"]["write"] |= run.options.shards
     data["models"]["near_duplicates"] |= any(each.spec.models.near_duplicates for each in members)

@@ -40,6 +40,7 @@ from curation.fetch.location import (
     without_query,
 )
 from curation.fetch.member import Member, archive_kind, member_of
+from curation.fetch.store_errors import describe_failure
 from curation.fetch.store_urls import spellings
 from curation.fetch.web_page import is_known_page
 from curation.url_secrets import PublicError
@@ -297,7 +298,7 @@ def _reason(error: Exception) -> str:
         return "no such file or folder"
     if isinstance(error, PermissionError):
         return "permission denied"
-    return f"cannot be read ({type(error).__name__}: {error})"
+    return f"cannot be read ({type(error).__name__}: {describe_failure(error)})"
 
 
 def _listed(

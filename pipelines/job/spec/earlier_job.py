@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 from curation.dataset.storage import Storage
+from curation.fetch.store_urls import are_same
 from pipelines.job.spec import Spec, SpecError
 from pipelines.job.spec.changes import stored_job
 
@@ -29,9 +30,10 @@ def _is_same_job(place: str, spec: Spec) -> bool:
     try:
         theirs = stored_job(place)
         number, total = theirs["input"]["partition"].split("/")
-        uris, profile = theirs["input"]["uris"], theirs["models"]["profile"]
+        has_same_inputs = are_same(theirs["input"]["uris"], spec.input.uris)
+        profile = theirs["models"]["profile"]
     except (SpecError, KeyError, TypeError, AttributeError, ValueError):
         return False
     own_number, own_total = str(spec.input.partition).split("/")
     is_other_partition = total == own_total and number != own_number
-    return is_other_partition and uris == list(spec.input.uris) and profile == spec.models.profile
+    return is_other_partition and has_same_inputs and profile == spec.models.profile

@@ -16,6 +16,7 @@ from curation.dataset.parts import NAME as PARTS
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import DESKTOP_FILES, Storage
 from curation.decisions.score_table import SchemaError
+from curation.fetch.store_urls import are_same
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.tables.locks import TABLES_LOCK, tables_locked
 from pipelines.catalog.tables.unfinished import JOB
@@ -84,11 +85,12 @@ def _former_job(spec: Spec, storage: Storage, add: bool) -> Spec | None:
     except FileNotFoundError:
         return None
     differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
-    if add and "input.uris" in differing:
+    former = _parsed(theirs)
+    has_same_inputs = former is not None and are_same(former.input.uris, spec.input.uris)
+    if "input.uris" in differing and (add or has_same_inputs):
         differing.remove("input.uris")
     if roles_turned_off(spec):
         differing = [key for key in differing if not key.startswith("models.")]
-    former = _parsed(theirs)
     former_min_s = former.clips.min if former else 0.0
     if spec.clips.min < former_min_s:
         differing.remove("clips.min")

@@ -1,6 +1,8 @@
 """The same commands on S3, Azure and Google Cloud Storage, each against a server on loopback."""
 
 import json
+import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -16,7 +18,10 @@ from curation.fetch.store_urls import canonical, spellings
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job.curate import curate
-from pipelines.job.sources.inputs import InputError, find_sources
+from pipelines.job.sources.found import Reading
+from pipelines.job.sources.inputs import InputError, find_described, find_sources
+from pipelines.job.spec.changes import stored_job
+from pipelines.job.spec.sections import Input
 from tests.cloud_stores import ACCOUNT
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
@@ -62,7 +67,9 @@ def test_videos_are_curated_recognised_and_removed_under_any_spelling(any_bucket
     (tmp_path / "list.txt").write_text("".join(f"{other}/videos/{name}.mp4\n" for name in NAMES))
     inputs = {"uris": [str(tmp_path / "list.txt"), f"{canonical(any_bucket)}/videos"]}
     with in_process():
+        curate(job(f"{other}/videos", out))
         curate(job("", out, input=inputs), add=True)
+    assert stored_job(out)["input"]["uris"] == [f"{other}/videos", str(tmp_path / "list.txt")]
     assert Dataset(out).sources() == sources
     assert captions(out) == [NAMES[0], NAMES[2]]
 
@@ -79,6 +86,28 @@ def test_a_video_whose_sidecar_an_earlier_release_missed_keeps_its_clips(s3_buck
         shown = []
         assert curate(spec, show=shown.append).sources() == sources
     assert any("1 videos keep the clips of an earlier run" in line for line in shown[-1].warnings)
+
+
+@pytest.mark.parametrize("path", ["v", "v/*.mp4"])
+def test_a_partition_has_the_same_videos_under_any_spelling(any_bucket, path):
+    for number in range(8):
+        Storage(any_bucket).write(f"v/{number}.mp4", b"a")
+    partitions = set()
+    for url in spellings(f"{any_bucket}/{path}"):
+        (found,) = find_described(Reading(Input(uris=[url], partition="0/2"), print), None)
+        partitions.add(frozenset(canonical(uri.decode()) for uri in found["uri"].to_pylist()))
+    (videos,) = partitions
+    assert 0 < len(videos) < 8
+
+
+def test_azure_names_a_missing_container_and_a_wrong_key_in_one_line(azure_bucket, monkeypatch):
+    with pytest.raises(OSError, match=r"missing/job.yaml: .*container does not exist\.$"):
+        Storage("az://missing").write("job.yaml", b"a")
+    name = "AZURE_STORAGE_CONNECTION_STRING"
+    monkeypatch.setenv(name, re.sub("AccountKey=[^;]+", "AccountKey=b3RoZXI=", os.environ[name]))
+    monkeypatch.setattr(type(Storage(azure_bucket).fs), "cachable", False)
+    with pytest.raises(InputError, match=f"^.*Azure refused the credentials.*{name}.*$"):
+        list(find_sources([f"{azure_bucket}/v"]))
 
 
 def test_azure_urls_keep_their_account_and_no_other_is_read_in_its_place(azure_bucket):
