@@ -131,7 +131,7 @@ class Visit:
     def edit(self):
         page = self.page
         page.goto(f"{self.link}/browse?verdict=kept")
-        page.wait_for_selector(".captioned")
+        self.wait_until_drawn(".tile img")
         self.rest()
         page.locator(".tile").first.focus()
         self.saved("Browse: dropping one clip", "d")

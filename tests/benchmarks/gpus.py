@@ -138,6 +138,7 @@ def measure(options, folder: str) -> None:
     """Run one system in this process."""
     there = cluster(options.cluster)
     healthy = [replace(there[0], gpus=there[0].gpus - options.bad_gpu), *there[1:]]
+    os.environ.pop("CUDA_VISIBLE_DEVICES", None)  # Ray would refuse more simulated GPUs than it lists
     os.environ["SLEEPING_BAD_GPU"] = "0" if options.bad_gpu else ""
     scale = optimum(PROFILES[options.profile], there) / options.rate
     models = {

@@ -74,6 +74,7 @@ def main() -> None:
         for number in range(VIDEOS):  # each with a `free` box of its own length, so that none is a duplicate
             box = (8 + number).to_bytes(4, "big") + b"free" + bytes(number)
             (folder / f"videos/{number}.mp4").write_bytes((folder / "video.mp4").read_bytes() + box)
+        os.environ.pop("CUDA_VISIBLE_DEVICES", None)  # Ray would refuse more simulated GPUs than it lists
         os.environ.pop("RAY_AUTH_MODE", None)
         os.environ |= {"PYTHONPATH": f"{folder}:{ROOT}", "SLEEPING_LOG": str(log), "SLEEPING_GPUS": str(GPUS)}
         os.environ |= {"SLEEPING_GB": "25.7", "RAY_AUTH_TOKEN_PATH": str(folder / "token"), "RAY_TMPDIR": name}
