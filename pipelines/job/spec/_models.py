@@ -188,7 +188,10 @@ class Models(_Section):
 
     def _chosen(self) -> dict[str, Choice]:
         given = {role: each.model_dump(exclude_none=True) for role, each in self.roles.items()}
-        found = choose(self.profile, given)
+        try:
+            found = choose(self.profile, given)
+        except ValueError as error:
+            raise ValueError(f"roles: {error}") from None
         found.pop("text", None)
         local = {role: choice for role, choice in found.items() if choice.implementation.loads == LOCAL_CAPTIONER}
         # Who turns captions off to finish a job need not delete the captioner's settings.

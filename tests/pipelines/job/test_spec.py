@@ -68,8 +68,11 @@ def refusal(data: Any) -> str:
             {"models": {"profile": "papr"}},
             "models.profile: Input should be 'off', 'offline', 'small', 'large' or 'paper' (got 'papr')",
         ),
-        ({"models": {"roles": {"flwo": "rife"}}}, "models: no role is called 'flwo'; known: text, flow"),
-        ({"models": {"roles": {"flow": "raft"}}}, "models: flow: no implementation is called 'raft'; known: rife, "),
+        ({"models": {"roles": {"flwo": "rife"}}}, "models.roles: no role is called 'flwo'; known: text, flow"),
+        (
+            {"models": {"roles": {"flow": "raft"}}},
+            "models.roles: flow: no implementation is called 'raft'; known: rife, ",
+        ),
         ({"models": {"roles": {"flow": "/models/raft.pth"}}}, "flow: profile off has no model for it; name an impl"),
         ({"models": {"roles": {"flow": {"weight": "x"}}}}, "models.roles.flow.weight: unknown key"),
         ({"models": {"roles": {"flow": {"implementation": "rife", "batch": 0}}}}, "models.roles.flow.batch: "),
