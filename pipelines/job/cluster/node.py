@@ -77,9 +77,10 @@ class Node:
 
     def wait_for_start(self) -> bool:
         """Wait until the cluster knows this node. Returns False if Ray ends before that."""
-        while not self._started.wait(_POLL_S):
+        while not self._started.is_set():
             if self._process.poll() is not None:
                 return False
+            time.sleep(_POLL_S)  # under libfaketime, an event's wait never times out
         return True
 
     def wait_for_end(self) -> None:
