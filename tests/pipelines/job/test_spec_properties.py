@@ -1,11 +1,12 @@
 """What holds for any spec: it is read as it was written, and every bad value is refused by the path of its key."""
 
 import math
+import re
 from typing import Any
 
 import pytest
 import yaml
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pipelines.job.spec import SpecError, parse_spec
@@ -35,7 +36,9 @@ def refused(path: tuple[str, ...], value: Any) -> bool:
     try:
         parse_spec(put({"input": {"uris": ["films"]}}, path, value), "job.yaml")
     except SpecError as error:
-        assert "job.yaml: " + ".".join(path) in str(error)  # noqa: PT017  # not all are refused
+        # A rule about two keys is reported for their section, in a sentence that names them.
+        in_section = rf"{'.'.join(path[:-1])}: [^;]*\b{path[-1]}\b"
+        assert re.search(f"job.yaml: ({'.'.join(path)}|{in_section})", str(error))  # noqa: PT017  # not all are refused
         return True
     return False
 
@@ -55,5 +58,8 @@ def test_no_key_takes_what_nobody_could_mean(path: tuple[str, ...]) -> None:
 
 
 @given(st.sampled_from(PATHS), ANY)
+@example(("cuts", "thresholds"), [1, 1, 1])
+@example(("clips", "min"), "99 min")
+@example(("models", "roles"), {"": False})
 def test_a_value_is_taken_or_refused_by_its_key(path: tuple[str, ...], value: Any) -> None:
     refused(path, value)
