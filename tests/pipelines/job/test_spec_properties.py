@@ -29,6 +29,8 @@ _SPECS = st.fixed_dictionaries(
 
 
 PATHS = sorted(paths(yaml.safe_load(TEMPLATE)))
+# Such a rule is reported for the section, in a sentence that names the keys.
+_IN_RULES_OF_TWO_KEYS = {("cuts", "thresholds"), ("clips", "min"), ("clips", "max")}
 
 
 def refused(path: tuple[str, ...], value: Any) -> bool:
@@ -36,9 +38,10 @@ def refused(path: tuple[str, ...], value: Any) -> bool:
     try:
         parse_spec(put({"input": {"uris": ["films"]}}, path, value), "job.yaml")
     except SpecError as error:
-        # A rule about two keys is reported for their section, in a sentence that names them.
-        in_section = rf"{'.'.join(path[:-1])}: [^;]*\b{path[-1]}\b"
-        assert re.search(f"job.yaml: ({'.'.join(path)}|{in_section})", str(error))  # noqa: PT017  # not all are refused
+        place = re.escape(".".join(path))
+        if path in _IN_RULES_OF_TWO_KEYS:
+            place += rf"|{path[0]}: [^;]*\b{path[1]}\b"
+        assert re.search(rf"job\.yaml: ({place})", str(error))  # noqa: PT017  # not all are refused
         return True
     return False
 
