@@ -25,7 +25,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.extra_columns import conformed
-from curation.dataset.schema import SOURCES, VERSION
+from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.duplicates import signature
 from curation.scorers.duplicates.fingerprint import SIZE
@@ -114,7 +114,7 @@ def write(dataset: Dataset, compared: Callable[..., dict], rows: range, first_pa
         columns |= {"fingerprint": lists(unit(random.standard_normal((len(some), SIZE), np.float32)))}
         columns |= {"fingerprint_model": ["fingerprint@1"] * len(some)}
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(parquet_bytes(pa.table(columns, metadata={"clipmill_schema": str(VERSION)})))
+        path.write_bytes(parquet_bytes(pa.table(columns, metadata=SOURCES.metadata)))
     ids = [f"{source:032x}" for source in range(rows.stop // PER_SOURCE)]
     clips = np.full(len(ids), PER_SOURCE, np.int32)
     sources = pa.table({"source_id": ids, "source_uri": ids, "status": ["ok"] * len(ids), "clips": clips})
