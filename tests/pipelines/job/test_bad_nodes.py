@@ -16,7 +16,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import curate
 from tests.benchmarks.sleeping_models import NVML
 from tests.media import Shot, make_film
-from tests.pipelines.hosts import KEYS, PROJECT, STORE, Hosts
+from tests.pipelines.hosts import KEYS, PROJECT, STORE, Hosts, wait_until
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 
@@ -35,6 +35,7 @@ class Probe(clipmill.Scorer):
         if os.path.exists("/srv/failing"):
             raise RuntimeError("CUDA error: unspecified launch failure")
         time.sleep(5 if os.path.exists("/srv/slow") else 0.5)
+        open("/srv/scored", "w").close()
         return [1.0] * len(clips)
 class OnGpu(Probe):
     name, gpu_memory_gb = "probe", 20
@@ -64,10 +65,10 @@ class Rig:
     Each worker has two simulated GPUs.
     """
 
-    def __init__(self, hosts, videos):
+    def __init__(self, hosts, videos, **environment):
         self.hosts, self.videos, self.runs = hosts, videos, 0
         own = {"TMPDIR": "/srv/scratch", "RAY_TMPDIR": "/tmp", "PYTHONPATH": f"{PROJECT}:{hosts.shared}:/srv"}
-        own |= {"SLEEPING_GPUS": "2", "SLEEPING_GB": "24"}
+        own |= {"SLEEPING_GPUS": "2", "SLEEPING_GB": "24"} | environment
         self.head, self.good = (hosts.add(name, HF_HOME=HUB, **own) for name in ("head", "good"))
         self.bad = hosts.add("bad", **own)
         (hosts.shared / "probe.py").write_text(SCORER)
@@ -307,6 +308,29 @@ def test_a_node_that_is_killed_again_and_again_costs_no_attempt(videos, local, t
             time.sleep(0.02)
         assert (running.poll(), kills > 0, "bad was lost" in running.output) == (0, True, True), running.output
         assert result_of(hosts.shared / "out") == local
+
+
+def test_a_frozen_worker_costs_no_clip_and_leaves_no_unhandled_error(videos, local_with_long, tmp_path):
+    """Its segments wait for a slow scorer, so that steps on the other nodes lose their input."""
+    with Hosts(tmp_path) as hosts:
+        # Ray would pass these small segments to the driver, whereas real ones stay on their node.
+        rig = Rig(hosts, videos, RAY_max_direct_call_object_size="4096")
+        nodes = (rig.head, rig.good, rig.bad)
+        for host in nodes:
+            host.file("/srv/slow").touch()
+        out = hosts.shared / "out"
+        options = [*OPTIONS, "--scorer", "probe:OnGpu", "--set=resources.scorers.probe.actors=3", "--address", "auto"]
+        running = rig.head.start("clipmill", "curate", f"/srv/videos/{WITH_LONG}", "-o", out, *options)
+        wait_until(lambda: any(host.file("/srv/scored").exists() for host in nodes), 240, lambda: running.output)
+        for process in [*rig.bad.processes("Worker"), *rig.bad.processes("raylet/raylet")]:
+            with suppress(psutil.NoSuchProcess):
+                process.suspend()
+        for host in nodes:
+            host.file("/srv/slow").unlink()
+        assert running.wait() == 0, running.output
+        assert running.output.count("bad was lost") == 1, running.output
+        assert "Unhandled error" not in running.output
+        assert result_of(out) == local_with_long
 
 
 def test_a_host_that_reboots_three_times_is_set_aside(videos, local_with_long, tmp_path):
