@@ -10,8 +10,8 @@ import numpy as np
 
 from model.tasks import ImageToVideo, VideoModel
 from model.tasks.random_model import tiny_random_model
-from model.training.config_file import parse_config
 from model.training.run import run
+from model.training.run_file.config_file import parse_config
 from model.video_io import film_frames, probe_film
 
 _FRAMES, _SIDE_PX = 3, 32

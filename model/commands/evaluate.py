@@ -227,8 +227,8 @@ def loss_command(
     logging.basicConfig(level=logging.INFO, format="%(message)s")
     from model.data.subset import DECISION_FILE
     from model.evaluation.held_out_loss import held_out_losses
-    from model.training.config import DataConfig
-    from model.training.data_sources import redirected_data
+    from model.training.run_file.config import DataConfig
+    from model.training.run_file.data_sources import redirected_data
 
     if only and not DECISION_FILE.fullmatch(only):
         raise click.BadParameter("name a file like DATASET/decisions/NAME.parquet", param_hint="--decision")

@@ -73,14 +73,14 @@ def run_command(
     is_first_rank = os.environ.get("RANK", "0") == "0"
     if is_first_rank:
         logging.getLogger("clipmill.train").info("starting %s: loading PyTorch", config)
-    from model.training.config_file import from_anywhere, load_config
+    from model.training.run_file.config_file import from_anywhere, load_config
 
     def act() -> None:
         loaded = load_config(config)
         if on_ray:
             import ray
 
-            from model.training.on_ray import ray_train
+            from model.training.launch.on_ray import ray_train
 
             try:
                 ray_train(from_anywhere(loaded), workers=workers, gpus=gpus, address=address, retries=retries)
@@ -103,8 +103,8 @@ def update_command(config: str) -> None:
 
     It then resumes at its step, with its weights and its optimizer's state.
     """
-    from model.training.config_file import load_config
     from model.training.run import update_data
+    from model.training.run_file.config_file import load_config
 
     def act() -> None:
         for line in update_data(load_config(config)):
@@ -119,8 +119,8 @@ def update_command(config: str) -> None:
 @click.option("--tiny", is_flag=True, help="Small variants for two CPU cores.")
 def template_command(presets: tuple[str, ...], tiny: bool) -> None:
     """Print a commented configuration for a chain of PRESETS; without any, list them."""
-    from model.training.config_file import template
-    from model.training.presets import DOCS
+    from model.training.run_file.config_file import template
+    from model.training.run_file.presets import DOCS
 
     if not presets:
         width = max(map(len, DOCS))
@@ -147,7 +147,7 @@ def recipe_command(
     Frames and sizes are fitted to the clips. What was fitted, what each stage loses, and the commands that make any
     missing export are printed to stderr.
     """
-    from model.training.recipe import recipe
+    from model.training.run_file.recipe import recipe
 
     def act() -> None:
         named = {stage: name for stage, name in (("I", images), ("II", videos), ("III", finetune)) if name}
@@ -164,7 +164,7 @@ def recipe_command(
 @click.argument("config", type=LocalPath(dir_okay=False))
 def render_command(config: str) -> None:
     """Print CONFIG with every default written out."""
-    from model.training.config_file import load_config, render
+    from model.training.run_file.config_file import load_config, render
 
     explained(lambda: click.echo(render(load_config(config)), nl=False))
 
@@ -185,8 +185,8 @@ def validate_command(
     if quick and every_clip:
         raise click.UsageError("give --quick or --all, not both")
     logging.basicConfig(level=logging.INFO, format="%(message)s")
-    from model.training.config_file import load_config
-    from model.training.validate import validate
+    from model.training.reports.validate import validate
+    from model.training.run_file.config_file import load_config
 
     def act() -> None:
         for line in validate(
@@ -206,8 +206,8 @@ def validate_command(
 def preview_command(config: str, samples: int, output: str) -> None:
     """Write a page with the first samples of each stage, as the model gets them."""
     logging.basicConfig(level=logging.INFO, format="%(message)s")
-    from model.training.config_file import load_config
-    from model.training.preview import preview
+    from model.training.reports.preview import preview
+    from model.training.run_file.config_file import load_config
 
     explained(lambda: click.echo(f"written: {preview(load_config(config), Path(output), samples=samples)}"))
 
@@ -250,8 +250,8 @@ def precompute_command(config: str, stage_name: str | None, output: str) -> None
     RANK and WORLD_SIZE split the shards among processes, and these take the GPUs of a machine in turn.
     """
     logging.basicConfig(level=logging.INFO, format="%(message)s")
-    from model.training.config_file import load_config
-    from model.training.precompute import precompute
+    from model.training.run_file.config_file import load_config
+    from model.training.stage_data.precompute import precompute
 
     rank, world_size = work_share()
     explained(lambda: click.echo(precompute(load_config(config), stage_name, output, rank=rank, world=world_size)))
@@ -265,8 +265,8 @@ def precompute_command(config: str, stage_name: str | None, output: str) -> None
 @click.option("-o", "--output", required=True, type=LocalPath(file_okay=False), help="Model directory to write.")
 def export_command(config: str, stage_name: str | None, step: int | None, output: str, best: bool = False) -> None:
     """Write a checkpoint as a model directory (or LoRA), during or after training."""
-    from model.training.config_file import load_config
-    from model.training.on_demand import export_checkpoint
+    from model.training.checkpoints.on_demand import export_checkpoint
+    from model.training.run_file.config_file import load_config
 
     if best and step is not None:
         raise click.UsageError("give --best or --step, not both")
@@ -283,8 +283,8 @@ def explained(act: Any) -> None:
     from model.network.checkpoints import CheckpointError
     from model.tasks.description import ModelDirectoryError
     from model.tasks.sampling import SamplingError
-    from model.training.checkpoint import CheckpointProblem
-    from model.training.config_file import ConfigError
+    from model.training.checkpoints.checkpoint import CheckpointProblem
+    from model.training.run_file.config_file import ConfigError
     from model.training.stage import Interrupted, NonFiniteLoss
 
     known = (

@@ -30,7 +30,7 @@ def render_command(folder: Path, videos: int, seed: int) -> None:
 
     Like web video, they have cuts, dissolves, still shots, bars, logos and some wrong captions.
     """
-    from model.training.metrics import with_progress
+    from model.training.reports.metrics import with_progress
     from model.world.corpus import LIST, is_corpus, write_corpus
 
     def act() -> None:
@@ -58,9 +58,9 @@ def judge_command(config: str, output: Path, repeats: int, seed: int) -> None:
     """
     from model.network._device import default_device
     from model.tasks.video_model import VideoModel
-    from model.training.config_file import load_config
-    from model.training.export import MODEL
+    from model.training.checkpoints.export import MODEL
     from model.training.run import stage_folder
+    from model.training.run_file.config_file import load_config
     from model.world.judge import judge
 
     def act() -> None:

@@ -1,4 +1,4 @@
-"""The held-out loss of finished models, to compare runs: `model.training.held_out` with an interval over videos."""
+"""The held-out loss of finished models, to compare runs: the trainer's own, with an interval over videos."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from model.data.latents import autoencoder_hash
 from model.data.overlap import video_of
 from model.evaluation.errors import EvaluationError
 from model.tasks.video_model import VideoModel
-from model.training.config import ComputeConfig, DataConfig, StageConfig, Task
-from model.training.held_out import HeldOutLoss
-from model.training.latents_check import check_autoencoder
-from model.training.launch import process_group
-from model.training.stage_data import stage_data
+from model.training.launch.ranks import process_group
+from model.training.reports.held_out import HeldOutLoss
+from model.training.run_file.config import ComputeConfig, DataConfig, StageConfig, Task
+from model.training.stage_data.latents_check import check_autoencoder
+from model.training.stage_data.samples import stage_data
 
 _RESAMPLES = 2000
 

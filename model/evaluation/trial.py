@@ -39,15 +39,15 @@ from model.network._device import default_device
 from model.network.activation_memory import available_memory
 from model.tasks.sampling import SamplingOptions
 from model.tasks.video_model import VideoModel
-from model.training.config import DataConfig, StageConfig, TrainConfig
-from model.training.config_file import ConfigError, from_anywhere, load_config, parse_config, render
-from model.training.launch import process_group
+from model.training.checkpoints.starting_point import starting_point
+from model.training.launch.ranks import process_group
+from model.training.reports.validate import validate
+from model.training.reports.validation import sample_like
 from model.training.run import memory_of, prepare, run, stage_folder
-from model.training.run_data import RunData
-from model.training.stage_data import stage_data, wanted_of
-from model.training.starting_point import starting_point
-from model.training.validate import validate
-from model.training.validation import sample_like
+from model.training.run_file.config import DataConfig, StageConfig, TrainConfig
+from model.training.run_file.config_file import ConfigError, from_anywhere, load_config, parse_config, render
+from model.training.stage_data.run_data import RunData
+from model.training.stage_data.samples import stage_data, wanted_of
 from model.video_io import from_bytes, write_video
 
 log = logging.getLogger("clipmill.train")

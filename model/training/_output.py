@@ -16,7 +16,7 @@ from pathlib import Path
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
 from model.tasks.video_model import VideoModel
-from model.training.config_file import ConfigError
+from model.training.run_file.config_file import ConfigError
 
 log = logging.getLogger("clipmill.train")
 

@@ -26,21 +26,21 @@ from model.data.table import SampleTable
 from model.network.activation_memory import available_memory
 from model.tasks.video_model import VideoModel
 from model.training._output import Folder, StorePath, load_result, output_folder
-from model.training.checkpoint import CheckpointProblem, compare_settings, read_manifest, steps_in
-from model.training.config import DataConfig, StageConfig, TrainConfig, data_of
-from model.training.config_file import ConfigError, render
-from model.training.cost import MemoryEstimate, Shape, estimate_memory
-from model.training.encode import frozen_parts
-from model.training.export import LORA, MODEL, export_stage
-from model.training.held_out import HeldOutLoss
-from model.training.latents_check import check_autoencoder
-from model.training.launch import Ranks, process_group
-from model.training.run_data import DataWatch, RunData
+from model.training.checkpoints.checkpoint import CheckpointProblem, compare_settings, read_manifest, steps_in
+from model.training.checkpoints.export import LORA, MODEL, export_stage
+from model.training.checkpoints.starting_point import learned_c_in, starting_point, token_width
+from model.training.launch.ranks import Ranks, process_group
+from model.training.reports.held_out import HeldOutLoss
+from model.training.reports.validation import Validation, clips_to_sample
+from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, data_of
+from model.training.run_file.config_file import ConfigError, render
 from model.training.stage import ClipsRemoved, StageTrainer, is_trained, run_settings
-from model.training.stage_data import StageData, motion_map, stage_data
-from model.training.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
-from model.training.starting_point import learned_c_in, starting_point, token_width
-from model.training.validation import Validation, clips_to_sample
+from model.training.stage_data.latents_check import check_autoencoder
+from model.training.stage_data.run_data import DataWatch, RunData
+from model.training.stage_data.samples import StageData, motion_map, stage_data
+from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
+from model.training.step.cost import MemoryEstimate, Shape, estimate_memory
+from model.training.step.encode import frozen_parts
 
 log = logging.getLogger("clipmill.train")
 _UNFINISHED = ".unfinished"

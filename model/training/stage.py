@@ -26,9 +26,8 @@ from model.network.key_layouts import is_temporal
 from model.tasks.camera_lora import add_lora
 from model.tasks.video_model import VideoModel
 from model.training._output import Folder, log_folder, upload_logs
-from model.training._store_checkpoints import StoreCheckpointer
-from model.training.adamw import ExactAdamW, ShardedAdamW
-from model.training.checkpoint import (
+from model.training.checkpoints._store_checkpoints import StoreCheckpointer
+from model.training.checkpoints.checkpoint import (
     Checkpointer,
     CheckpointProblem,
     compare_settings,
@@ -36,20 +35,21 @@ from model.training.checkpoint import (
     read_manifest,
     steps_in,
 )
-from model.training.config import StageConfig, TrainConfig, data_of
-from model.training.config_file import from_anywhere
-from model.training.cost import shape_of, step_flops
-from model.training.ema import Ema
-from model.training.encode import Encoder
-from model.training.gradients import Gradients
-from model.training.held_out import HeldOutLoss
-from model.training.launch import Ranks
-from model.training.metrics import Metrics, SigmaBuckets, peak_memory, peak_tflops
-from model.training.muon import Muon
-from model.training.parallelize import device_mesh, parallelize
-from model.training.run_data import DataWatch, RunData
-from model.training.stage_data import StageData
-from model.training.stalls import StallWatch
+from model.training.launch.ranks import Ranks
+from model.training.launch.stalls import StallWatch
+from model.training.reports.held_out import HeldOutLoss
+from model.training.reports.metrics import Metrics, SigmaBuckets, peak_memory, peak_tflops
+from model.training.run_file.config import StageConfig, TrainConfig, data_of
+from model.training.run_file.config_file import from_anywhere
+from model.training.stage_data.run_data import DataWatch, RunData
+from model.training.stage_data.samples import StageData
+from model.training.step.adamw import ExactAdamW, ShardedAdamW
+from model.training.step.cost import shape_of, step_flops
+from model.training.step.ema import Ema
+from model.training.step.encode import Encoder
+from model.training.step.gradients import Gradients
+from model.training.step.muon import Muon
+from model.training.step.parallelize import device_mesh, parallelize
 
 log = logging.getLogger("clipmill.train")
 FINISH_WITHIN_S = 5.0

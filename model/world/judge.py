@@ -18,11 +18,11 @@ from model.data.decode import read_clip
 from model.data.shards import member_of
 from model.tasks.text_to_video import TextToVideo
 from model.tasks.video_model import VideoModel
-from model.training.config import TrainConfig
-from model.training.metrics import with_progress
-from model.training.run_data import RunData
-from model.training.stage_data import stage_data
-from model.training.stage_shards import held_out_shards
+from model.training.reports.metrics import with_progress
+from model.training.run_file.config import TrainConfig
+from model.training.stage_data.run_data import RunData
+from model.training.stage_data.samples import stage_data
+from model.training.stage_data.stage_shards import held_out_shards
 from model.video_io import to_bytes
 from model.world.scenes import FPS, SUBJECTS, UNSEEN, Shot, Subject
 from model.world.tracker import Track, track

@@ -34,9 +34,9 @@ from model.data.sample import TrainingSample
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import ImageToVideo, VideoModel
 from model.tasks.description import published_image_to_video
-from model.training.config_file import parse_config
-from model.training.launch import process_group
+from model.training.launch.ranks import process_group
 from model.training.run import memory_of
+from model.training.run_file.config_file import parse_config
 from model.training.stage import StageTrainer
 from tests.benchmarks.harness import new_parser
 from tests.benchmarks.svd_directory import VAE, VISION
@@ -128,7 +128,7 @@ def lora() -> Iterator[tuple[str, float]]:
     clip = TrainingSample(0, "clip", "shard", 7.0, 0.5, "", 0.0, frames)
     with tempfile.TemporaryDirectory() as folder, process_group(threads=1, cpu=True) as ranks:
         with (
-            mock.patch("model.training.parallelize._suit_cpus"),
+            mock.patch("model.training.step.parallelize._suit_cpus"),
             mock.patch.object(nn.Module, "to", lambda self, *_, **__: self),  # all are there; fake ones cannot move
         ):
             trainer = StageTrainer(config, stage, Path(folder), model, data, ranks)

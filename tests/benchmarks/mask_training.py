@@ -57,8 +57,8 @@ from model.network.unet_config import PLAIN_DOWN, PLAIN_UP
 from model.tasks.image_to_video import augment, conditioning
 from model.tasks.random_model import tiny_random_model
 from model.tasks.video_model import VideoModel
-from model.training.config_file import parse_config
 from model.training.run import run
+from model.training.run_file.config_file import parse_config
 from model.video_io import contact_sheet, from_bytes, to_bytes, write_image
 from pipelines.ablation.verdict import judge
 from tests.benchmarks.harness import file_hash, new_parser, print_table

@@ -26,8 +26,8 @@ from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
 from model.network.activation_memory import count_activations
 from model.network.unet import UNetConfig, VideoUNet
-from model.training.config import ComputeConfig
-from model.training.cost import Shape, activation_bytes
+from model.training.run_file.config import ComputeConfig
+from model.training.step.cost import Shape, activation_bytes
 from tests.benchmarks.harness import new_parser
 
 
@@ -88,7 +88,7 @@ def speed(args: argparse.Namespace) -> dict[str, Any]:
     def build() -> Denoiser:
         import torch.distributed as dist
 
-        from model.training.parallelize import device_mesh, parallelize
+        from model.training.step.parallelize import device_mesh, parallelize
 
         if not dist.is_initialized():
             backend = "cpu:gloo,cuda:nccl" if device.type == "cuda" else "gloo"

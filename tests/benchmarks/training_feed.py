@@ -29,11 +29,11 @@ from model.data.loader import load_batches
 from model.data.randomness import Purpose
 from model.data.shards import member_of
 from model.data.transfer import SharedSlots
-from model.training.config import DataConfig, ModelConfig, StageConfig
-from model.training.encode import Encoder, frozen, signed
-from model.training.stage_data import StageData, stage_data
-from model.training.starting_point import _autoencoder
-from model.training.validation import psnr
+from model.training.checkpoints.starting_point import _autoencoder
+from model.training.reports.validation import psnr
+from model.training.run_file.config import DataConfig, ModelConfig, StageConfig
+from model.training.stage_data.samples import StageData, stage_data
+from model.training.step.encode import Encoder, frozen, signed
 from tests.benchmarks.harness import new_parser, print_table
 
 SHAPES = ((14, 320, 576), (25, 576, 1024))

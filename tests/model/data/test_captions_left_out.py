@@ -7,7 +7,7 @@ from click.testing import CliRunner
 from model.commands.train import train as command
 from model.data.captions import advice, unnamed
 from model.data.table import SampleTable
-from model.training.stage_data import stage_data
+from model.training.stage_data.samples import stage_data
 from tests.model.training.training_configs import small_run, written
 from tests.model.training.training_shards import clip, write_shard
 

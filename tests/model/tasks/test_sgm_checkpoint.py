@@ -12,8 +12,8 @@ from torch import Tensor
 from model.network.weight_files import CheckpointError
 from model.tasks import ImageToVideo, ModelDirectoryError, VideoModel
 from model.tasks.random_model import tiny_random_model
-from model.training.config_file import parse_config
-from model.training.starting_point import starting_point
+from model.training.checkpoints.starting_point import starting_point
+from model.training.run_file.config_file import parse_config
 from model.video_io import from_bytes
 
 pytestmark = pytest.mark.filterwarnings("ignore::model.tasks.FrameCountWarning")

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from model.training.config import ComputeConfig, StageConfig, TrainConfig
-from model.training.config_file import ConfigError, field_docs, load_config, parse_config, render, template
-from model.training.presets import PRESETS, preset, tiny_variant
+from model.training.run_file.config import ComputeConfig, StageConfig, TrainConfig
+from model.training.run_file.config_file import ConfigError, field_docs, load_config, parse_config, render, template
+from model.training.run_file.presets import PRESETS, preset, tiny_variant
 from tests.model.training.training_configs import small_run
 
 

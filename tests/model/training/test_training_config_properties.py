@@ -8,8 +8,8 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.training.config import TrainConfig
-from model.training.config_file import ConfigError, parse_config, render, template
+from model.training.run_file.config import TrainConfig
+from model.training.run_file.config_file import ConfigError, parse_config, render, template
 from tests.any_data import ANY, paths, put
 
 WRITTEN = render(parse_config(template(["camera-static"], tiny=True)))

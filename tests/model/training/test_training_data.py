@@ -14,18 +14,18 @@ from hypothesis import strategies as st
 from model.conditioning.haar import HaarAutoencoder
 from model.data.loader import load_batches
 from model.data.shards import DataError
-from model.training.checkpoint import CheckpointProblem
-from model.training.config import DataConfig, ShardSet, StageConfig, StageDataConfig, TrainConfig
-from model.training.config_file import ConfigError, from_anywhere, parse_config, render
-from model.training.encode import Encoder
-from model.training.held_out import read_held_out, spread_over
-from model.training.precompute import precompute
+from model.training.checkpoints.checkpoint import CheckpointProblem
+from model.training.checkpoints.starting_point import starting_point
+from model.training.reports.held_out import read_held_out, spread_over
+from model.training.reports.validate import validate
+from model.training.reports.validation import clips_to_sample, read_to_sample
 from model.training.run import checked_data, run
-from model.training.stage_data import stage_data
-from model.training.stage_shards import held_out_shards
-from model.training.starting_point import starting_point
-from model.training.validate import validate
-from model.training.validation import clips_to_sample, read_to_sample
+from model.training.run_file.config import DataConfig, ShardSet, StageConfig, StageDataConfig, TrainConfig
+from model.training.run_file.config_file import ConfigError, from_anywhere, parse_config, render
+from model.training.stage_data.precompute import precompute
+from model.training.stage_data.samples import stage_data
+from model.training.stage_data.stage_shards import held_out_shards
+from model.training.step.encode import Encoder
 from tests.examples import examples
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
@@ -194,8 +194,8 @@ def test_what_validate_passes_does_not_fail_later_for_its_data(folders, data):
     stages = tuple(replace(config.stages[0], name=f"s{n}", **each) for n, each in enumerate(changes))
     config = replace(config, stages=stages)
     with pytest.MonkeyPatch.context() as patch:  # building the network and counting its memory take seconds
-        patch.setattr("model.training.validate.starting_point", lambda *_: model)
-        patch.setattr("model.training.validate.memory_of", lambda *_: type("Estimate", (), {"total": 0}))
+        patch.setattr("model.training.reports.validate.starting_point", lambda *_: model)
+        patch.setattr("model.training.reports.validate.memory_of", lambda *_: type("Estimate", (), {"total": 0}))
         try:
             list(validate(config))
         except DataError:

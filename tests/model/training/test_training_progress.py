@@ -2,7 +2,7 @@
 
 import logging
 
-from model.training import metrics
+from model.training.reports import metrics
 
 
 def test_the_time_left_comes_from_the_steps_since_the_resume(tmp_path, monkeypatch, caplog):

@@ -20,12 +20,12 @@ from click.testing import CliRunner
 from model.commands.train import train
 from model.data.table import SampleTable
 from model.tasks import VideoModel
-from model.training.checkpoint import Checkpointer, CheckpointProblem, path_of, steps_in
-from model.training.config import SavingConfig, StageConfig, TrainConfig
-from model.training.config_file import ConfigError
-from model.training.precompute import precompute
+from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem, path_of, steps_in
 from model.training.run import run
+from model.training.run_file.config import SavingConfig, StageConfig, TrainConfig
+from model.training.run_file.config_file import ConfigError
 from model.training.stage import NonFiniteLoss, StageTrainer
+from model.training.stage_data.precompute import precompute
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_shards import clip, make_shards, write_shard
 
@@ -173,7 +173,7 @@ def test_a_kill_while_an_earlier_result_is_replaced_leaves_no_half_of_it(
             raise SystemExit
 
     with monkeypatch.context() as patched:
-        patched.setattr("model.training.export.shutil.rmtree", killed)
+        patched.setattr("model.training.checkpoints.export.shutil.rmtree", killed)
         with pytest.raises(SystemExit):
             run(_config(output, shards, steps=3))
     assert VideoModel.load(run(_config(output, shards, steps=3)))

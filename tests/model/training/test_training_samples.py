@@ -11,8 +11,8 @@ from click.testing import CliRunner
 
 from model.commands.train import train as command
 from model.data.shards import DataError
-from model.training.precompute import precompute
 from model.training.run import run
+from model.training.stage_data.precompute import precompute
 from model.video_io import film_frames
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_shards import clip, write_shard
@@ -100,7 +100,7 @@ def test_a_model_that_cannot_be_sampled_on_the_way_is_one_line(tmp_path: Path, s
 
 def test_numbers_reach_tensorboard(tmp_path: Path) -> None:
     event_accumulator = pytest.importorskip("tensorboard.backend.event_processing.event_accumulator")
-    from model.training.metrics import Metrics
+    from model.training.reports.metrics import Metrics
 
     metrics = Metrics(tmp_path, every=10, steps=2)
     metrics.step(1, {"loss": 2.0, "grad_norm": 1.0, "samples_per_s": 3.0, "mfu": float("nan")})

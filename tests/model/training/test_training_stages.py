@@ -15,10 +15,10 @@ from model.network.key_layouts import is_temporal
 from model.tasks import ImageToVideo, Interpolation, Orbit, VideoModel
 from model.tasks.camera_lora import LoraAdapters
 from model.training import run as training_run
-from model.training.config_file import ConfigError
+from model.training.checkpoints.starting_point import starting_point
 from model.training.run import run
+from model.training.run_file.config_file import ConfigError
 from model.training.stage import StageTrainer
-from model.training.starting_point import starting_point
 from tests.model.training.training_configs import FEW, small_run
 
 

@@ -6,8 +6,8 @@ import signal
 import pytest
 
 from model.data.shards import ShardError
-from model.training import on_ray, stalls
-from model.training.config_file import ConfigError
+from model.training.launch import on_ray, stalls
+from model.training.run_file.config_file import ConfigError
 from tests.model.training import training_runs
 from tests.model.training.training_runs import finish, signal_when, start, write_config
 

@@ -17,14 +17,14 @@ from curation.dataset.versions import Versions
 from model.commands.train import train
 from model.data.shards import DataError
 from model.data.table import SampleTable
-from model.training import validate as validate_module
-from model.training.config import DataConfig
-from model.training.config_file import parse_config
-from model.training.data_sources import redirected_data
-from model.training.recipe import recipe
+from model.training.reports import validate as validate_module
 from model.training.run import run, update_data
-from model.training.run_data import DataWatch, RunData
+from model.training.run_file.config import DataConfig
+from model.training.run_file.config_file import parse_config
+from model.training.run_file.data_sources import redirected_data
+from model.training.run_file.recipe import recipe
 from model.training.stage import StageTrainer
+from model.training.stage_data.run_data import DataWatch, RunData
 from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import export
 from pipelines.job.curate import curate

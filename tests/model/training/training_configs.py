@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from model.training.config import ModelConfig, TrainConfig
-from model.training.config_file import parse_config, render
+from model.training.run_file.config import ModelConfig, TrainConfig
+from model.training.run_file.config_file import parse_config, render
 
 HEAD = """
 output: {output}

@@ -13,9 +13,9 @@ import torch
 import torch.utils.tensorboard
 
 from curation.weights.compat import ensure_torchvision
-from model.training.config_file import parse_config
+from model.training.checkpoints.starting_point import starting_point
 from model.training.run import memory_of
-from model.training.starting_point import starting_point
+from model.training.run_file.config_file import parse_config
 from tests.model.smallest_network import smallest_network
 from tests.model.training.training_runs import chain
 

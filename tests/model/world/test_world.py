@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from model.commands.world import world
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.video_model import VideoModel
-from model.training.config_file import parse_config
 from model.training.run import run
+from model.training.run_file.config_file import parse_config
 from model.video_io import film_frames, to_bytes
 from model.world.corpus import _with_bars, _with_logo, edited_video
 from model.world.judge import COPY_RATIO, TrainingClips, rendered_like

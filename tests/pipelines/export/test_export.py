@@ -16,8 +16,8 @@ import pytest
 import webdataset
 
 from model.data.shards import open_shard, scan_tar
-from model.training.config_file import parse_config
-from model.training.stage_data import stage_data
+from model.training.run_file.config_file import parse_config
+from model.training.stage_data.samples import stage_data
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard.export_dialog import Cancelled, Export

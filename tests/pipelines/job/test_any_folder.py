@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from model.training.config_file import parse_config
+from model.training.checkpoints.starting_point import starting_point
 from model.training.run import run
+from model.training.run_file.config_file import parse_config
 from model.training.stage import NonFiniteLoss
-from model.training.starting_point import starting_point
 from pipelines.catalog.dataset import Dataset
 from pipelines.service.client import Client, Unreachable
 from tests.media import small_bikes

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from model.training.on_ray import _running
+from model.training.launch.on_ray import _running
 
 
 def test_a_ray_that_has_died_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:

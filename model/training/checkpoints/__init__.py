@@ -1,0 +1,1 @@
+"""Saving, checking, resuming and exporting weights."""

@@ -1,0 +1,71 @@
+"""Choose the network interface on which gloo listens for the ranks of other machines.
+
+Gloo offers them the address of this host's name. Debian and Ubuntu map that name to 127.0.1.1, which no other machine
+can reach. A run on GPUs needs gloo too, for checkpoints and flags.
+"""
+
+import ipaddress
+import os
+import socket
+
+import psutil
+import torch.distributed as dist
+
+from model.training.run_file.config_file import ConfigError
+
+_INTERFACE = "GLOO_SOCKET_IFNAME"
+_ANY_PORT = 9
+
+
+def listen_for_ranks(store: dist.Store, rank: int, world: int, master: str) -> None:
+    """Call `listen_at` with the address that leads to the other machines, if there are any. Every rank must call it."""
+    own = _address_towards(master)
+    store.set(f"address/{rank}", own)
+    if not _is_loopback(own):
+        listen_at(own)
+    elif _needs_interface():  # this is the master's machine, which finds its own name on loopback
+        for other in range(world):
+            theirs = store.get(f"address/{other}").decode()
+            if not _is_loopback(theirs):
+                listen_at(_address_towards(theirs))
+                return
+
+
+def listen_at(address: str) -> None:
+    """Make gloo use the interface with this address, unless the user chose one or the host's name is reachable.
+
+    Raises:
+        ConfigError: no interface has the address.
+    """
+    if not _needs_interface():
+        return
+    for interface, addresses in psutil.net_if_addrs().items():
+        if any(each.address.partition("%")[0] == address for each in addresses):
+            os.environ[_INTERFACE] = interface
+            return
+    raise ConfigError(
+        f"{socket.gethostname()}: no network interface has the address {address}; "
+        f"set {_INTERFACE} to the interface that reaches the other machines"
+    )
+
+
+def _needs_interface() -> bool:
+    if os.environ.get(_INTERFACE):
+        return False
+    try:
+        found = socket.getaddrinfo(socket.gethostname(), None, type=socket.SOCK_STREAM)
+    except OSError:  # gloo falls back to loopback then
+        return True
+    return any(_is_loopback(str(address[0])) for *_, address in found)
+
+
+def _address_towards(host: str) -> str:
+    """Return this machine's address on its route to a host. Connecting a datagram socket sends nothing."""
+    family, kind, _, _, target = socket.getaddrinfo(host, _ANY_PORT, type=socket.SOCK_DGRAM)[0]
+    with socket.socket(family, kind) as route:
+        route.connect(target)
+        return str(route.getsockname()[0])
+
+
+def _is_loopback(address: str) -> bool:
+    return ipaddress.ip_address(address).is_loopback

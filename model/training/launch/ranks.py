@@ -1,0 +1,79 @@
+"""Process groups and devices: one process alone, or what torchrun (or Ray Train) has started."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+import torch
+import torch.distributed as dist
+
+from model.network._device import default_device
+from model.training.launch._gloo import listen_for_ranks
+
+_TIMEOUT = timedelta(minutes=30)
+
+
+@dataclass(frozen=True)
+class Ranks:
+    """Where this process stands."""
+
+    rank: int
+    world: int
+    local_world: int
+    device: torch.device
+    control: Any
+    """Process group (gloo) for numbers and flags, which live on the CPU."""
+
+    @property
+    def first(self) -> bool:
+        """Whether this rank writes what is written once."""
+        return self.rank == 0
+
+
+@contextmanager
+def process_group(*, threads: int, cpu: bool = False) -> Iterator[Ranks]:
+    """Join the group that torchrun (or Ray Train) describes in the environment, or make one of this process alone.
+
+    Args:
+        cpu: leave the GPUs alone.
+    """
+    if threads:
+        torch.set_num_threads(threads)
+    device = torch.device("cpu") if cpu else default_device(int(os.environ.get("LOCAL_RANK", "0")))
+    cuda = device.type == "cuda"
+    if cuda:
+        torch.cuda.set_device(device)
+    made = not dist.is_initialized()
+    if made:
+        backend = "cpu:gloo,cuda:nccl" if cuda else "gloo"
+        if int(os.environ.get("WORLD_SIZE", "1")) > 1:
+            _join(backend)
+        else:
+            dist.init_process_group(backend, store=dist.HashStore(), rank=0, world_size=1)
+    world = dist.get_world_size()
+    try:
+        yield Ranks(
+            rank=dist.get_rank(),
+            world=world,
+            local_world=int(os.environ.get("LOCAL_WORLD_SIZE", "1")) if world > 1 else 1,
+            device=device,
+            control=dist.new_group(backend="gloo"),
+        )
+    finally:
+        if made:
+            dist.destroy_process_group()
+
+
+def _join(backend: str) -> None:
+    """Form the group that the environment describes."""
+    store, rank, world = next(dist.rendezvous("env://", timeout=_TIMEOUT))
+    store.set_timeout(_TIMEOUT)
+    store = dist.PrefixStore("clipmill", store)  # torchrun keeps its own keys there
+    if int(os.environ.get("LOCAL_WORLD_SIZE", "1")) < world:
+        listen_for_ranks(store, rank, world, os.environ["MASTER_ADDR"])
+    dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=_TIMEOUT)

@@ -1,0 +1,177 @@
+"""Videos sampled while training goes on, from the averaged weights, beside the clips they should resemble.
+
+A clip is taken at the size of its aspect-ratio bucket. Every rank samples its own clips with the same number of
+evaluations, so that a sharded network runs on all of them in step. Written as video, one file per clip: left the clip,
+right the sample.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import math
+from collections.abc import Iterator
+from contextlib import nullcontext, suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+import torch
+import torch.distributed as dist
+from torch import Tensor
+
+from model.data._splits import held_out_folders
+from model.data.dataset import ClipDataset, Source
+from model.data.sample import TrainingSample
+from model.data.selection import Selection, select
+from model.data.shards import DataError
+from model.data.table import SampleTable
+from model.tasks.image_to_video import ImageToVideo
+from model.tasks.interpolation import Interpolation
+from model.tasks.orbit import Orbit
+from model.tasks.sampling import SamplingError, SamplingOptions
+from model.tasks.text_to_video import TextToVideo
+from model.tasks.video_model import VideoModel
+from model.training._output import log_folder
+from model.training.reports.held_out import source_of
+from model.training.run_file.config import DataConfig, StageConfig, data_of
+from model.training.stage import StageTrainer
+from model.training.stage_data.samples import StageData, wanted_of
+from model.training.step.encode import signed
+from model.training.step.parallelize import forget_gathered
+from model.video_io import write_video
+
+log = logging.getLogger("clipmill.train")
+
+
+def validation_clips(data: DataConfig, stage: StageConfig, trained: Selection) -> Selection:
+    """The clips that can be sampled: their own shards, else the validation split of the export, else those that are
+    trained on.
+
+    Raises:
+        DataError: a shard cannot be used, or no clip suits the stage.
+    """
+    data = data_of(data, stage)
+    choose = partial(select, wanted=wanted_of(stage), sizes=trained.sizes)
+    if data.validation:
+        return choose(SampleTable.open(data.validation))
+    if held_out := held_out_folders(pattern for each in data.sets for pattern in each.shards):
+        table = SampleTable.open(held_out)
+        with suppress(DataError):  # a small split may have no clip for a stage that wants one camera motion
+            return choose(table)
+    return trained
+
+
+def clips_to_sample(data: DataConfig, stage: StageConfig, of_stage: StageData) -> Selection:
+    """Those of the held-out loss, else `validation_clips`."""
+    if of_stage.config is not None:
+        data, stage = of_stage.config, replace(stage, data=None)
+    return of_stage.held_out or validation_clips(data, stage, of_stage.selection)
+
+
+def read_to_sample(reader: ClipDataset, clips: Selection, count: int, rank: int, world: int) -> list[TrainingSample]:
+    """A rank's part of `count` clips; at least one. Raises DataError."""
+
+    def from_(place: int) -> Iterator[tuple[Source, int]]:
+        for at in itertools.count(place):
+            sample = clips[at % len(clips)]
+            yield source_of(clips, sample), sample
+
+    each = max(1, math.ceil(count / world))
+    # Ordinals of training samples are far below 2**62.
+    return [reader.read_first(from_(place), 2**62 + place) for place in range(rank * each, (rank + 1) * each)]
+
+
+class Validation:
+    """`validation(step)` -> metrics, and videos in the stage's folder."""
+
+    def __init__(self, trainer: StageTrainer) -> None:
+        self.trainer = trainer
+        data, ranks = trainer.data, trainer.ranks
+        chosen = clips_to_sample(trainer.config.data, trainer.stage, data)
+        if chosen is data.selection and ranks.rank == 0:
+            log.warning(
+                "validating on training clips: no held-out clip suits this stage (see the rule validation_split)"
+            )
+        count = trainer.config.saving.validation_clips
+        self.samples = read_to_sample(data.dataset, chosen, count, ranks.rank, ranks.world)
+        for message in (said for sample in self.samples for said in sample.replaced):
+            log.warning("replaced: %s", message)
+
+    def __call__(self, step: int) -> dict[str, float]:
+        """Sample every clip; returns mean PSNR of samples, and of the first frame repeated, against the clips."""
+        trainer = self.trainer
+        averaged = trainer.ema.swapped_in() if trainer.ema is not None else nullcontext()
+        scores = []
+        trainer.model.unet.eval()
+        with log_folder(trainer.folder / "samples") as folder, averaged, torch.no_grad():
+            for sample in self.samples:
+                try:
+                    made = self._sample(sample)
+                except SamplingError as error:  # its advice is for sampling alone
+                    raise SamplingError(
+                        f"step {step} of {trainer.stage.name} cannot be sampled for validation: {error}. "
+                        "`saving: {validate_every: 0}` trains without"
+                    ) from error
+                truth = self._truth(sample)
+                if truth is not None and trainer.stage.task != "text_to_video":
+                    scores.append([psnr(made, truth), psnr(truth[:1].expand_as(truth), truth)])
+                picture = made if truth is None else torch.cat([truth.expand(len(made), -1, -1, -1), made], dim=-1)
+                key = sample.key[-24:].replace("/", "-")  # a key may name folders of its shard
+                name = f"step-{step:08d}-{key}-{sample.ordinal - 2**62}.mp4"
+                write_video(picture, folder / name, fps=max(1.0, sample.fps))
+        forget_gathered(trainer.model.unet)  # they are the averages
+        trainer.model.unet.train()
+        everyone: list[Any] = [None] * trainer.ranks.world
+        dist.all_gather_object(everyone, scores, group=trainer.ranks.control)
+        table = np.array([pair for part in everyone for pair in part])
+        if not len(table):
+            return {}
+        return {
+            "validation/psnr": float(table[:, 0].mean()),
+            "validation/psnr_of_first_frame": float(table[:, 1].mean()),
+        }
+
+    def _sample(self, sample: TrainingSample) -> Tensor:
+        """Frames (T, 3, H, W) on [-1, 1]."""
+        model, config = self.trainer.model, self.trainer.config
+        model.device = self.trainer.ranks.device
+        options = model.options(steps=config.saving.validation_steps, seed=7, decode_chunk=config.compute.encode_chunk)
+        return sample_like(model, self.trainer.stage, sample, options)
+
+    def _truth(self, sample: TrainingSample) -> Tensor | None:
+        return None if sample.frames is None else signed(torch.from_numpy(sample.frames))
+
+
+def sample_like(model: VideoModel, stage: StageConfig, sample: TrainingSample, options: SamplingOptions) -> Tensor:
+    """A video (T, 3, H, W) on [-1, 1] from what a stage's task is given of a clip: its first frame, its caption, ..."""
+    motion = model.description.motion
+    bucket = motion.bucket(sample.motion) if motion is not None and np.isfinite(sample.motion) else 127
+    common: dict[str, Any] = {"fps": sample.fps, "motion_bucket": bucket, "options": options}
+    first, last = _ends(sample)
+    if stage.task == "text_to_video":
+        height, width = first.shape[-2:]
+        common |= {"width": width, "height": height, "frames": max(2, stage.frames)}
+        return TextToVideo(model)([sample.caption], **common)[0]
+    if stage.task == "interpolation":
+        return Interpolation(model)(first, last, frames=stage.frames, **common)[0]
+    if stage.task == "orbit":
+        return Orbit(model)(first, elevation=sample.elevation_deg, frames=stage.frames, options=options)[0]
+    return ImageToVideo(model)(first, frames=stage.frames, **common)[0]
+
+
+def _ends(sample: TrainingSample) -> tuple[Tensor, Tensor]:
+    if sample.frames is not None:
+        pair = sample.frames[[0, -1]]
+    else:
+        assert sample.ends is not None
+        pair = sample.ends
+    both = signed(torch.from_numpy(pair))
+    return both[:1], both[1:]
+
+
+def psnr(made: Tensor, truth: Tensor) -> float:
+    """Peak signal-to-noise ratio in dB of frames on [-1, 1], over all of them."""
+    error = float(((made.clamp(-1, 1) - truth) / 2).square().mean())
+    return 99.0 if error == 0 else -10 * math.log10(error)

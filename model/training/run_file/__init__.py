@@ -1,0 +1,1 @@
+"""The run file: its keys, the paper's presets, and the recipe that writes one."""

@@ -1,0 +1,283 @@
+"""`clipmill train recipe`: the paper's three stages for one dataset, as a run file.
+
+Stage I sees single frames of the job's own decision, stage II the clips that the paper's filters keep, and stage III
+the best of them. A decision without shards of its own is read from those of an earlier stage, where it can be.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
+
+import numpy as np
+import yaml
+
+from curation.data_files import read_yaml
+from curation.dataset.storage import Storage
+from curation.dataset.versions import Versions
+from model.data.buckets import sizes
+from model.data.selection import fits, select
+from model.data.shards import DataError
+from model.data.subset import subset_index
+from model.data.table import SampleTable
+from model.training.run_file.config import DataConfig, StageConfig, TrainConfig
+from model.training.run_file.config_file import ConfigError, parse_config
+from model.training.run_file.data_sources import redirected, redirected_data
+from model.training.run_file.presets import DOCS, preset
+from model.training.stage_data.samples import stage_data, wanted_of
+from model.training.stage_data.stage_shards import held_out_shards
+
+_ENOUGH = 0.9  # of the clips are to suit a stage; else it is fitted to them
+_SIZE_MULTIPLE, _TINY_SIZE_MULTIPLE = 64, 4
+_NO_FILTERS = ("by_hand", "balance", "validation_split")
+_FEW_CLIPS, _MANY_CLIPS = 100, 10_000  # between these, 10 % of the videos are held out
+
+
+class _Part(NamedTuple):
+    """One of the paper's stages.
+
+    Attributes:
+        decision: the name of its decision, which but for the first is a preset of rules too.
+        percentages: rules by which a decision of another name is known to be for it.
+        presets: of the trainer; the last one is the tiny run's.
+        mini, tiny: what these runs change in the tiny variant of that preset.
+    """
+
+    title: str
+    decision: str
+    percentages: frozenset[str]
+    presets: tuple[str, ...]
+    mini: Mapping[str, Any]
+    tiny: Mapping[str, Any] = {}
+
+
+# Shorter and at 0.3 of the learning rate, as in the paper. With the settings of stage II, it memorizes its few clips.
+_TINY_FINETUNING = {"steps": 60, "learning_rate": 3e-4, "schedule": "cosine"}
+# More noise than the paper's: a prompt helps only where the noise hides the frames, so it is learned only there.
+_MINI_STAGE = {"height": 16, "width": 16, "fps": [3, 4], "optimizer": "muon", "beta2": 0.99, "schedule": "linear"}
+_MINI_IMAGES = _MINI_STAGE | {"steps": 400, "global_batch": 16, "learning_rate": 8e-3, "p_mean": 2.9}
+_MINI_VIDEOS = _MINI_STAGE | {"steps": 400, "global_batch": 8, "learning_rate": 6e-3, "p_mean": 3.3}
+_MINI_FINETUNING = _MINI_STAGE | {"steps": 200, "global_batch": 8, "learning_rate": 3e-3, "p_mean": 2.3}
+_MINI_NAMES = {"I": "images", "II": "videos", "III": "finetune"}  # those of the presets tell the paper's sizes
+_PARTS = (
+    _Part("I", "default", frozenset(), ("image-noise-schedule", "image-finetune"), _MINI_IMAGES),
+    _Part("II", "paper", frozenset({"motion.coarse"}), ("video-256", "video-320"), _MINI_VIDEOS),
+    _Part(
+        "III", "finetune", frozenset({"motion.coarse", "shake", "short_side"}), ("text-to-video-576",),
+        _MINI_FINETUNING, _TINY_FINETUNING,
+    ),
+)  # fmt: skip
+_FULL = {"model": {"start": "path/to/stable-diffusion-2-1-base"}}
+_TINY = {
+    "data": {"workers": 1},
+    "model": {"size": "tiny", "autoencoder": "haar-1", "text_encoder": "untrained"},
+    "compute": {"precision": "fp32", "checkpointing": "none", "micro_batch": 4},
+    "saving": {"every": 60, "log_every": 60, "held_out_every": 60, "held_out_clips": 16, "validate_every": 60,
+               "validation_steps": 10},
+}  # fmt: skip
+_MINI = {
+    "output": "runs/mini",
+    "data": {"workers": 1},
+    "model": {"size": "mini", "autoencoder": "haar-1x4", "text_encoder": "words"},
+    # Micro-batches of 4, so that two ranks can share a batch of 8.
+    "compute": {"precision": "fp32", "checkpointing": "none", "micro_batch": 4, "exact": False},
+    "saving": {"every": 200, "log_every": 50, "held_out_every": 200, "held_out_clips": 16, "validate_every": 0},
+}
+
+
+@dataclass
+class Recipe:
+    """A run file, what to know about it, and the commands that must run before it can."""
+
+    text: str = ""
+    notes: list[str] = field(default_factory=list)
+    missing: list[str] = field(default_factory=list)
+
+
+def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool = False) -> Recipe:
+    """The run file for a dataset.
+
+    Args:
+        decisions: by stage (I, II, III), those that are not to be looked for.
+        mini: for simple videos with short captions, which it can really learn; it implies `tiny`.
+
+    Raises:
+        ConfigError: no dataset, or no such decision.
+        DataError: an export cannot be read.
+    """
+    storage, made = Storage(dataset), Recipe()
+    records = _decisions(storage)
+    if not records:
+        raise ConfigError(f"{dataset}: no dataset with a decision; name the output of `clipmill curate`")
+    tiny = tiny or mini
+    head = {"output": "runs/three-stages"} | (_MINI if mini else _TINY if tiny else _FULL)
+    multiple = _TINY_SIZE_MULTIPLE if tiny else _SIZE_MULTIPLE
+    lines = [yaml.safe_dump(head, sort_keys=False, default_flow_style=None, width=120) + "stages:"]
+    earlier, top = "", dataset.rstrip("/")
+    exports: list[str] = []  # of the earlier stages
+    for part in _PARTS:
+        name = decisions.get(part.title) or _decision_for(part, records)
+        if part.title in decisions and name not in records:
+            raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
+        if mini and name not in records:  # its few clips need no further filters
+            name = earlier
+        data: dict[str, Any] = {"shards": [f"{top}/shards/{name}"]}
+        missing, note = _missing(storage, dataset, name, records), f"stage {part.title}: decision {name}"
+        if not missing:
+            exports.append(name)
+        elif earlier and (name not in records or not exports):  # whether it needs shards shows after these commands
+            missing, note = missing[:-1], f"{note}, which is not ready"
+        elif within := _export_with(storage, name, exports, made.notes):
+            data = {"shards": [f"{top}/shards/{within}"], "only": f"{top}/decisions/{name}.parquet"}
+            missing, note = [], f"{note}, from the shards of {within}"
+        else:
+            note += ", whose export is missing"
+        made.missing += [command for command in missing if command not in made.missing]
+        made.notes.append(note)
+        made.notes += _less_clean(name, earlier, records)
+        earlier = name
+        table = None if missing or not exports else SampleTable.open(redirected_data(DataConfig(**data)).shards)
+        for each in part.presets[-1:] if tiny else part.presets:
+            changes = {"name": _MINI_NAMES[part.title], **part.mini} if mini else part.tiny if tiny else {}
+            changed = replace(preset(each, tiny=tiny), **changes)
+            fitted = {} if table is None else _fitted(changed, table, multiple, made.notes)
+            stage = {"preset": each} | ({"tiny": True, **changes} if tiny else {})
+            stage |= fitted | {"data": data}
+            as_yaml = yaml.safe_dump(stage, sort_keys=False, default_flow_style=True, width=1000).strip()
+            comment = f"Stage {part.title}" if mini else DOCS[each]
+            lines += [f"  # {comment}", f"  - {as_yaml}"]
+    made.text = "\n".join(lines) + "\n"
+    if not made.missing:
+        made.notes += _counts(redirected(parse_config(made.text)), multiple)
+    if not tiny:
+        made.notes.append("set model.start to your folder of Stable Diffusion 2.1; steps and batches are the paper's")
+    return made
+
+
+def _decisions(storage: Storage) -> dict[str, dict[str, Any]]:
+    """The record of each decision, by name."""
+    names = [name for name in storage.list("decisions") if name.endswith(".yaml")]
+    try:
+        return {name.removesuffix(".yaml"): read_yaml(storage.read(f"decisions/{name}")) for name in names}
+    except ValueError as error:
+        raise ConfigError(f"{storage.url('decisions')} holds a file that is not YAML: {error}") from error
+
+
+def _decision_for(part: _Part, records: Mapping[str, dict[str, Any]]) -> str:
+    """The decision with the stage's own name, else the largest whose rules are of its kind and of no later stage's."""
+
+    def part_of(name: str) -> _Part:
+        rules = records[name].get("rules") or {}
+        by_percentage = {
+            key for key, each in rules.items() if {"drop_lowest", "drop_highest"} & set(each.get("rule", ()))
+        }
+        return next(each for each in reversed(_PARTS) if each.percentages <= by_percentage)
+
+    if part.decision in records:
+        return part.decision
+    suitable = [name for name in records if part is _PARTS[0] or part_of(name) is part]
+    return max(suitable, key=lambda name: records[name]["clips"]["kept"], default=part.decision)
+
+
+def _less_clean(name: str, earlier: str, records: Mapping[str, dict[str, Any]]) -> list[str]:
+    """A warning if a decision lacks the crop or a filter of the stage before."""
+    if name not in records or earlier not in records:
+        return []
+    own, before = records[name], records[earlier]
+    lacking = ["the crop"] if before.get("crop") == "auto" and own.get("crop") != "auto" else []
+    lacking += [key for key in before["rules"] if key not in (*own["rules"], "crop_loss", *_NO_FILTERS)]
+    if not lacking:
+        return []
+    return [
+        f"warning: {name} may keep bars, logos or flaws that {earlier} removes, as it lacks {', '.join(lacking)}. "
+        f"Decide it again, with its preset or with `extends: {earlier}`"
+    ]
+
+
+def _missing(storage: Storage, dataset: str, name: str, records: Mapping[str, dict[str, Any]]) -> list[str]:
+    """The commands that make a decision and its export, as far as they are not there."""
+    export = shlex.join(["clipmill", "export", dataset, "--decision", name])
+    if name not in records:
+        clips = next(iter(records.values()))["clips"]["candidates"]
+        held_out = "1" if clips < _FEW_CLIPS else "10%" if clips < _MANY_CLIPS else "1%"
+        decide = ["clipmill", "decide", dataset, "--preset", name, "--name", name, "--validation", held_out]
+        return [shlex.join(decide), export]
+    if not records[name]["clips"]["kept"]:
+        raise ConfigError(f"{dataset}: the decision {name} keeps no clip; loosen its rules, or name another")
+    folder = f"shards/{name}/train" if "validation_split" in records[name]["rules"] else f"shards/{name}"
+    return [] if storage.exists(f"{folder}/index.json") else [export]
+
+
+def _export_with(storage: Storage, decision: str, exports: list[str], notes: list[str]) -> str | None:
+    """Return the first of these exports that has a decision's clips. If none has, add the reason to `notes`."""
+    reasons = []
+    for export in exports:
+        try:
+            subset_index(Versions(storage, export), "", decision)
+            return export
+        except DataError as error:
+            reasons.append(str(error))
+    notes += reasons[:1]
+    return None
+
+
+def _fitted(stage: StageConfig, table: SampleTable, multiple: int, notes: list[str]) -> dict[str, Any]:
+    """What must change in a stage for most clips to suit it. Each change is added to `notes`."""
+    changes: dict[str, Any] = {}
+
+    def change(why: str, **values: Any) -> None:
+        changes.update(values)
+        notes.append(f"{stage.name}: {', '.join(f'{k}: {str(v).lower()}' for k, v in values.items())}, since {why}")
+
+    lengths = _distinct(table, "length", ("frames", "rate_fps"))
+    long_enough = {
+        frames: np.average(fits(lengths["frames"], lengths["rate_fps"], frames, stage.fps), weights=lengths["count"])
+        for frames in range(2, stage.frames + 1)
+    }
+    frames = max((each for each, fraction in long_enough.items() if fraction >= _ENOUGH), default=stage.frames)
+    if frames < stage.frames:
+        change(f"{1 - long_enough[stage.frames]:.0%} of the clips are too short for {stage.frames}", frames=frames)
+
+    shapes = _distinct(table, "size", ("width", "height"))
+    short_sides = np.minimum(shapes["width"], shapes["height"])
+    median = np.quantile(short_sides, 0.5, weights=shapes["count"], method="inverted_cdf")
+    if median < stage.height:
+        height = max(multiple, int(median) // multiple * multiple)
+        width = max(multiple, round(height * stage.width / stage.height / multiple) * multiple)
+        change(f"half of the clips have at most {median:.0f} px on their short side", height=height, width=width)
+
+    labels = _distinct(table, "labels", ("captions",))
+    if (bare := np.average(labels["captions"] == "", weights=labels["count"])) > 1 - _ENOUGH:
+        change(f"{bare:.0%} of the clips have no caption", uncaptioned="train")
+
+    stage = replace(stage, **changes)
+    usable = select(table, wanted_of(stage), sizes=sizes(stage.height, stage.width, multiple, by_aspect=False))
+    if usable.cropped.clips > (1 - _ENOUGH) * len(usable):
+        why = f"{usable.cropped.clips} clips would be cropped to as little as {usable.cropped.least_kept:.0%}"
+        change(why, aspect_buckets=True)
+    return changes
+
+
+def _distinct(table: SampleTable, group: str, columns: tuple[str, ...]) -> dict[str, np.ndarray]:
+    """The values of some columns of a group, and as `count` how many samples have each."""
+    coded = [block.groups[group] for _, block in table.blocks([group])]
+    found = {name: np.concatenate([values[name].to_numpy() for values, _ in coded]) for name in columns}
+    return found | {"count": np.concatenate([np.bincount(codes, minlength=len(values)) for values, codes in coded])}
+
+
+def _counts(config: TrainConfig, multiple: int) -> list[str]:
+    """How many clips each stage gets, and how many it loses for which reason."""
+    held_out, lines = held_out_shards(config), []
+    for stage in config.stages:
+        try:
+            data = stage_data(config.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out)
+        except DataError as error:
+            lines.append(f"{stage.name}: {error}")
+            continue
+        (usage,) = data.usage(stage.steps)
+        measured = len(data.held_out) if data.held_out else "none"
+        lines.append(f"{stage.name}: {data.summary}; {usage.epochs:,.1f} epochs; held out: {measured}")
+        lines += [f"{stage.name}: {warning}" for warning in data.warnings]
+    return lines

@@ -1,0 +1,331 @@
+"""The samples of one stage: selected, sorted into shapes, ordered."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property, partial
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
+from model.data._splits import held_out_folders
+from model.data.buckets import Bucket, sizes
+from model.data.captions import advice
+from model.data.dataset import ClipDataset, Source
+from model.data.order import BatchPlan, EpochOrder, MixedOrder
+from model.data.overlap import second_copies, stale_latents
+from model.data.randomness import Streams
+from model.data.selection import Selection, Wanted, select
+from model.data.shards import DataError, find_shards
+from model.data.table import SampleTable
+from model.training.run_file.config import DataConfig, StageConfig, data_of
+from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, OpenSet, StageShards
+
+_MIX_CYCLE = 100  # steps in which every shape gets its turns, so that the weights of a mix are met to a percent
+_STALE = "are stale latents"
+
+
+class Usage(NamedTuple):
+    """What a set has given: its fraction of all samples, and how often each of its clips."""
+
+    name: str
+    fraction: float
+    epochs: float
+
+
+class _Chosen(NamedTuple):
+    """The usable samples of a set. `first`: the number of its first sample among those of all sets."""
+
+    source: OpenSet
+    selection: Selection
+    first: int
+    has_unchecked_latents: bool
+
+
+class _Shape(NamedTuple):
+    """The samples of one bucket: from which sets they come, and the weight of each."""
+
+    source: Source
+    size: int
+    parts: list[_Chosen]
+    weights: list[float]
+
+
+@dataclass
+class StageData:
+    """What a stage reads."""
+
+    dataset: ClipDataset
+    table: SampleTable  # of all sets
+    streams: Streams
+    selection: Selection  # of the first set
+    pictures: SampleTable  # where the single images of joint training come from; may be `table`
+    fingerprint: str
+    summary: str
+    advice: str  # about captions that it leaves out
+    shards: StageShards
+    selections: list[Selection]  # of each set
+    shapes: list[_Shape]
+    warnings: list[str]
+    held_out: Selection | None  # the held-out clips that suit the stage
+    keeps_overlap: bool
+    keeps_validation_side: bool = False
+    config: DataConfig | None = None  # the stage's, with the versions that it reads
+
+    def fingerprint_like(self, stored: str | None) -> str:
+        """The fingerprint to compare a stored one with, see `SampleTable.fingerprint`."""
+        return self.fingerprint if stored == self.fingerprint else self.shards.fingerprint(stored)
+
+    @cached_property
+    def settings(self) -> dict[str, Any]:
+        """What a checkpoint records of the data."""
+        settings = self.shards.settings() | ({HELD_OUT: None} if self.keeps_overlap else {})
+        if self.keeps_validation_side:
+            settings.pop(VALIDATION_SIDE, None)
+        return settings
+
+    def usage(self, steps: int) -> list[Usage]:
+        """What each set has given after so many steps."""
+        plan, taken, clips = self.dataset.plan, Counter[int](), dict[int, int]()
+        for shape, order, batches in zip(self.shapes, plan.orders, plan.batches_before(steps), strict=True):
+            samples = batches * plan.global_batch
+            counts = order.taken(samples) if isinstance(order, MixedOrder) else [samples]
+            for part, count in zip(shape.parts, counts, strict=True):
+                taken[id(part.source)] += count
+                clips.setdefault(id(part.source), len(part.selection))
+        total = max(1, steps * plan.global_batch)
+        sets = (each for each in (*self.shards.sets, self.shards.images) if each is not None)
+        return [Usage(each.name, taken[id(each)] / total, taken[id(each)] / clips[id(each)]) for each in sets]
+
+    def usage_lines(self, steps: int) -> list[str]:
+        """The same in words."""
+        return [f"{name}: {part:.1%} of the samples, {epochs:.1f} epochs" for name, part, epochs in self.usage(steps)]
+
+
+def stage_data(
+    data: DataConfig,
+    stage: StageConfig,
+    *,
+    seed: int,
+    size_multiple: int,
+    held_out: Sequence[str] = (),
+    keep_overlap: bool = False,
+    keep_validation_side: bool = False,
+) -> StageData:
+    """Open the shards and lay out the stage's batches.
+
+    Args:
+        data: the run's.
+        size_multiple: height and width in pixels must be multiples of this.
+        held_out: the shards whose videos are not trained on.
+        keep_overlap: train on these videos and on second copies of clips all the same, as earlier releases did.
+        keep_validation_side: the same for videos of a validation split that have no held-out clip.
+
+    Raises:
+        DataError: a shard cannot be used, or no sample suits the stage.
+        ValueError: an impossible size.
+    """
+    data, streams = data_of(data, stage), Streams(seed, stage.name)
+    shards = StageShards.open(data, stage, held_out)
+    choices = sizes(stage.height, stage.width, size_multiple, by_aspect=stage.aspect_buckets)
+    wanted = wanted_of(stage)
+    choose = partial(
+        _chosen, wanted=wanted, choices=choices, keep_overlap=keep_overlap, keep_validation_side=keep_validation_side
+    )
+    clips = choose(shards.sets)
+    shapes = _shapes(clips, shards.table, stage.frames)
+    weights = [sum(shape.weights) for shape in shapes]
+    summary = _summary(clips)
+    pictures = shards.images.table if shards.images else shards.table
+    if stage.frames > 1 and stage.image_share:
+        images = choose([shards.images] if shards.images else shards.sets, image=True)
+        extra = _shapes(images, pictures, 1)
+        share = stage.image_share / (1 - stage.image_share) * sum(weights)
+        weights += [share * sum(shape.weights) / sum(len(each.selection) for each in images) for shape in extra]
+        shapes += extra
+        summary += f" and {_summary(images)} as images"
+    orders = _orders(shapes, streams, data.window_shards)
+    dataset = ClipDataset(
+        [shape.source for shape in shapes],
+        BatchPlan(orders, stage.global_batch, streams, weights, shortest_cycle=_MIX_CYCLE if len(clips) > 1 else 1),
+        streams,
+        rates_fps=stage.fps,
+        random_crop=stage.crop == "random",
+        caption_weights=stage.caption_weights,
+        replace_bad=data.bad_sample == "replace",
+        whole_clips=wanted.whole,
+    )
+    if len(shapes) > 1:
+        sized = (f"{shape.source.bucket} ({len(order)})" for shape, order in zip(shapes, orders, strict=True))
+        summary += " in shapes " + ", ".join(sized)
+    warnings = _crop_warning(clips, stage) + _latents_warning(clips) + _motion_warning(clips, wanted)
+    if (keep_overlap or keep_validation_side) and _summary(_chosen(shards.sets, wanted, choices)) != _summary(clips):
+        warnings.append(
+            "its checkpoint is of a release that trained on held-out videos or on second copies of clips, so it goes "
+            "on doing that, and its held-out loss may be too low. A new `output` leaves them out"
+        )
+    return StageData(
+        dataset=dataset,
+        table=shards.table,
+        streams=streams,
+        selection=clips[0].selection,
+        pictures=pictures,
+        fingerprint=shards.fingerprint(),
+        summary=summary,
+        advice=advice(shards.table, stage.caption_weights) if stage.task == "text_to_video" else "",
+        shards=shards,
+        selections=[each.selection for each in clips],
+        shapes=shapes,
+        warnings=warnings,
+        held_out=_held_out_clips(data, wanted, choices, held_out),
+        keeps_overlap=keep_overlap,
+        keeps_validation_side=keep_validation_side,
+        config=data,
+    )
+
+
+def _chosen(
+    sets: list[OpenSet],
+    wanted: Wanted,
+    choices: list[tuple[int, int]],
+    *,
+    image: bool = False,
+    keep_overlap: bool = False,
+    keep_validation_side: bool = False,
+) -> list[_Chosen]:
+    selections = [select(each.table, wanted, image=image, sizes=choices) for each in sets]
+    unchecked = 0
+
+    def without(samples: Sequence[np.ndarray], reason: str) -> list[Selection]:
+        return [selection.without(some, reason) for selection, some in zip(selections, samples, strict=True)]
+
+    if not keep_overlap:
+        held_out = [
+            each.held_out if keep_validation_side else np.union1d(each.held_out, each.validation_side) for each in sets
+        ]
+        selections = without(held_out, "are of held-out videos")
+        stale, unchecked = stale_latents(selections)
+        selections = without(stale, _STALE)
+        selections = without(second_copies(selections), "are also in another set or folder")
+    firsts = itertools.accumulate((len(each.table) for each in sets), initial=0)
+    return list(map(_Chosen, sets, selections, firsts, itertools.repeat(unchecked > 0)))
+
+
+def _summary(chosen: list[_Chosen]) -> str:
+    return " + ".join(str(each.selection) for each in chosen)
+
+
+def _shapes(chosen: list[_Chosen], table: SampleTable, frames: int) -> list[_Shape]:
+    """The buckets that have samples. The weights of all add up to the number of samples."""
+    samples = sum(len(each.selection) for each in chosen)
+    total_weight = sum(each.source.weight for each in chosen)
+    shapes = []
+    for size, (height, width) in enumerate(chosen[0].selection.sizes):
+        parts = [each for each in chosen if each.selection.counts[:, size].any()]
+        per_sample = [each.source.weight / total_weight * (samples / len(each.selection)) for each in parts]
+        counts = [int(each.selection.counts[:, size].sum()) for each in parts]
+        if parts:
+            source = Source(Bucket(frames, height, width, image=frames == 1), table)
+            shapes.append(_Shape(source, size, parts, np.multiply(per_sample, counts).tolist()))
+    return shapes
+
+
+def _orders(shapes: list[_Shape], streams: Streams, window_shards: int) -> list[EpochOrder | MixedOrder]:
+    orders: list[EpochOrder | MixedOrder] = []
+    stream = itertools.count()
+    for shape in shapes:
+        of_sets = [
+            EpochOrder(
+                part.selection.counts[:, shape.size],
+                partial(_members, part, shape.size),
+                streams,
+                window_shards=window_shards,
+                stream=next(stream),
+            )
+            for part in shape.parts
+        ]
+        orders.append(of_sets[0] if len(of_sets) == 1 else MixedOrder(of_sets, shape.weights))
+    return orders
+
+
+def _members(part: _Chosen, size: int, shards: Sequence[int]) -> np.ndarray:
+    return part.first + part.selection.members(shards, size)
+
+
+def _crop_warning(chosen: list[_Chosen], stage: StageConfig) -> list[str]:
+    count = sum(each.selection.cropped.clips for each in chosen)
+    if not count:
+        return []
+    least = min(each.selection.cropped.least_kept for each in chosen)
+    way_out = "" if stage.aspect_buckets else "; `aspect_buckets: true` gives them shapes of their own"
+    return [f"{count} clips have another aspect ratio, and are cropped to as little as {least:.0%}{way_out}"]
+
+
+def _latents_warning(chosen: list[_Chosen]) -> list[str]:
+    way_out = "`clipmill train precompute` updates them"
+    if stale := sum(each.selection.dropped.get(_STALE, 0) for each in chosen):
+        return [f"the latents of {stale} clips are stale, so the changed clips are trained on instead; {way_out}"]
+    if any(each.has_unchecked_latents for each in chosen):
+        return [f"latents from before 0.7 are preferred to their clips, and may be stale; {way_out}"]
+    return []
+
+
+def _motion_warning(chosen: list[_Chosen], wanted: Wanted) -> list[str]:
+    unscored = [each.source.name for each in chosen if wanted.motion and not each.selection.wanted.motion]
+    if not unscored or wanted.frames == 1:
+        return []
+    return [
+        f"no clip of {', '.join(unscored)} has a motion score, so all get the motion bucket {UNSCORED_BUCKET}, and the "
+        "model does not learn motion control from them. `clipmill curate` reads such shards, and scores their clips"
+    ]
+
+
+def _held_out_clips(
+    data: DataConfig, wanted: Wanted, choices: list[tuple[int, int]], held_out: Sequence[str]
+) -> Selection | None:
+    """The stage's `validation`; else the splits of its exports; else whatever else the run holds out."""
+    if not held_out:
+        return None
+    own = data.validation or held_out_folders(pattern for each in data.sets for pattern in each.shards)
+    for urls in (set(find_shards(own)).intersection(held_out), () if data.validation else held_out):
+        if urls:
+            table = SampleTable.of(sorted(urls))
+            with suppress(DataError):  # a small split may have no clip for a stage that wants one camera motion
+                found = select(table, wanted, sizes=choices)
+                return found.without(second_copies([found])[0], "are also in another folder")
+    return None
+
+
+def wanted_of(stage: StageConfig) -> Wanted:
+    """What a stage needs of a clip."""
+    orbit = stage.task == "orbit"
+    return Wanted(
+        frames=stage.frames,
+        rates_fps=stage.fps,
+        camera=stage.camera,
+        caption=stage.task == "text_to_video" and stage.uncaptioned == "skip",
+        motion=not orbit,
+        elevation=orbit,
+        whole=orbit,
+    )
+
+
+def motion_map(data: StageData, known: MotionBuckets | None) -> MotionBuckets:
+    """The map of the model that is started from, else one fitted to the shards (the default one where all scores are
+    equal). It is stored with the model, so that a bucket means when sampling what it meant here."""
+    if known is not None:
+        return known
+    try:
+        return MotionBuckets.of_quantiles(*data.table.motion_quantiles())
+    except ValueError:
+        return DEFAULT
+
+
+def data_fingerprint(data: DataConfig, stage: StageConfig, like: str | None = None) -> str:
+    """The same as `StageData.fingerprint_like`. Raises DataError."""
+    return StageShards.open(data, stage).fingerprint(like)

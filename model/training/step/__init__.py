@@ -1,0 +1,1 @@
+"""One update of the weights: encoding, sharding, gradients, optimizers and averages."""

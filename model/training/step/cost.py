@@ -1,0 +1,191 @@
+"""What a step costs, before it is run: floating-point operations and bytes.
+
+Nothing is estimated by formula: the network is built without memory, one sample is sent through it, and operations and
+tensors saved for the backward pass are counted as PyTorch itself does them, with the run's own checkpointing. Only what
+is small enough to be run in less time than that takes is run.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
+from functools import lru_cache, partial
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch._subclasses.fake_tensor import FakeTensorMode
+from torch.utils._python_dispatch import TorchDispatchMode
+from torch.utils.flop_counter import FlopCounterMode
+
+from curation.weights.unfilled import Unfilled
+from model.network.activation_memory import ActivationBytes, count_activations
+from model.network.unet import UNetConfig, VideoUNet
+from model.tasks.camera_lora import TEMPORAL_ATTENTION
+from model.training.run_file.config import ComputeConfig
+from model.training.step.parallelize import KEPT, checkpoint_blocks
+
+SMALL_CHANNELS, SMALL_PLACES = 64, 1024
+"""Networks and batches up to this size (batch x frames x height x width) are run on the CPU to count their bytes."""
+
+
+@dataclass(frozen=True)
+class Shape:
+    """What goes through the network at once."""
+
+    batch: int
+    frames: int
+    height: int  # of the latent
+    width: int
+    tokens: int
+
+
+@lru_cache
+def forward_flops(config: UNetConfig, shape: Shape) -> float:
+    """Floating-point operations of one forward pass (a multiply-add counts 2)."""
+    with torch.device("meta"):
+        _, forward = _without_memory(config, shape, torch.float32)
+    with FlopCounterMode(display=False) as counter, torch.no_grad():
+        forward()
+    return float(counter.get_total_flops())
+
+
+def shape_of(x: Tensor, context: Tensor) -> Shape:
+    """Of a batch of latents (B, T, C, h, w) and its context (B, S, D)."""
+    return Shape(x.shape[0], x.shape[1], x.shape[3], x.shape[4], context.shape[1])
+
+
+def step_flops(config: UNetConfig, shape: Shape, trained_share: float = 1.0) -> float:
+    """Of a forward and a backward pass: forward, gradients of activations and gradients of the weights that are
+    trained cost the same each. Recomputation does not count as useful work."""
+    return (2 + trained_share) * shape.batch * forward_flops(config, replace(shape, batch=1))
+
+
+def activation_bytes(config: UNetConfig, shape: Shape, compute: ComputeConfig) -> ActivationBytes:
+    """Bytes kept from forward to backward with the run's own checkpointing, and by the largest recomputed block.
+
+    Counts the storages that autograd saves, each once, parameters not. Workspace of kernels comes on top.
+    """
+    return _counted(config, shape, compute.precision, compute.checkpointing)
+
+
+@lru_cache
+def _counted(
+    config: UNetConfig, shape: Shape, precision: str, checkpointing: str, lora: bool = False
+) -> ActivationBytes:
+    places = shape.batch * shape.frames * shape.height * shape.width
+    small = places <= SMALL_PLACES and max(config.block_out_channels) <= SMALL_CHANNELS
+    with nullcontext() if small else FakeTensorMode():
+        network, forward = _without_memory(config, shape, torch.bfloat16 if precision == "bf16" else torch.float32)
+        if small:
+            for parameter in network.parameters():  # memory may hold denormal numbers, which are slow to compute with
+                parameter.detach().zero_()
+        if lora:  # a frozen layer keeps no input; one with an adapter keeps what a trained one does
+            for name, parameter in network.named_parameters():
+                parameter.requires_grad_(re.match(TEMPORAL_ATTENTION, name) is not None)
+        if checkpointing == "none":
+            return count_activations(forward, network.parameters())
+        blocks = [block for unit in network.fsdp_units() for block in unit]
+        with _KeptOutputs() as products:
+            largest = count_activations(forward, network.parameters(), blocks).largest_recompute
+        checkpoint_blocks(network, "full")
+        kept = count_activations(forward, network.parameters()).kept
+        if checkpointing == "selective":  # what it keeps beyond `full` is held outside of autograd's sight
+            return ActivationBytes(kept + products.total, max(0, largest - products.total // len(blocks)))
+        return ActivationBytes(kept, largest)
+
+
+class _KeptOutputs(TorchDispatchMode):
+    """Adds up the outputs of the operations that selective checkpointing keeps."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.total = 0
+
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = func(*args, **(kwargs or {}))
+        if func in KEPT:
+            outputs = result if isinstance(result, tuple) else (result,)
+            self.total += sum(t.numel() * t.element_size() for t in outputs if isinstance(t, Tensor))
+        return result
+
+
+def _without_memory(config: UNetConfig, shape: Shape, dtype: torch.dtype) -> tuple[VideoUNet, Callable[[], Tensor]]:
+    """The network, its weights as memory has them, and its pass over zeros; call it where tensors have little data."""
+    default = torch.get_default_dtype()
+    torch.set_default_dtype(dtype)  # fake parameters cannot be converted in place
+    try:
+        with Unfilled():
+            network = VideoUNet(config)
+    finally:
+        torch.set_default_dtype(default)
+    sample = torch.zeros(shape.batch, shape.frames, config.in_channels, shape.height, shape.width, dtype=dtype)
+    context = torch.zeros(shape.batch, shape.tokens, config.cross_attention_dim, dtype=dtype)
+    inputs = (sample, torch.zeros(shape.batch), context, torch.zeros(shape.batch, config.num_vector_ids))
+    return network, partial(network.__call__, *inputs, image_only=shape.frames == 1)
+
+
+@lru_cache
+def _sizes(config: UNetConfig) -> tuple[int, int]:
+    """Parameters of the network, and of the largest unit that is sharded together."""
+    with torch.device("meta"), Unfilled():
+        network = VideoUNet(config)
+    units = [sum(p.numel() for block in unit for p in block.parameters()) for unit in network.fsdp_units()]
+    return sum(p.numel() for p in network.parameters()), max(units)
+
+
+@dataclass(frozen=True)
+class MemoryEstimate:
+    """Bytes of one rank."""
+
+    frozen: int  # autoencoder and encoder, whole on every rank
+    states: int  # weights, gradients, optimizer, averages, sharded
+    gathered: int  # in the compute precision, two units or all of the network; and the gradients on their way
+    activations: int
+    recompute: int
+
+    @property
+    def total(self) -> int:
+        """Everything; real peaks add workspace and fragmentation, some 10 to 20 %."""
+        return self.frozen + self.states + self.gathered + self.activations + self.recompute
+
+    def __str__(self) -> str:
+        parts = ("frozen", "states", "gathered", "activations", "recompute")
+        listed = ", ".join(f"{name} {getattr(self, name) / 2**30:.2f}" for name in parts)
+        return f"{self.total / 2**30:.2f} GiB ({listed})"
+
+
+def estimate_memory(
+    config: UNetConfig,
+    shape: Shape,
+    compute: ComputeConfig,
+    *,
+    ranks: int,
+    trained_share: float = 1.0,
+    ema: bool = True,
+    frozen: int = 0,
+    lora: bool = False,
+) -> MemoryEstimate:
+    """Memory of one rank during a step.
+
+    Args:
+        frozen: bytes of the networks around the trained one.
+        lora: only adapters are trained, and the network's own weights are stored in the compute precision.
+    """
+    parameters, largest = _sizes(config)
+    shards = ranks // compute.replicate
+    width = 2 if compute.precision == "bf16" else 4
+    copies = (width / 4 if lora else 1) + trained_share * (3 + ema)  # weights; gradient, two moments, average
+    sharded = ranks > 1 or compute.precision == "bf16"
+    reshard = compute.reshard_after_forward and (shards > 1 or (lora and width == 2))  # as parallelize() does
+    held = 0 if not sharded else 2 * largest if reshard else parameters
+    counted = _counted(config, shape, compute.precision, compute.checkpointing, lora)
+    return MemoryEstimate(
+        frozen=frozen,
+        states=int(4 * parameters * copies / shards),
+        gathered=int(held * width + (largest * 4 * trained_share if sharded else 0)),
+        activations=counted.kept,
+        recompute=counted.largest_recompute,
+    )
