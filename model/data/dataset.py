@@ -56,6 +56,7 @@ class ClipDataset(Dataset[TrainingSample]):
 
     def __getitem__(self, where: tuple[int, int]) -> TrainingSample:
         step, place = where
+        place %= self.plan.global_batch  # padding repeats a sample of its step
         return self.read_first(self.candidates(step, place), step * self.plan.global_batch + place)
 
     def candidates(self, step: int, place: int) -> Iterator[tuple[Source, int]]:

@@ -101,7 +101,6 @@ def load_batches(
     are copied to the device while the micro-batch before is trained on.
 
     Raises:
-        ValueError: the global batch does not divide among the ranks.
         DataError: from the iterator, at the place of the sample.
     """
     places = micro_batches(dataset.plan.global_batch, micro_batch, rank, world)

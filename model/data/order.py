@@ -205,13 +205,9 @@ def micro_batches(global_batch: int, micro_batch: int, rank: int, world: int) ->
     Micro-batch j of the global batch goes to rank j mod world: reducing after every micro-step in rank order is then
     the same as adding all micro-batches in order on one rank (ordered_reduce.py).
 
-    Raises:
-        ValueError: the global batch does not divide.
+    Every rank gets as many micro-batches, all of one size, as FSDP2 and the compiler need. Where the batch does not
+    divide, the last places lie beyond it: they are padding, which repeats samples and has no weight in the loss.
+    A rank's part, `ceil(global_batch / world)`, split evenly into micro-batches has the least padding.
     """
-    if global_batch % (micro_batch * world):
-        raise ValueError(
-            f"a global batch of {global_batch} cannot be split into micro-batches of {micro_batch} on {world} ranks: "
-            f"use a multiple of {micro_batch * world}, or another micro_batch"
-        )
-    steps = global_batch // (micro_batch * world)
+    steps = -(-global_batch // (micro_batch * world))
     return [np.arange(micro_batch) + (i * world + rank) * micro_batch for i in range(steps)]

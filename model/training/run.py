@@ -20,7 +20,6 @@ import torch.distributed as dist
 
 from curation.dataset.lease import Held, leased
 from curation.dataset.storage import Storage
-from model.data.order import micro_batches
 from model.data.shards import DataError
 from model.data.table import SampleTable
 from model.network.activation_memory import available_memory
@@ -282,15 +281,11 @@ def _check_later(config: TrainConfig, number: int, model: VideoModel, ranks: Ran
 
 
 def check_ranks(config: TrainConfig, stage: StageConfig, world: int) -> None:
-    """Refuse a number of ranks that the batch or the replicas do not divide into. Raises ConfigError."""
+    """Refuse a number of ranks that the replicas do not divide into. Raises ConfigError."""
     if world % config.compute.replicate:
         raise ConfigError(
             f"compute.replicate: {config.compute.replicate} copies of the model do not divide {world} ranks"
         )
-    try:
-        micro_batches(stage.global_batch, config.compute.micro_batch, 0, world)
-    except ValueError as error:
-        raise ConfigError(f"stage {stage.name}: {error}") from error
 
 
 def checked_data(config: TrainConfig, stage: StageConfig, model: VideoModel) -> StageData:

@@ -7,9 +7,10 @@ import logging
 import math
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ import torch.distributed as dist
 from torch import Tensor, nn
 
 from model.data.loader import load_batches
+from model.data.order import micro_batches
 from model.data.sample import TrainingSample
 from model.data.shards import DataError
 from model.diffusion.loss import DiffusionLoss
@@ -44,12 +46,13 @@ from model.training.run_file.config_file import from_anywhere
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.step.adamw import ExactAdamW, ShardedAdamW
-from model.training.step.cost import shape_of, step_flops
+from model.training.step.cost import step_flops
 from model.training.step.ema import Ema
 from model.training.step.encode import Encoder
 from model.training.step.gradients import Gradients
 from model.training.step.muon import Muon
 from model.training.step.parallelize import device_mesh, parallelize
+from model.training.step.update import Passes
 
 log = logging.getLogger("clipmill.train")
 FINISH_WITHIN_S = 5.0
@@ -144,6 +147,12 @@ class StageTrainer:
             folder / "checkpoints", keep=config.saving.keep, asynchronous=config.saving.asynchronous, reading=reading
         )
         self.peak = peak_tflops(ranks.device, config.saving.peak_tflops)
+        places = micro_batches(stage.global_batch, compute.micro_batch, ranks.rank, ranks.world)
+        flops_of = partial(step_flops, model.unet.config, trained_share=self.trained_share) if self.peak else None
+        self._passes = Passes(
+            self.encoder, self.denoiser, self.loss, self.gradients, stage.global_batch, places, flops_of
+        )
+        self._places = np.concatenate(places)
         self.step = 0
         self.versions = RunData(config.output).settings()  # those that the weights were last trained on
         self._watch: DataWatch | None = None
@@ -269,35 +278,12 @@ class StageTrainer:
     def update(self, loader: Any) -> tuple[StepResult, float]:
         """One update of the weights from one global batch."""
         stage = self.stage
-        self.gradients.begin_step()
-        micro_steps = stage.global_batch // (self.config.compute.micro_batch * self.ranks.world)
-        losses, sigmas, samples, waited, flops = [], [], [], 0.0, 0.0
-        began = time.perf_counter()
-        for done in range(micro_steps):
-            asked = time.perf_counter()
-            self._stalls.mark("loading data")
-            if done:
-                self._drop_if_asked(left_s=(asked - began) / done * (micro_steps - done))
-            loaded = self._load(loader, polls=self.ranks.first and not done)
-            waited += time.perf_counter() - asked
-            self._stalls.mark("in the forward or backward pass")
-            batch = self.encoder(loaded)
-            self.gradients.begin_micro_step()
-            each = self.loss(
-                self.denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning,
-                image_only=batch.image_only, mask=batch.mask,
-            )  # fmt: skip
-            (each.sum() / stage.global_batch).backward()
-            self.gradients.end_micro_step()
-            losses.append(each.detach())
-            sigmas.append(batch.sigma)
-            samples += [replace(sample, tensors=None) for sample in loaded]
-            if self.peak:  # counting takes seconds at the first step, and is for nothing else
-                shape = shape_of(batch.x0, batch.conditioning.context)
-                flops += step_flops(self.model.unet.config, shape, self.trained_share)
-        all_losses = torch.cat(losses).cpu()  # waits for the GPU
+        mine = self._passes.run(self._micro_batches(loader))
         self._stalls.mark("updating, validating or saving")
-        result = self._gather(all_losses, torch.cat(sigmas), samples, waited, flops)
+        samples = [
+            sample for sample, place in zip(mine.samples, self._places, strict=True) if place < stage.global_batch
+        ]
+        result = self._gather(mine.losses, mine.sigmas, samples, mine.waited_s, mine.flops)
         if not np.isfinite(result.losses).all():
             self._stop_non_finite(result, samples, "loss")
         norm = self.gradients.clip(stage.max_grad_norm)
@@ -320,6 +306,17 @@ class StageTrainer:
         return stage.final_learning_rate + (stage.learning_rate - stage.final_learning_rate) * left
 
     # ---- what ranks tell each other ------------------------------------------------------------------------------
+
+    def _micro_batches(self, loader: Any) -> Iterator[list[TrainingSample]]:
+        """Yield those of one step."""
+        micro_steps, began = len(self._passes.places), time.perf_counter()
+        for done in range(micro_steps):
+            self._stalls.mark("loading data")
+            if done:
+                self._drop_if_asked(left_s=(time.perf_counter() - began) / done * (micro_steps - done))
+            loaded = self._load(loader, polls=self.ranks.first and not done)
+            self._stalls.mark("in the forward or backward pass")
+            yield loaded
 
     def _load(self, loader: Any, *, polls: bool) -> list[TrainingSample]:
         """Return the next micro-batch. Raises ClipsRemoved on all ranks if one of them has noticed a removal."""
@@ -363,7 +360,7 @@ class StageTrainer:
         n = len(losses)
 
         def ordered(columns: np.ndarray) -> np.ndarray:  # rank, micro-step, place -> micro-step, rank, place
-            return columns.reshape(world, -1, micro).transpose(1, 0, 2).reshape(-1)
+            return columns.reshape(world, -1, micro).transpose(1, 0, 2).reshape(-1)[: self.stage.global_batch]
 
         return StepResult(
             losses=ordered(table[:, :n]), sigmas=ordered(table[:, n : 2 * n]), waited_s=float(table[:, -3].max()),

@@ -53,9 +53,9 @@ def test_ranks_split_a_batch_without_overlap(world: int) -> None:
     assert in_order == list(range(16)), "micro-steps over ranks are the batch in order"
 
 
-def test_a_batch_that_does_not_divide_says_what_would() -> None:
-    with pytest.raises(ValueError, match="multiple of 8"):
-        micro_batches(12, 2, 0, 4)
+def test_a_batch_that_does_not_divide_is_padded_at_its_end() -> None:
+    places = [np.concatenate(micro_batches(13, 2, rank, 3)).tolist() for rank in range(3)]
+    assert places == [[0, 1, 6, 7, 12, 13], [2, 3, 8, 9, 14, 15], [4, 5, 10, 11, 16, 17]]
 
 
 def test_permutations_depend_on_the_published_bit_stream_only() -> None:

@@ -55,16 +55,16 @@ def test_images_count_fewer_operations_than_clips(one_rank: Path) -> None:
 def test_a_run_stopped_and_killed_ends_on_the_same_bits_whatever_the_number_of_ranks(
     tmp_path: Path, several_shards: Path, one_rank: Path
 ) -> None:
-    """4 ranks, SIGTERM; 2 ranks, SIGKILL; 1 rank with a loader process. An epoch of 9 clips is 2.25 batches of 4."""
+    """4 ranks, SIGTERM; 3 ranks, SIGKILL; 1 rank with a loader process. An epoch of 9 clips is 2.25 batches of 4."""
     output, checkpoints = tmp_path / "run", tmp_path / "run" / STAGE / "checkpoints"
     processes = start(_config(tmp_path, several_shards, every=100), 4, tmp_path / "log-4")
     signal_when(processes, lambda: len(_numbers(output)) > 0, signal.SIGTERM)
     assert finish(processes) == [143] * 4, _logs(tmp_path)
     (stopped,) = steps_in(checkpoints)
     assert stopped == len(_numbers(output)), "the step that was reached is the one that was saved"
-    processes = start(_config(tmp_path, several_shards, every=1), 2, tmp_path / "log-2")
+    processes = start(_config(tmp_path, several_shards, every=1), 3, tmp_path / "log-3")
     signal_when(processes, lambda: steps_in(checkpoints)[-1] > stopped, signal.SIGKILL)
-    assert finish(processes) == [-signal.SIGKILL] * 2
+    assert finish(processes) == [-signal.SIGKILL] * 3
     killed = steps_in(checkpoints)[-1]
     assert 0 < stopped < killed < STEPS
     last = start(_config(tmp_path, several_shards, every=100, workers=1), 1, tmp_path / "log-1")

@@ -1,0 +1,69 @@
+"""One rank's part of an update: a forward and a backward pass for each micro-batch, with the gradients added up."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from model.data.sample import TrainingSample
+from model.diffusion.loss import DiffusionLoss
+from model.diffusion.preconditioning import Denoiser
+from model.training.step.cost import Shape, shape_of
+from model.training.step.encode import Encoder
+from model.training.step.gradients import Gradients
+
+
+@dataclass
+class RankResult:
+    """What one rank found in a step. Losses, sigmas and samples follow its places, with those that are padding."""
+
+    losses: Tensor
+    sigmas: Tensor
+    samples: list[TrainingSample]
+    waited_s: float
+    flops: float
+
+
+@dataclass
+class Passes:
+    """The passes of one rank. All ranks run as many, with micro-batches of one size."""
+
+    encoder: Encoder
+    denoiser: Denoiser
+    loss: DiffusionLoss
+    gradients: Gradients
+    global_batch: int
+    places: Sequence[np.ndarray]
+    """Of each micro-batch, from `micro_batches`. A place beyond the global batch is padding, and has no weight."""
+    flops_of: Callable[[Shape], float] | None
+    """None where the device's peak is not known: counting takes seconds at the first step, and is for nothing else."""
+
+    def run(self, batches: Iterator[list[TrainingSample]]) -> RankResult:
+        """Leave the gradient of the global batch's mean loss in `gradients`. Takes one of `batches` for each pass."""
+        self.gradients.begin_step()
+        losses, sigmas, samples, waited_s, flops = [], [], [], 0.0, 0.0
+        for places in self.places:
+            asked = time.perf_counter()
+            loaded = next(batches)
+            waited_s += time.perf_counter() - asked
+            batch = self.encoder(loaded)
+            self.gradients.begin_micro_step()
+            each = self.loss(
+                self.denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning,
+                image_only=batch.image_only, mask=batch.mask,
+            )  # fmt: skip
+            counted = int((places < self.global_batch).sum())  # padding comes last
+            (each[:counted].sum() / self.global_batch).backward()
+            self.gradients.end_micro_step()
+            losses.append(each.detach())
+            sigmas.append(batch.sigma)
+            samples += [replace(sample, tensors=None) for sample in loaded]
+            if self.flops_of is not None:
+                flops += self.flops_of(shape_of(batch.x0, batch.conditioning.context)) * counted / len(places)
+        all_losses = torch.cat(losses).cpu()  # waits for the GPU
+        return RankResult(all_losses, torch.cat(sigmas).cpu(), samples, waited_s, flops)
