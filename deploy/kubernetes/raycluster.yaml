@@ -135,3 +135,41 @@ spec:
             - { name: data, persistentVolumeClaim: { claimName: clipmill-data } }
             - { name: session, emptyDir: {} }
           tolerations: [{ key: nvidia.com/gpu, operator: Exists, effect: NoSchedule }]
+    # Whole nodes for `clipmill train --ray`: the ranks of one pod talk over NVLink, and pods over InfiniBand or RoCE.
+    # To use it, raise maxReplicas, add 8 to clipmill_most_gpus for each, and name the resource of your RDMA device plugin.
+    - groupName: train
+      replicas: 0
+      minReplicas: 0
+      maxReplicas: 0
+      rayStartParams: { metrics-export-port: "8090" }
+      template:
+        metadata:
+          labels: { app.kubernetes.io/name: clipmill-ray }
+        spec:
+          automountServiceAccountToken: false
+          securityContext: { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
+          containers:
+            - name: ray-worker
+              image: clipmill:gpu
+              env:
+                - { name: RAY_AUTH_MODE, value: token }
+                - name: RAY_AUTH_TOKEN
+                  valueFrom: { secretKeyRef: { name: ray-token, key: auth_token } }
+                - { name: HF_HOME, value: /data/cache/huggingface }
+                - { name: CLIPMILL_WEIGHTS, value: /data/cache/weights }
+              envFrom: [{ secretRef: { name: clipmill-storage, optional: true } }]
+              ports: [{ name: metrics, containerPort: 8090 }]
+              resources:
+                requests: { cpu: "96", memory: 768Gi, nvidia.com/gpu: "8", rdma/rdma_shared_device_a: "1" }
+                limits: { cpu: "96", memory: 768Gi, nvidia.com/gpu: "8", rdma/rdma_shared_device_a: "1" }
+              startupProbe: { exec: { command: [ray, health-check] }, periodSeconds: 5, timeoutSeconds: 10, failureThreshold: 60 }
+              livenessProbe: { exec: { command: [ray, health-check] }, periodSeconds: 20, timeoutSeconds: 15, failureThreshold: 6 }
+              readinessProbe: { exec: { command: [ray, health-check] }, periodSeconds: 10, timeoutSeconds: 15, failureThreshold: 6 }
+              securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
+              volumeMounts:
+                - { name: data, mountPath: /data }
+                - { name: session, mountPath: /tmp/ray }
+          volumes:
+            - { name: data, persistentVolumeClaim: { claimName: clipmill-data } }
+            - { name: session, emptyDir: {} }
+          tolerations: [{ key: nvidia.com/gpu, operator: Exists, effect: NoSchedule }]

@@ -68,6 +68,17 @@ def test_dockerfiles_copy_what_the_installation_needs(name: str) -> None:
         subprocess.run(["sh", "-n", DEPLOY / script], check=True)
 
 
+def test_the_gpu_image_and_the_training_pods_have_what_nccl_needs_for_rdma() -> None:
+    installed = re.search(r"apt-get install (.*)", (DEPLOY / "Dockerfile.gpu").read_text())
+    assert installed
+    assert {"libibverbs1", "ibverbs-providers"} <= set(installed[1].split())
+    _, cluster = documents(DEPLOY / "kubernetes" / "raycluster.yaml")
+    [group] = [each for each in cluster["spec"]["workerGroupSpecs"] if each["groupName"] == "train"]
+    limits = group["template"]["spec"]["containers"][0]["resources"]["limits"]
+    assert limits["nvidia.com/gpu"] == "8"
+    assert any(name.startswith("rdma/") for name in limits)
+
+
 def test_cpu_and_gpu_images_can_join_one_cluster() -> None:
     """Ray refuses a node with another Python or another Ray."""
     cpu, gpu = (re.findall(r"(?m)^FROM .*", (DEPLOY / name).read_text()) for name in ("Dockerfile", "Dockerfile.gpu"))
