@@ -8,6 +8,8 @@ from typing import TypeVar
 T = TypeVar("T")
 R = TypeVar("R")
 
+_GPU_CAPTIONS = 64
+"""Captions that a model on a GPU writes at once. The host bounds each token's time, so more cost hardly any longer."""
 _REGROW_AFTER = 8  # batches that fitted
 
 logger = logging.getLogger(__name__)
@@ -75,6 +77,13 @@ class Batches:
         logger.warning("%s: out of GPU memory with a batch of %d, continuing with %d", self._model, tried, self.size)
         if torch.cuda.is_available():
             torch.cuda.empty_cache()
+
+
+def caption_batch(asked: int | None, device: str, *, on_cpu: int) -> int:
+    """Return the batch of a model that writes captions: the one asked for, or the default of its device."""
+    if asked is not None:
+        return asked
+    return _GPU_CAPTIONS if str(device).startswith("cuda") else on_cpu
 
 
 def _out_of_memory() -> tuple[type[Exception], ...]:

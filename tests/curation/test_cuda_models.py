@@ -1,10 +1,14 @@
 """Every model that can use a GPU takes its CUDA branches on a simulated one, and agrees with the CPU."""
 
+import threading
+from types import SimpleNamespace
+
 import cv2
 import numpy as np
 import pytest
 import torch
 
+from curation.scorers.text.finder import TextFinder
 from curation.weights import registry
 from curation.weights.compat import ensure_torchvision
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip, tiny_vlm
@@ -88,6 +92,21 @@ def test_scores_agree_with_the_cpu(tmp_path, role, name, weights, options, dtype
 def test_captioners_generate_in_half_precision(tmp_path, role, name, weights, dtype):
     choice = choice_of(role, name, weights, tmp_path)
     with simulated_cuda(bf16=dtype == torch.bfloat16) as dtypes:
-        (answer,) = ASK[role](registry.load(choice, device="cuda"))
+        model = registry.load(choice, device="cuda")
+        (answer,) = ASK[role](model)
+    assert weights in (tiny_vlm.smolvlm, tiny_vlm.qwen3_vl) or model._batches.size == 64
     assert {dtype, torch.long} <= dtypes
     assert not isinstance(answer, Exception) or answer.reason.endswith("_caption")  # random weights write nonsense
+
+
+def test_text_of_several_batches_is_measured_side_by_side_and_stays_in_order():
+    both_at_work = threading.Barrier(2, timeout=60)
+
+    def detect(frames):
+        both_at_work.wait()
+        return [[np.float32([[0, 0], [frame[0, 0, 0], 0], [frame[0, 0, 0], 31], [0, 31]])] for frame in frames]
+
+    clips = [[np.full((32, 64, 3), width, np.uint8)] * 3 for width in range(1, 9)]
+    finder = TextFinder(SimpleNamespace(name="by colour", detect=detect), batch=6, threads=2)
+    areas = [columns["text_area"] for columns in finder.columns(clips, [{}] * len(clips))]
+    assert areas == [[(width + 1) / 64] * 3 for width in range(1, 9)]

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from curation.errors import CannotScore
 from curation.scorers.captions._attention import without_cudnn_attention
 from curation.scorers.embedding.clip_embeddings import load_open_clip, preprocess
-from curation.scoring.batching import Batches
+from curation.scoring.batching import Batches, caption_batch
 from curation.weights.compat import ensure_coca_generation
 
 _END, _PAD = 49407, 0  # of CLIP's tokenizer
@@ -34,7 +34,7 @@ class CocaCaptioner:
     Args:
         weights: a folder in the hub's layout, or one checkpoint file of a named architecture.
         architecture: open_clip's name of it; not used for a folder, whose configuration says it.
-        batch: frames per call.
+        batch: frames per call; by default 64 on a GPU, and 32 on a CPU.
         max_tokens: longest caption, start and end included (open_clip's `seq_len`).
         name: recorded with the caption; the architecture if left out.
     """
@@ -45,7 +45,7 @@ class CocaCaptioner:
         weights: Sequence[Path],
         architecture: str = "coca_ViT-L-14",
         device: str = "cpu",
-        batch: int = 32,
+        batch: int | None = None,
         min_tokens: int = 5,
         max_tokens: int = 30,
         name: str | None = None,
@@ -65,7 +65,7 @@ class CocaCaptioner:
         settings = self._model.visual.preprocess_cfg
         self._mean, self._std = settings["mean"], settings["std"]
         self._min_tokens, self._max_tokens = min_tokens, max_tokens
-        self._batches = Batches(batch, self.name)
+        self._batches = Batches(caption_batch(batch, device, on_cpu=32), self.name)
 
     def caption(self, frames: Sequence[NDArray[np.uint8]]) -> list[str | CannotScore]:
         """One caption per RGB frame; a frame that cannot be captioned is its CannotScore."""

@@ -21,7 +21,7 @@ from typing import Any
 from curation.errors import CannotScore
 from curation.scorers.captions._attention import without_cudnn_attention
 from curation.scorers.captions.videoblip import refuse_missing
-from curation.scoring.batching import Batches
+from curation.scoring.batching import Batches, caption_batch
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, name_of
@@ -87,7 +87,7 @@ class CaptionMerger:
     Args:
         weights: a folder with a model, or a GGUF file; those of the profile `offline` if left out.
         name: recorded with the caption; from the model's configuration if left out. The prompt's version is added.
-        batch: clips per call.
+        batch: clips per call; by default 64 on a GPU, and 16 on a CPU.
         new_words: share of the content words of a merged caption that may be in neither caption.
     """
 
@@ -98,7 +98,7 @@ class CaptionMerger:
         *,
         weights: Sequence[Path] | None = None,
         device: str = "cpu",
-        batch: int = 16,
+        batch: int | None = None,
         name: str | None = None,
         new_words: float = 0.5,
     ) -> None:
@@ -118,7 +118,7 @@ class CaptionMerger:
             self._tokenizer.pad_token = self._tokenizer.eos_token
         self.name = f"{name or (path.stem if path.is_file() else path.name)}{self.name_ending}"
         self._new_words = new_words
-        self._batches = Batches(batch, self.name)
+        self._batches = Batches(caption_batch(batch, device, on_cpu=16), self.name)
 
     def merge(self, pairs: Sequence[tuple[str | None, str | None]]) -> list[MergedCaption | CannotScore]:
         """One caption per pair; a clip with neither caption is a CannotScore (`no_caption`)."""

@@ -21,11 +21,12 @@ from numpy.typing import NDArray
 from curation.errors import CannotScore
 from curation.scorers.captions._attention import without_cudnn_attention
 from curation.scorers.captions.coca import checked_caption
-from curation.scoring.batching import Batches
+from curation.scoring.batching import Batches, caption_batch
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
 PROMPT = "Question: What is happening in the video? Answer:"
+_SEEN_AT_ONCE = 8  # clips in the vision tower: their frames fill a GPU, and more would only take its memory
 _MIN_SIDE_PX = 32
 _WEARER = re.compile(r"\b(?:the )?camera[ -]wearer\b", re.IGNORECASE)
 """The subject of every answer that it was trained on: Ego4D is filmed from people's heads."""
@@ -36,7 +37,7 @@ class VideoBlipCaptioner:
 
     Args:
         weights: a folder with a published checkpoint: configuration, tokenizer, image processor, weights.
-        batch: clips per call.
+        batch: clips per call; by default 64 on a GPU, and 8 on a CPU.
         frame_count: frames per clip, spread evenly over it.
         max_tokens: longest answer.
         name: recorded with the caption; the model's folder if left out.
@@ -47,7 +48,7 @@ class VideoBlipCaptioner:
         *,
         weights: Sequence[Path],
         device: str = "cpu",
-        batch: int = 8,
+        batch: int | None = None,
         frame_count: int = 8,
         max_tokens: int = 40,
         prompt: str = PROMPT,
@@ -69,7 +70,7 @@ class VideoBlipCaptioner:
         ends = self._model.language_model.generation_config.eos_token_id
         ends = ends if isinstance(ends, list) else [ends]
         self._ends = sorted({self._tokenizer.eos_token_id, *ends} - {None})
-        self._batches = Batches(batch, self.name)
+        self._batches = Batches(caption_batch(batch, device, on_cpu=8), self.name)
 
     def caption(self, clips: Sequence[Sequence[NDArray[np.uint8]]]) -> list[str | CannotScore]:
         """One caption per clip; a clip that cannot be captioned is its CannotScore."""
@@ -94,7 +95,8 @@ class VideoBlipCaptioner:
         import torch
 
         with torch.inference_mode(), without_cudnn_attention():
-            queries = self._language_inputs(self._pixels(clips))
+            parts = [clips[start : start + _SEEN_AT_ONCE] for start in range(0, len(clips), _SEEN_AT_ONCE)]
+            queries = torch.cat([self._language_inputs(self._pixels(part)) for part in parts])
             prompt = self._tokenizer(self._prompt, return_tensors="pt")["input_ids"].to(self._device)
             words = self._model.get_input_embeddings()(prompt).expand(len(clips), -1, -1)
             embedded = torch.cat([queries.to(words.dtype), words], dim=1)

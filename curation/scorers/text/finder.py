@@ -1,8 +1,9 @@
 """Text area and watermark of every clip, from the text boxes of its first, middle and last frame."""
 
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Any, Protocol, TypeVar
 
 import numpy as np
@@ -18,6 +19,7 @@ from curation.scorers.text.text_look import TextLook
 from curation.scorers.text.watermark import watermark_columns
 from curation.scoring.batching import Batches
 
+_FRAMES_PER_CLIP = 3
 _Answer = TypeVar("_Answer")
 Images = Sequence[NDArray[np.uint8]]
 
@@ -42,15 +44,29 @@ class _Found:
 class TextFinder:
     """Measures `text_area`, `text_area_cropped` and `watermark` with a detector."""
 
-    def __init__(self, detector: TextDetector, *, batch: int = 12, look: TextLook | None = None) -> None:
+    def __init__(
+        self, detector: TextDetector, *, batch: int = 12, look: TextLook | None = None, threads: int = 1
+    ) -> None:
         """`batch`: frames per call of the detector; frames of several clips go together. `look`: spares the detector
-        what it need not see, clip by clip."""
+        what it need not see, clip by clip. `threads`: batches under way at once, so that a GPU works on one while the
+        CPU resizes the frames of another, or measures its boxes."""
         self._detector = detector
         self._look = look
         self._batches = Batches(batch, detector.name)
+        self._threads = threads
 
     def columns(self, clips: Sequence[Images], rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any] | CannotScore]:
         """The columns of each clip, from its frames and its row; `text_area_cropped` only with a clean rectangle."""
+        if self._threads == 1:
+            return self._measure(clips, rows)
+        size = max(1, self._batches.size // _FRAMES_PER_CLIP)
+        parts = [slice(start, start + size) for start in range(0, len(clips), size)]
+        with ThreadPoolExecutor(self._threads, "text") as threads:
+            return list(chain.from_iterable(threads.map(lambda part: self._measure(clips[part], rows[part]), parts)))
+
+    def _measure(
+        self, clips: Sequence[Images], rows: Sequence[Mapping[str, Any]]
+    ) -> list[dict[str, Any] | CannotScore]:
         if self._look or isinstance(self._detector, FastTextArea):  # they compare the frames of one clip
             texts = [answers_by_clip(self._find, [frames])[0] for frames in clips]
         else:

@@ -10,6 +10,7 @@ from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import ClipInput, Context, Frames
 
+_THREADS_BESIDE_GPU = 4  # as many as prepare the inputs of a stage on a GPU
 _BY = field(
     "text_area_by",
     pa.list_(pa.string()),
@@ -72,9 +73,11 @@ class Text(BuiltIn):
         from curation.weights.registry import load
 
         # With a GPU the first look, which runs on the CPU, would hold CRAFT up.
-        look = TextLook() if choice.implementation.name == "craft" and context.device == "cpu" else None
+        is_craft, on_cpu = choice.implementation.name == "craft", context.device == "cpu"
+        look = TextLook() if is_craft and on_cpu else None
+        threads = _THREADS_BESIDE_GPU if is_craft and not on_cpu else 1
         detector = load(replace(choice, batch=None), device=context.device, threads=context.threads)
-        return TextFinder(detector, batch=choice.batch or 12, look=look)
+        return TextFinder(detector, batch=choice.batch or 12, look=look, threads=threads)
 
     def frames_with_models(self, choices: Mapping[str, Any]) -> Frames:
         return Frames(whole=True, exact=not choices["text"].implementation.name.startswith("fast"))

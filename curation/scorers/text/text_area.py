@@ -15,6 +15,7 @@ one; PP-OCR's is within a third from 5 % of the height (tests/curation/scorers/t
 
 import functools
 import math
+import threading
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -114,6 +115,8 @@ class CraftTextArea:
         self._threads = threads
         self._device = device
         self._canvas_px = canvas_px
+        if device != "cpu":  # before several threads call it: importing a module alone is not thread-safe
+            _ = self._network, _easyocr_boxes()
 
     @functools.cached_property
     def _network(self) -> Callable[[NDArray[np.uint8]], NDArray[np.float32]]:
@@ -184,10 +187,11 @@ def _craft_by_torch(state: Mapping[str, Any], device: str) -> Callable[[NDArray[
     network.eval().to(device, memory_format=torch.channels_last)
 
     mean, std = (torch.from_numpy(each).to(device) for each in (_CRAFT_MEAN, _CRAFT_STD))
+    turn = threading.Lock()  # several threads feed the device, whose memory holds one batch
 
     def maps(images: NDArray[np.uint8]) -> NDArray[np.float32]:
-        there = ((torch.from_numpy(images).to(device) - mean) / std).permute(0, 3, 1, 2)  # channels last in memory
-        with torch.inference_mode(), torch.autocast(there.device.type, torch.bfloat16):
+        with turn, torch.inference_mode(), torch.autocast(mean.device.type, torch.bfloat16):
+            there = ((torch.from_numpy(images).to(device) - mean) / std).permute(0, 3, 1, 2)  # channels last in memory
             found: NDArray[np.float32] = network(there)[0].float().cpu().numpy()
         return found
 
