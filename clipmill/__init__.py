@@ -20,9 +20,9 @@ if _typing.TYPE_CHECKING:
     from pipelines.api.jobs import curate, merge, score
     from pipelines.api.removal import Deletion, prune, remove
     from pipelines.catalog.dataset import DatasetError
+    from pipelines.errors import JobFailed, Refused
     from pipelines.job.cluster.connection import ClusterError
-    from pipelines.job.errors import JobFailed, Refused
-    from pipelines.job.spec import SpecError
+    from pipelines.spec import SpecError
 
 __all__ = [
     "Audio",
@@ -58,11 +58,11 @@ _MODULES = {
     "curation.decisions.rules": "RulesError",
     "curation.errors": "CannotScore",
     "pipelines.api.clips": "Clip Clips open",
-    "pipelines.job.errors": "JobFailed Refused",
+    "pipelines.errors": "JobFailed Refused",
     "pipelines.api.jobs": "curate merge score",
     "pipelines.api.removal": "Deletion prune remove",
     "pipelines.job.cluster.connection": "ClusterError",
-    "pipelines.job.spec": "SpecError",
+    "pipelines.spec": "SpecError",
     "pipelines.catalog.decisions.files": "DatasetError",
 }
 

@@ -16,7 +16,11 @@ QUICK, LONG = "quick", "long"
 BY_FOLDER = {
     "curation/": "curation",
     "model/": "model",
+    "pipelines/spec/": "jobs",
+    "pipelines/inputs/": "jobs",
+    "pipelines/store/": "jobs",
     "pipelines/job/": "jobs",
+    "pipelines/changes/": "jobs",
     "pipelines/service/": "jobs",
     "workers/": "jobs",
     "pipelines/together/": "recovery",
@@ -30,7 +34,11 @@ LONG_BY_PATH = {
     "test_walk_throughs.py": "long-walk-throughs",
     "curation/": "long-models",
     "model/": "long-models",
+    "pipelines/spec/": "long-jobs",
+    "pipelines/inputs/": "long-jobs",
+    "pipelines/store/": "long-jobs",
     "pipelines/job/": "long-jobs",
+    "pipelines/changes/": "long-jobs",
     "": "long-datasets",
 }
 """The same for a test that is marked as long."""

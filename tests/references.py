@@ -25,8 +25,8 @@ from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.scorer import SOURCE
-from pipelines.job.spec import Spec
-from pipelines.job.spec.spec_template import sentences
+from pipelines.spec import Spec
+from pipelines.spec.spec_template import sentences
 from tests import results_plot
 
 ROOT = Path(__file__).parents[1]

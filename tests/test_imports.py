@@ -14,6 +14,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
+CORE = "errors catalog spec export report inputs store job"
+FEATURES = "choices search selection trainers changes ablation"
+FRONT_ENDS = "api dashboard service commands"
+COMPATIBILITY = "_released"
+"""The layers of `pipelines`, from the bottom. So the core imports no feature."""
+NOT_YET = {"pipelines.catalog.decisions.sets", "pipelines.choices.corrections", "pipelines.export.kept"}
+NOT_YET |= {"pipelines.job.curate", "pipelines.job.score", "pipelines.job.second_pass", "pipelines.store.commit"}
+"""Modules that still import from a later folder."""
 FOLDERS = {
     "curation": (
         "version moved mounts _cgroups machine own_packages ray_usage gpu url_secrets addresses errors data_files "
@@ -22,12 +30,12 @@ FOLDERS = {
     # The other actors come after these.
     "workers": "garbage threads watchdog wire _blocks child node_check ledger tasks rendering _isolated _source_files "
     "scoring source writer process preload preload_text",
-    "pipelines": "catalog export report ablation job changes api dashboard service commands",
+    "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS} {COMPATIBILITY}",
     "model": "network conditioning diffusion data video_io tasks training evaluation world commands",
     "clipmill": "",
 }
 """Each may import those before it, and none after it."""
-CATALOG = "words dataset tables transaction rows footage decisions queries search choices review clip clips"
+CATALOG = "words dataset tables transaction rows decisions queries"
 """The same inside `pipelines.catalog`."""
 KNOWS = {
     "curation": set(),
@@ -142,7 +150,7 @@ def test_no_folder_imports_one_that_comes_after_it() -> None:
                 allowed = place.get(its_folder, len(order)) < place.get(folder, len(order))
             else:
                 allowed = True
-            if not allowed and folder != "_released":
+            if not allowed and folder != "_released" and name not in NOT_YET:
                 wrong.append(f"{name} imports {other}")
     assert not wrong, "\n".join(sorted(wrong))
 

@@ -12,7 +12,7 @@ from pipelines._released.stages import _Messages, _messages, _on_clips
 from pipelines.job.execution.on_ray import RayExecutor
 from pipelines.job.execution.work import on_sources
 from pipelines.job.preflight import Pool, Pools
-from pipelines.job.spec import Spec
+from pipelines.spec import Spec
 
 
 def run(uris: Sequence[str], spec: Spec, pools: Pools, output: str, ledger: Any) -> _Messages:

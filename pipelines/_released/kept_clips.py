@@ -1,13 +1,13 @@
-"""The clips of a decision as SQL relations. Exports now start from `pipelines.catalog.clips.Clips`."""
+"""The clips of a decision as SQL relations. Exports now start from `pipelines.selection.clips.Clips`."""
 
 from __future__ import annotations
 
 import duckdb
 
-from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import rows_in_sql
 from pipelines.export.kept import open_kept
+from pipelines.selection.clips import open_clips
 
 
 def kept_clips(dataset: Dataset, name: str) -> tuple[duckdb.DuckDBPyConnection, str]:

@@ -14,12 +14,12 @@ from curation.decisions.videos import clips_of_sources
 from pipelines.catalog.queries.clip_list import ClipList
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import CAPTION, Edits
-from pipelines.catalog.search.by_verdict import named_reasons
-from pipelines.catalog.search.conditions import column_of
-from pipelines.catalog.search.find import Found, Question
-from pipelines.catalog.search.listing import Query, answer, number_column, sort_key
-from pipelines.catalog.search.texts import Text, texts_in
 from pipelines.catalog.words.filters import ANY_OF as ANY_OF
+from pipelines.search.find import Found, Question
+from pipelines.selection.by_verdict import named_reasons
+from pipelines.selection.conditions import column_of
+from pipelines.selection.listing import Query, answer, number_column, sort_key
+from pipelines.selection.texts import Text, texts_in
 
 _PIECE_ROWS = 1 << 17
 

@@ -1,4 +1,4 @@
-"""Released functions that open a dataset or save a decision on their own. `pipelines.catalog.clips` does both now."""
+"""Released functions that open a dataset or save a decision on their own. `pipelines.selection.clips` does both now."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ import duckdb
 
 from curation.decisions.rules import parse_rules
 from curation.decisions.score_table import ScoreTable
-from pipelines.catalog import clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.catalog.decisions.sets import save_set
 from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.snapshot import ClipTable as ClipTable
 from pipelines.catalog.queries.snapshot import Snapshot
-from pipelines.catalog.search.find import Found, told
 from pipelines.catalog.transaction import open_for_reading, transaction
+from pipelines.search.find import Found, told
+from pipelines.selection import clips
 
 
 def open_scores(dataset: Dataset, only: Collection[str] | None = None) -> ScoreTable:

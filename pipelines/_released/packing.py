@@ -7,7 +7,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.storage import Storage
 from pipelines.catalog.tables.change import FileContents, media_of
-from pipelines.job.store.small_sources import packing
+from pipelines.store.small_sources import packing
 
 Piece = tuple[tuple[str, int], pa.Table]
 """Rows of `clips/` of one source, by its id and their first pts."""

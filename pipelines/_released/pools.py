@@ -25,7 +25,7 @@ from pipelines.job.resources.nodes import MOST_CPUS as MOST_CPUS
 from pipelines.job.resources.nodes import MOST_GPUS as MOST_GPUS
 from pipelines.job.resources.nodes import Node, largest, nodes_of
 from pipelines.job.resources.share import Share
-from pipelines.job.spec import Spec
+from pipelines.spec import Spec
 
 __getattr__ = former(__name__, "pipelines.job.resources.demands")
 

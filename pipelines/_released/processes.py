@@ -8,12 +8,12 @@ import pyarrow as pa
 
 from curation.weights.registry import Choice
 from pipelines._released.stages import _Messages, _messages, _on_clips
+from pipelines.inputs.survey import Survey
 from pipelines.job.execution.local import LocalExecutor
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import Work, local_suffices
 from pipelines.job.preflight import Pools
-from pipelines.job.sources.survey import Survey
-from pipelines.job.spec import Spec
+from pipelines.spec import Spec
 
 Stages = Sequence[tuple[type, tuple[Any, ...]]]
 

@@ -8,12 +8,12 @@ from typing import Any
 import pyarrow as pa
 
 from curation.weights.registry import Choice
-from pipelines.job.errors import JobFailed, Refused
+from pipelines.errors import JobFailed, Refused
 from pipelines.job.execution.executor import Executor, stream
 from pipelines.job.execution.work import on_clips, on_sources
 from pipelines.job.execution.workplace import Work
 from pipelines.job.preflight import Pool, Pools
-from pipelines.job.spec import Spec
+from pipelines.spec import Spec
 from workers.source import overdue_row
 from workers.stored import ScoreWriterActor
 

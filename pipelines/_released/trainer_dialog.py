@@ -10,9 +10,9 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.export_dialog import Cancelled
 from pipelines.dashboard.page import background, html, part
-from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.run import Order, export_for, place, preview
-from pipelines.job.spec.changes import job_models
+from pipelines.spec.changes import job_models
+from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.run import Order, export_for, place, preview
 
 _BEST, _NONE = "best available", "none: the trigger word alone"
 _AS_CUT = "any: clips as they were cut"

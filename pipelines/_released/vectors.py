@@ -1,4 +1,4 @@
-"""Released names of `pipelines.catalog.search.vectors`, from when vectors were cached for each user."""
+"""Released names of `pipelines.search.vectors`, from when vectors were cached for each user."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from curation.decisions.score_table import ScoreTable
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.duplicates.groups import clip_vectors
 from pipelines._released.opening import ClipTable
-from pipelines.catalog.search.embedding_file import Batch
-from pipelines.catalog.search.pieces import InFile, Piece, pieces_of
-from pipelines.catalog.search.user_cache import delete_cached as delete_cached
-from pipelines.catalog.search.vectors import Vectors, Wanted, as_scores
+from pipelines.search.embedding_file import Batch
+from pipelines.search.pieces import InFile, Piece, pieces_of
+from pipelines.search.user_cache import delete_cached as delete_cached
+from pipelines.search.vectors import Vectors, Wanted, as_scores
 
 Clips = ClipTable | ScoreTable
 

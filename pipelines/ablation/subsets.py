@@ -10,10 +10,10 @@ from typing import Any
 
 from curation.dataset.schema import SCORES
 from curation.decisions.rules import Rule, Rules, RulesError, write_share
-from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.selection.clips import Clips
 
 SHARES = (Fraction(0), Fraction(1, 8), Fraction(1, 4), Fraction(1, 2))
 AXES = {"motion": "motion.coarse", "aesthetic": "aesthetic", "similarity": "similarity", "text": "text_area"}
@@ -29,7 +29,7 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
 
     Raises:
         RulesError: no clip of the dataset has that score.
-        DatasetError, SchemaError: as `pipelines.catalog.clips.open_clips`.
+        DatasetError, SchemaError: as `pipelines.selection.clips.open_clips`.
     """
     clips = Clips(open_catalog(dataset))
     scores = whole_scores(clips.catalog, every_score=True)

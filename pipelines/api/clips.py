@@ -1,4 +1,4 @@
-"""What `clipmill.open` returns: `pipelines.catalog.clips.Clips`, with what needs exports and jobs."""
+"""What `clipmill.open` returns: `pipelines.selection.clips.Clips`, with what needs exports and jobs."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, Any, Self
 
 import pyarrow as pa
 
-from pipelines.catalog import clips as catalog
-from pipelines.catalog.clip import Clip as Clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.search.examples import answers
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.shards.write import export
+from pipelines.search.examples import answers
+from pipelines.selection import clips as catalog
+from pipelines.selection.clip import Clip as Clip
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from pipelines.changes.concept import Example
+    from pipelines.search.concept import Example
 
 
 def open_clips(path: str | Path, decision: str | None = None) -> Clips:
@@ -106,9 +106,9 @@ class Clips(catalog.Clips):
         Raises:
             ValueError: the export is not possible; the message says why.
         """
-        from pipelines.export.trainers.all import TRAINERS  # brings the encoders
-        from pipelines.export.trainers.run import Order, export_for
-        from pipelines.job.spec.changes import job_models
+        from pipelines.spec.changes import job_models
+        from pipelines.trainers.all import TRAINERS  # brings the encoders
+        from pipelines.trainers.run import Order, export_for
 
         if trainer not in TRAINERS:
             raise ValueError(f"no trainer is called {trainer!r}; there are: {', '.join(TRAINERS)}")

@@ -14,17 +14,17 @@ from curation.scoring.scorer import Scorer
 from pipelines.api.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.merging import merge as merging
+from pipelines.errors import JobFailed, Refused
 from pipelines.job import curate as curating
 from pipelines.job import score as scoring
 from pipelines.job.custom_scorers import with_scorers
-from pipelines.job.errors import JobFailed, Refused
-from pipelines.job.spec import Spec, parse_spec
-from pipelines.job.spec.adding import adding_to
-from pipelines.job.spec.changes import apply, resolve
-from pipelines.job.spec.presets import with_own_preset, with_preset
+from pipelines.job.output import job_locked
 from pipelines.job.status.failed_scores import failed_everywhere, failed_scores
 from pipelines.job.status.progress import Display, source_totals, total_failure
-from pipelines.job.store.output import job_locked
+from pipelines.spec import Spec, parse_spec
+from pipelines.spec.adding import adding_to
+from pipelines.spec.changes import apply, resolve
+from pipelines.spec.presets import with_own_preset, with_preset
 
 Place = str | os.PathLike[str]
 AnyScorer = Scorer | type[Scorer] | str

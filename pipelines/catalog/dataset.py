@@ -6,7 +6,7 @@
     media/*.tar               the clips' bytes; a clip's row says in which, and where
 
 While a job runs, `sources/` grows by small files (`part-live-*.parquet`), `clips/` and `media/` by one file per segment
-(`part-<source_id>-<k>`). At the end `pipelines.job.store.commit.compact` gives all three their canonical form.
+(`part-<source_id>-<k>`). At the end `pipelines.store.commit.compact` gives all three their canonical form.
 """
 
 import json

@@ -28,9 +28,9 @@ Show = Callable[[str], None]
 
 _FINISHERS = {
     REMOVAL: "pipelines.changes.removal.remove:finish_removal",
-    WRITES: "pipelines.catalog.choices.clip_changes:finish_change",
+    WRITES: "pipelines.choices.clip_changes:finish_change",
     PRUNING: "pipelines.changes.removal.prune:finish_pruning",
-    HELD: "pipelines.job.store.joined_columns:follow_footage",
+    HELD: "pipelines.choices.joined_columns:follow_footage",
 }
 """By the file that a change leaves, what finishes it. These use transactions themselves, so each is loaded when due."""
 

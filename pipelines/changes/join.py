@@ -8,19 +8,19 @@ import pyarrow as pa
 from curation.dataset.parts import NAME as PARTS
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
-from pipelines.catalog.footage.record import recorded_clips, restate
-from pipelines.catalog.footage.rule import COLUMN
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.catalog.transaction import transaction
-from pipelines.job.errors import Refused
-from pipelines.job.store.joined_columns import (
+from pipelines.choices.footage.record import recorded_clips, restate
+from pipelines.choices.footage.rule import COLUMN
+from pipelines.choices.joined_columns import (
     JOINED_HERE,
     Joined,
     JoinedTable,
     columns_joined_here,
 )
+from pipelines.errors import Refused
 
-__getattr__ = former(__name__, "pipelines.job.store.joined_columns")
+__getattr__ = former(__name__, "pipelines.choices.joined_columns")
 
 
 def join(

@@ -16,22 +16,22 @@ from curation.decisions.trims import delivered_s
 from curation.fetch.member import file_name
 from curation.scorers.transcript.words import clip_transcript
 from curation.url_secrets import public
-from pipelines.catalog.choices import manual_edits, video_choices
-from pipelines.catalog.choices.clip_changes import changing
-from pipelines.catalog.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
-from pipelines.catalog.footage.layouts import clips_of_videos
 from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
-from pipelines.catalog.search import listing
-from pipelines.catalog.search.find import finder_of, read_columns
-from pipelines.catalog.search.selection import Where
 from pipelines.catalog.words.display import delivered_time
 from pipelines.catalog.words.formatting import clock, score
 from pipelines.catalog.words.reasons import reasons_words
+from pipelines.choices import manual_edits, video_choices
+from pipelines.choices.clip_changes import changing
+from pipelines.choices.footage.layouts import clips_of_videos
 from pipelines.commands import _correct
 from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.find import _MIN_PROBABILITY, _MIN_SIMILARITY
+from pipelines.search.find import finder_of, read_columns
+from pipelines.selection import listing
+from pipelines.selection.clips import Clips, open_clips
+from pipelines.selection.steps import Where
 
 _SHOWN = ("clip_id", "source_uri", "start_s", "duration_s")
 _TEXTS = (TRANSCRIPT, *(f"caption_{kind}" for kind in CAPTIONS))

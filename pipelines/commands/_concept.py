@@ -11,13 +11,12 @@ from curation.scorers.concepts.classifier import LIKELY
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
-from pipelines.catalog.search import examples
 from pipelines.catalog.words.formatting import count
-from pipelines.changes import concept
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.curate import running
 from pipelines.commands.decide import as_table, plainly
 from pipelines.job.status.failed_scores import failed_scores
+from pipelines.search import concept, examples
 
 _EXAMPLE = {"type": LocalPath(), "multiple": True, "metavar": "CLIP_ID|IMAGE"}
 

@@ -8,12 +8,12 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import correction_of
 from curation.dataset.schema import scores_of
-from pipelines.catalog.choices import corrections
-from pipelines.catalog.clips import Clips, editing_crop_limit, open_clips
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.catalog.rows.journal import conflict_warnings
 from pipelines.catalog.words.reasons import reasons_words
+from pipelines.choices import corrections
 from pipelines.commands.decide import plainly
+from pipelines.selection.clips import Clips, editing_crop_limit, open_clips
 
 WHOLE_VIDEOS = click.option("--whole-videos", is_flag=True, help="Also all other clips of the video, and later ones.")
 

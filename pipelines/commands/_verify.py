@@ -13,8 +13,8 @@ from pipelines.catalog.words.formatting import clip_count, count, some_of
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.curate import refuse
 from pipelines.commands.decide import plainly
-from pipelines.job.errors import Refused
-from pipelines.job.store.verify import forget_damaged, verify
+from pipelines.errors import Refused
+from pipelines.job.verify import forget_damaged, verify
 
 _SHARDS_INDEX, _TRAINER_RECORD = "index.json", ".clipmill.json"
 

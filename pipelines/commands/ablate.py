@@ -17,7 +17,6 @@ from pipelines.ablation import page, raters
 from pipelines.ablation.page import FEW_FILMS
 from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare, run
 from pipelines.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray
-from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.words.formatting import clock, count
@@ -25,6 +24,7 @@ from pipelines.commands.decide import ablate_command, as_table, plainly
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.cluster.connection import ClusterError, cluster
 from pipelines.job.resources.share import NOTHING, Claim, Need
+from pipelines.selection.clips import open_clips
 
 
 @click.command("ablate", context_settings={"help_option_names": ["-h", "--help"]})

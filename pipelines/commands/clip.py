@@ -25,7 +25,7 @@ from curation.video.probe import VideoInfo, probe
 from curation.video.stereo import refuse_stereo
 from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
-from pipelines.job.spec.units import seconds
+from pipelines.spec.units import seconds
 
 _CUTS_SHARE = 0.5  # of the time that a film takes, roughly, until its cuts are found
 _LOOK_SHORT_SIDE_PX = 16  # frames are decoded to see whether they can be; what they show is not looked at

@@ -20,10 +20,10 @@ from curation.dataset.structured_log import log_if_asked
 from curation.fetch.location import local_uri
 from curation.weights.implementations import PROFILES
 from pipelines.commands.main import KEPT, again
-from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
-from pipelines.job.spec.adding import adding_to
-from pipelines.job.spec.changes import apply
-from pipelines.job.spec.presets import with_own_preset, with_preset
+from pipelines.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
+from pipelines.spec.adding import adding_to
+from pipelines.spec.changes import apply
+from pipelines.spec.presets import with_own_preset, with_preset
 
 if TYPE_CHECKING:
     from pipelines.catalog.dataset import Dataset
@@ -128,8 +128,8 @@ def with_profile(changes: tuple[str, ...], profile: str | None) -> tuple[str, ..
 
 def lock_job(dataset: str) -> None:
     """Keep others from changing a dataset's `job.yaml` until this command, which goes by it, has ended."""
-    from pipelines.job.errors import Refused
-    from pipelines.job.store.output import job_locked
+    from pipelines.errors import Refused
+    from pipelines.job.output import job_locked
 
     try:
         click.get_current_context().with_resource(job_locked(dataset))
@@ -192,8 +192,8 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     """
     from pipelines.catalog.decisions.files import read_decision
     from pipelines.catalog.queries.preset_preview import clean_preview
+    from pipelines.errors import Refused
     from pipelines.job.curate import curate
-    from pipelines.job.errors import Refused
     from pipelines.job.status.caption_summary import flawed_caption_lines
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
     from pipelines.job.status.losses import dropped_lines, no_clip_lines
@@ -249,8 +249,8 @@ def running(kept: str = "") -> "Iterator[Display]":
     """
     from curation.dataset.column_reader import SchemaError
     from pipelines.catalog.dataset import DatasetError
+    from pipelines.errors import JobFailed, Refused
     from pipelines.job.cluster.connection import NO_RAY, ClusterError
-    from pipelines.job.errors import JobFailed, Refused
     from pipelines.job.status.progress import Display
 
     signal.signal(signal.SIGTERM, _interrupt)

@@ -50,9 +50,9 @@ from pipelines.commands.film_bar import FilmBar
 from pipelines.export.shards.layout import LAYOUTS
 from pipelines.export.shards.video_format import CODECS, QUALITIES
 from pipelines.export.shards.write import export
-from pipelines.job.spec.units import size_bytes
 from pipelines.job.status.live import read_live
 from pipelines.report.page import write_report
+from pipelines.spec.units import size_bytes
 
 
 def plainly(command: Callable[..., None]) -> Callable[..., None]:

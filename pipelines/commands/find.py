@@ -8,14 +8,14 @@ import click
 from curation.fetch.member import file_name
 from curation.fetch.path_option import LocalPath
 from curation.url_secrets import public
-from pipelines.catalog.choices.clip_changes import changing
-from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.decisions.sets import save_set
-from pipelines.catalog.search.find import Question, finder_of, is_clip_id, told
 from pipelines.catalog.words.formatting import clock
+from pipelines.choices.clip_changes import changing
 from pipelines.commands.decide import as_table, plainly
+from pipelines.search.find import Question, finder_of, is_clip_id, told
+from pipelines.selection.clips import open_clips
 
 _TOLD = ("clip_id", "source_uri", "start_s", "duration_s")
 _MIN_PROBABILITY = click.option(

@@ -10,8 +10,8 @@ from rich.table import Table
 from pipelines.catalog.words.formatting import count, size
 from pipelines.commands.curate import refuse
 from pipelines.job.plan import HOURS_PER_YEAR, CorpusPlan, Node, PlanError, make_plan, measured
-from pipelines.job.spec import SpecError, read_spec
-from pipelines.job.spec.presets import with_own_preset
+from pipelines.spec import SpecError, read_spec
+from pipelines.spec.presets import with_own_preset
 
 
 class _Number(click.FloatRange):

@@ -7,8 +7,8 @@ from typing import Literal
 import click
 
 from pipelines.commands.curate import _scorer_option, lock_job, profile_option, refuse, run, with_profile
-from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import named_scorers, resolve
+from pipelines.spec import SpecError
+from pipelines.spec.changes import named_scorers, resolve
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})

@@ -5,9 +5,9 @@ import json
 import click
 
 from pipelines.commands.curate import refuse
-from pipelines.job.spec import Spec, SpecError, read_spec
-from pipelines.job.spec.presets import with_own_preset
-from pipelines.job.spec.spec_template import TEMPLATE
+from pipelines.spec import Spec, SpecError, read_spec
+from pipelines.spec.presets import with_own_preset
+from pipelines.spec.spec_template import TEMPLATE
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})

@@ -25,10 +25,10 @@ from pipelines.commands.curate import (
     with_profile,
 )
 from pipelines.job.cluster.ray_jobs import DEFAULT_ADDRESS, RayJob, RayJobs, RayUnreachable, UnknownRayJob
-from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import Scoring, named_scorers
-from pipelines.job.spec.changes import resolve as resolve_dataset
 from pipelines.service.client import Client, ServiceError
+from pipelines.spec import SpecError
+from pipelines.spec.changes import Scoring, named_scorers
+from pipelines.spec.changes import resolve as resolve_dataset
 
 _address = click.option(
     "--address", metavar="URL",

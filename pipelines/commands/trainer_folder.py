@@ -10,11 +10,11 @@ from click.core import ParameterSource
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.words.formatting import clock, count, percent
-from pipelines.export.trainers.all import TRAINERS
+from pipelines.trainers.all import TRAINERS
 
 if TYPE_CHECKING:
-    from pipelines.export.trainers.plan import ExportPlan
-    from pipelines.export.trainers.write import Written
+    from pipelines.trainers.plan import ExportPlan
+    from pipelines.trainers.write import Written
 
 _OPTIONS = {
     "trainer": click.option(
@@ -111,8 +111,8 @@ def is_wanted(context: click.Context, of_shards: set[str]) -> bool:
 def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
     """Show or write the export. Exit code 1 if some clips could not be read."""
     # Half a second, which `clipmill decide` and its like, whose module this one belongs to, need not wait.
-    from pipelines.export.trainers.run import Order, export_for, preview
-    from pipelines.job.spec.changes import job_models
+    from pipelines.spec.changes import job_models
+    from pipelines.trainers.run import Order, export_for, preview
 
     order = Order(
         trainer=chosen["trainer"],

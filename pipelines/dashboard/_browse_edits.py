@@ -9,17 +9,18 @@ from fastapi.responses import JSONResponse
 from pydantic import BaseModel, ConfigDict
 
 from curation.decisions.by_part import as_set
-from pipelines.catalog.choices import manual_edits, video_choices
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.parted_scores import ClipsChanged, whole_scores
 from pipelines.catalog.rows.journal import Change
-from pipelines.catalog.search import examples, listing
 from pipelines.catalog.transaction import transaction
+from pipelines.choices import manual_edits, video_choices
 from pipelines.dashboard import _concepts, _review
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard._corrections import CORRECTIONS, correct
 from pipelines.dashboard.datasets import OpenDataset, despite_compaction
 from pipelines.dashboard.view import read_view, write_rules
+from pipelines.search import examples
+from pipelines.selection import listing
 
 _SAFE_TO_REPEAT = ("choose", "caption", "tag", "untag")
 _LONGEST_RULES = 20_000  # characters; they are escaped in the link, and servers refuse much longer ones

@@ -18,14 +18,11 @@ from curation.dataset.store_cache import as_listed
 from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.review.queue import SCREEN
 from pipelines.catalog.rows.part_cache import exploring
 from pipelines.catalog.rows.parts import showing
-from pipelines.catalog.search import listing
-from pipelines.catalog.search.find import Found, Question, read_picture
-from pipelines.catalog.search.vectors import model_of
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import verdict_words
+from pipelines.choices.review.queue import SCREEN
 from pipelines.dashboard import _concepts, _review, _scoring, _sources
 from pipelines.dashboard._browse_edits import Edit, make_edit
 from pipelines.dashboard._browser import PAGE, Browser, Expired
@@ -40,6 +37,9 @@ from pipelines.dashboard.save_dialog import replaced
 from pipelines.dashboard.static_files import static_link
 from pipelines.dashboard.view import read_view, search_in_browse
 from pipelines.report import figures
+from pipelines.search.find import Found, Question, read_picture
+from pipelines.search.vectors import model_of
+from pipelines.selection import listing
 
 _IMAGES, _IMAGE_BYTES = 32, 1 << 20  # kept for searches; the browser sends them scaled down
 

@@ -23,22 +23,22 @@ from curation.decisions.trims import delivered_s
 from curation.decisions.videos import clips_of_sources
 from curation.scorers.transcript.words import clip_transcript
 from curation.url_secrets import without_secrets
-from pipelines.catalog.choices.manual_edits import original
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.clip_list import ClipList
 from pipelines.catalog.queries.moves import Moves
 from pipelines.catalog.rows.journal import TAGS
-from pipelines.catalog.search import listing
-from pipelines.catalog.search.find import Found, Question, read_columns
 from pipelines.catalog.tables.media import KeyFrame
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.filters import dropping_filters
 from pipelines.catalog.words.reasons import filter_words, reasons_words, videos_without_clips
 from pipelines.catalog.words.timeline import short_shots, timeline
+from pipelines.choices.manual_edits import original
 from pipelines.dashboard import _sources
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import look
 from pipelines.dashboard.view import View
+from pipelines.search.find import Found, Question, read_columns
+from pipelines.selection import listing
 
 PAGE = 48  # tiles
 _LISTINGS, _TILES = 16, 20_000  # kept in memory per dataset

@@ -15,14 +15,14 @@ from curation.decisions.rules import Rule
 from curation.scorers.concepts.classifier import LIKELY, least_sure
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.search import examples, listing
-from pipelines.catalog.search.find import Question, places_by_id
 from pipelines.catalog.words import display
-from pipelines.changes import concept
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import stored_job
+from pipelines.search import concept, examples
+from pipelines.search.find import Question, places_by_id
+from pipelines.selection import listing
+from pipelines.spec import SpecError
+from pipelines.spec.changes import stored_job
 
 _ASKED = 12  # clips that the page gets at once, so that it can skip some
 

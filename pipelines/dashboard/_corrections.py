@@ -8,11 +8,11 @@ from curation.clips.correction import MANUAL_CROP, WHOLE_FRAME, correction_of
 from curation.clips.delivery import plan_delivery
 from curation.decisions.reasons import crop_limit, has_masks
 from curation.errors import CannotDecode
-from pipelines.catalog.choices import corrections
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.rows.corrected_overlays import sides_of
 from pipelines.catalog.tables.media import frame_times
 from pipelines.catalog.words import display
+from pipelines.choices import corrections
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard.files import check_parts
 

@@ -6,7 +6,7 @@ from functools import partial
 import cv2
 from nicegui import ui
 
-from pipelines.catalog.review.marks import Mark, find_marks, settle_mark
+from pipelines.choices.review.marks import Mark, find_marks, settle_mark
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, may_change, part
 

@@ -20,15 +20,15 @@ from curation.decisions.reasons import crop_limit, has_masks
 from curation.decisions.videos import video_numbers
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.decisions.audit import ANSWERS, Audit, audit_lines
 from pipelines.catalog.queries.clip_list import ClipList
-from pipelines.catalog.review.audit import ANSWERS, Audit, audit_lines
-from pipelines.catalog.review.queue import SCREEN, Queue
 from pipelines.catalog.rows.corrected_overlays import shown_boxes, sides_of
 from pipelines.catalog.rows.journal import Change, counted
-from pipelines.catalog.search import listing
 from pipelines.catalog.words import display
 from pipelines.catalog.words.reasons import reasons_words
+from pipelines.choices.review.queue import SCREEN, Queue
 from pipelines.dashboard._browser import PAGE, Browser, Expired
+from pipelines.selection import listing
 
 QUEUE = "queue"
 _LEAST_CROP = 0.03  # of the image inside the bars; less is the soft edge of a bar

@@ -21,10 +21,10 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command
 from pipelines.catalog.words import formatting
 from pipelines.dashboard._browser import Browser
-from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import resolve
+from pipelines.job.lowered_minimum import NAME as LOWERED
 from pipelines.job.status.live import read_live
-from pipelines.job.store.lowered_minimum import NAME as LOWERED
+from pipelines.spec import SpecError
+from pipelines.spec.changes import resolve
 
 Action = Literal["caption", "score", "short"]
 _ACTIVITIES: dict[Action, str] = {"caption": "captioning", "score": "scoring", "short": "adding short shots"}

@@ -10,11 +10,11 @@ from curation.decisions.part_scores import PartScores
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.clip_list import SortKey
-from pipelines.catalog.search import listing
-from pipelines.catalog.search.texts import Text, texts_in
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.timeline import Totals
 from pipelines.report import figures
+from pipelines.selection import listing
+from pipelines.selection.texts import Text, texts_in
 
 BY_NAME, AS_STORED = "source name", "as stored"
 """Orders that are no column."""

@@ -1,6 +1,6 @@
 """The open datasets of a dashboard, and the queries that its pages run on them.
 
-Each is a `pipelines.catalog.clips.Clips`. Pages name clips by their places, so a page or a request is `pinned` to one
+Each is a `pipelines.selection.clips.Clips`. Pages name clips by their places, so a page or a request is `pinned` to one
 snapshot of it until `refresh`: under a running job, every query would have another.
 """
 
@@ -23,7 +23,6 @@ from curation.decisions.reasons import LAST_FILTERS, Bound, judged_score
 from curation.decisions.rules import Rule, Rules, parse_rules
 from curation.decisions.score_table import ScoreTable, high_column, low_column
 from curation.moved import former
-from pipelines.catalog.clips import Clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
 from pipelines.catalog.decisions.sets import save_set
@@ -31,10 +30,11 @@ from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import ClipsChanged, PartedScores
 from pipelines.catalog.queries.snapshot import Snapshot, table_files
 from pipelines.catalog.rows.parts import Show, is_large, showing
-from pipelines.catalog.search.find import Finder, Found, Question, finder_of, told
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.words import formatting
 from pipelines.report.page import sources_of
+from pipelines.search.find import Finder, Found, Question, finder_of, told
+from pipelines.selection.clips import Clips
 
 __getattr__ = former(__name__, "pipelines.dashboard.registry")
 
@@ -312,7 +312,7 @@ class OpenDataset:
         return self.finder().find(question, most)
 
     def told(self, found: Found) -> list[dict[str, Any]]:
-        """What is said of the clips that were found, see `pipelines.catalog.search.find.told`. Raises DatasetError."""
+        """What is said of the clips that were found, see `pipelines.search.find.told`. Raises DatasetError."""
         self._check_files()
         return self.snapshot.edits.refresh().overlay(told(self.parts, found.places))
 

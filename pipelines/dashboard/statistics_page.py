@@ -9,7 +9,7 @@ from nicegui import ui
 from curation.decisions.columns import OTHER
 from curation.decisions.decide import judge
 from curation.decisions.rules import RulesError
-from pipelines.catalog.review.audit import Audit, audit_lines
+from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import Count, Filter, filters_of, overlaps
@@ -17,12 +17,12 @@ from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import figure, html, part, section
 from pipelines.dashboard.view import View
 from pipelines.job.second_pass import preview_rules
-from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import resolve
 from pipelines.report import figures
 from pipelines.report.disk_use import DiskUse, disk_use
 from pipelines.report.page import SHOWN_SOURCES, format_cards
 from pipelines.report.usage import Usage, read_usage
+from pipelines.spec import SpecError
+from pipelines.spec.changes import resolve
 
 
 @dataclass

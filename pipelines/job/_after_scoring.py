@@ -9,7 +9,7 @@ import math
 from dataclasses import dataclass
 
 from curation.scorers.duplicates.neighbours import cluster_count
-from pipelines.job.spec import Spec
+from pipelines.spec import Spec
 
 DRIVER_S_PER_SOURCE = 0.03e-3
 """While sources are scored: batches to the coordinators, and commits."""

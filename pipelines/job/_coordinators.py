@@ -21,22 +21,22 @@ from ray.exceptions import RayError, RayTaskError
 
 from curation.dataset.schema import SOURCES
 from pipelines.catalog.dataset import Dataset
+from pipelines.errors import JobFailed
+from pipelines.inputs.survey import Pending
 from pipelines.job._source_flow import Row, SourceFlow, count
 from pipelines.job.cluster.health_record import HealthRecord, Scope, Verdict
 from pipelines.job.cluster.membership import Grant, Membership
 from pipelines.job.cluster.view import live_nodes, pinned_to, this_node
-from pipelines.job.errors import JobFailed
 from pipelines.job.execution.division import joint_claim, part_of
 from pipelines.job.execution.executor import stream
 from pipelines.job.execution.outage import Outage, while_scores_succeed
 from pipelines.job.execution.workplace import StartExecutor
 from pipelines.job.resources.share import Claim
-from pipelines.job.sources.survey import Pending
-from pipelines.job.spec import Resources
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
-from pipelines.job.store.commit import Collector, Committer
 from pipelines.report.usage import Usage, side_by_side
+from pipelines.spec import Resources
+from pipelines.store.commit import Collector, Committer
 
 _ANSWER_S = 2.0  # how old the job's progress is at most, and the finished work that a coordinator's death costs
 _AHEAD = 3  # a coordinator's backlog, in answers: enough never to run dry, and little to wait for at the end

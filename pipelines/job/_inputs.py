@@ -11,20 +11,20 @@ from curation.fetch.store_urls import distinct
 from curation.scorers.captions.fields import is_field
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.errors import Refused
-from pipelines.job.sources.changed_files import changed_files
-from pipelines.job.sources.columns import widest
-from pipelines.job.sources.found import Reading
-from pipelines.job.sources.inputs import absolute, find_described, find_duplicates, is_there
-from pipelines.job.sources.moved_files import moved_files
-from pipelines.job.sources.partition import hashes_secrets
-from pipelines.job.sources.survey import Named, Survey, gather, survey
-from pipelines.job.spec import Spec, SpecError, parse_spec
-from pipelines.job.spec.changes import stored_job
-from pipelines.job.spec.earlier_job import earlier_dataset
+from pipelines.errors import Refused
+from pipelines.inputs.changed_files import changed_files
+from pipelines.inputs.columns import widest
+from pipelines.inputs.found import Reading
+from pipelines.inputs.moved_files import moved_files
+from pipelines.inputs.partition import hashes_secrets
+from pipelines.inputs.sources import absolute, find_described, find_duplicates, is_there
+from pipelines.inputs.survey import Named, Survey, gather, survey
 from pipelines.job.status.live import Progress
-from pipelines.job.store.commit import replace_sources
-from pipelines.job.store.rename import rename_sources
+from pipelines.spec import Spec, SpecError, parse_spec
+from pipelines.spec.changes import stored_job
+from pipelines.spec.earlier_job import earlier_dataset
+from pipelines.store.commit import replace_sources
+from pipelines.store.rename import rename_sources
 
 _QUIET_S = 3.0
 

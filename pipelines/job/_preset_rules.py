@@ -14,9 +14,9 @@ from curation.decisions import presets
 from curation.decisions.by_part import Scores
 from curation.decisions.sampling_rules import COPIES
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.spec import Spec
-from pipelines.job.spec.changes import stored_job
-from pipelines.job.spec.presets import version_in
+from pipelines.spec import Spec
+from pipelines.spec.changes import stored_job
+from pipelines.spec.presets import version_in
 
 _CROP = "crop_loss"  # the rule that `crop: auto` brings
 _SCORES = {_CROP: "crop_area", COPIES: "near_duplicate"}

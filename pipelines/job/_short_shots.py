@@ -23,13 +23,13 @@ from pipelines.catalog.decisions.files import rows_in_sql
 from pipelines.catalog.tables.spill import insert, number, spilling
 from pipelines.catalog.words.formatting import clip_count, count, some_of
 from pipelines.catalog.words.reasons import reason_words
+from pipelines.inputs.survey import Named, Survey, survey_again
 from pipelines.job._source_flow import Items, Row, SourceFlow
 from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
-from pipelines.job.sources.survey import Named, Survey, survey_again
-from pipelines.job.spec import Spec
+from pipelines.job.lowered_minimum import NAME, read_lowered
 from pipelines.job.status.live import Progress
-from pipelines.job.store.commit import TIMINGS, Committer, compact
-from pipelines.job.store.lowered_minimum import NAME, read_lowered
+from pipelines.spec import Spec
+from pipelines.store.commit import TIMINGS, Committer, compact
 
 _ROUNDING_S = 1e-6
 _LOSSES = ("lost_short_s", "lost_transition_s", "lost_keyframe_s", "lost_error_s")

@@ -11,13 +11,13 @@ from typing import Any
 import pyarrow as pa
 
 from curation.source import failed_row
+from pipelines.inputs.survey import Pending
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.work import why_failed
-from pipelines.job.sources.survey import Pending
-from pipelines.job.spec import Resources
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
-from pipelines.job.store.commit import Collector
+from pipelines.spec import Resources
+from pipelines.store.commit import Collector
 
 Row = dict[str, Any]
 Items = Iterator[tuple[str, pa.Table]]

@@ -11,11 +11,11 @@ from curation.scoring.plan import Task, expensive_columns, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.execution.work import on_clips, why_failed
 from pipelines.job.execution.workplace import Work, Workplace
-from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store.scored import take_in
-from pipelines.job.store.unscored import Only, StoredSegment, Unscored
-from pipelines.job.store.video_languages import mismatched_clips
+from pipelines.spec import Spec
+from pipelines.store.scored import take_in
+from pipelines.store.unscored import Only, StoredSegment, Unscored
+from pipelines.store.video_languages import mismatched_clips
 
 Decided = Iterable[pa.Table] | None
 """`clip_id` and `keep` in parts, where only kept clips count."""

@@ -24,16 +24,21 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.parts import showing
 from pipelines.catalog.tables.unfinished import JOB
 from pipelines.catalog.transaction import transaction
+from pipelines.errors import JobFailed as JobFailed
+from pipelines.inputs.downloaded import opt_out_warnings, overwritten_by_copies
+from pipelines.inputs.partition import write_seen
+from pipelines.inputs.sources import InputError, absolute
+from pipelines.inputs.survey import Named, NoRoom, Survey, survey_again
 from pipelines.job._inputs import pending_work, read_inputs, with_earlier_inputs, with_inputs
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
 from pipelines.job._short_shots import ShortShots
 from pipelines.job._source_flow import SourceFlow
 from pipelines.job._stored_clips import score_clips
 from pipelines.job.custom_scorers import with_scorers
-from pipelines.job.errors import JobFailed as JobFailed
 from pipelines.job.execution.outage import Outage
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
+from pipelines.job.output import job_locked, job_transaction
 from pipelines.job.preflight import (
     Refused,
     check_space,
@@ -43,21 +48,16 @@ from pipelines.job.preflight import (
 )
 from pipelines.job.saved_rules import SavedChanges
 from pipelines.job.second_pass import deferred, job_rules, second_pass
-from pipelines.job.sources.downloaded import opt_out_warnings, overwritten_by_copies
-from pipelines.job.sources.inputs import InputError, absolute
-from pipelines.job.sources.partition import write_seen
-from pipelines.job.sources.survey import Named, NoRoom, Survey, survey_again
-from pipelines.job.spec import Spec
-from pipelines.job.spec.changes import roles_turned_off
-from pipelines.job.spec.concepts import with_stored_concepts
-from pipelines.job.spec.former_models import with_former_models
-from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import Progress, describe, told
-from pipelines.job.store.commit import Committer, compact, duplicate_row
-from pipelines.job.store.concepts import update_concepts
-from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.job.store.output import job_locked, job_transaction
-from pipelines.job.store.verify import verify
+from pipelines.job.verify import verify
+from pipelines.search.concept_columns import update_concepts
+from pipelines.spec import Spec
+from pipelines.spec.changes import roles_turned_off
+from pipelines.spec.concepts import with_stored_concepts
+from pipelines.spec.former_models import with_former_models
+from pipelines.spec.presets import with_own_preset
+from pipelines.store.commit import Committer, compact, duplicate_row
+from pipelines.store.duplicates import near_duplicates_of
 from workers.wire import Kind
 
 _SAMPLED_INPUTS = 3  # that a node must be able to read
@@ -237,7 +237,7 @@ def _check_whole(dataset: Dataset, progress: Progress, show: Show) -> None:
 
 def _apply_marks(spec: Spec, dataset: Dataset, progress: Progress, show: Show) -> None:
     """Make the marks that recur in a dataset overlays where the search has missed them, if the decision repairs."""
-    from pipelines.catalog.review.marks import apply_certain_marks
+    from pipelines.choices.review.marks import apply_certain_marks
 
     def tell(done: int, videos: int) -> None:
         progress.stage = f"searching for marks ({done}/{videos})"
@@ -278,9 +278,9 @@ def finish(
     from pipelines.catalog.decisions.files import write_decision
     from pipelines.catalog.queries.cache import open_catalog
     from pipelines.catalog.queries.parted_scores import whole_scores
-    from pipelines.catalog.search.index import update_index
     from pipelines.export.shards.write import export
     from pipelines.report.page import write_report
+    from pipelines.search.index import update_index
 
     def tell(stage: str, step: str, done: int, parts: int) -> None:
         progress.stage = f"{stage}: {step} ({done}/{parts})"

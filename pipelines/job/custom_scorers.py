@@ -14,8 +14,8 @@ from curation.scoring.plan import by_stage
 from curation.scoring.scorer import STAGES, Scorer
 from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.errors import Refused
-from pipelines.job.spec import Spec
+from pipelines.errors import Refused
+from pipelines.spec import Spec
 
 
 def with_scorers(spec: Spec, given: Mapping[str, Any] | None = None, only: Collection[str] | None = None) -> Spec:

@@ -24,18 +24,18 @@ from curation.scoring.plan import by_stage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.catalog.rows.corrected_rows import corrected_clips
+from pipelines.errors import Refused
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps
 from pipelines.job.custom_scorers import with_scorers
-from pipelines.job.errors import Refused
 from pipelines.job.resources import nodes as cluster
 from pipelines.job.resources.admission import admit
 from pipelines.job.resources.allocate import allocate
 from pipelines.job.resources.demands import STAGES, Demand, demands_of, footprint_of
 from pipelines.job.resources.share import Share
-from pipelines.job.spec import Spec
-from pipelines.job.store.small_sources import SMALL
 from pipelines.report.disk_use import DiskUse, bytes_in, disk_use
 from pipelines.report.usage import Usage, read_usage
+from pipelines.spec import Spec
+from pipelines.store.small_sources import SMALL
 
 HOURS_PER_YEAR = 365.25 * 24
 _MOST_GPUS, _MOST_CPUS, _MOST_NODES = 128, 2048, 128  # a larger cluster is planned as so many times this one

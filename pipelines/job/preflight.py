@@ -6,10 +6,10 @@ from curation.weights.packaged import WeightsUnavailable
 from curation.weights.published import TRANSNETV2
 from curation.weights.registry import check
 from curation.weights.remote import HubWeights, UrlWeights
-from pipelines.job.errors import Refused
+from pipelines.errors import Refused
+from pipelines.job.output import check_space, locked, open_output, traceless
 from pipelines.job.resources.demands import STAGES, Pool, Pools
-from pipelines.job.spec import Spec
-from pipelines.job.store.output import check_space, locked, open_output, traceless
+from pipelines.spec import Spec
 
 __all__ = [
     "STAGES",

@@ -14,9 +14,9 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.words.formatting import some_of
 from pipelines.job._preset_rules import Gaps
-from pipelines.job.spec import Spec
-from pipelines.job.spec.sections import NEWEST
-from pipelines.job.store.job_filters import JobFilters, asked_filters, read_job_filters, write_job_filters
+from pipelines.job.job_filters import JobFilters, asked_filters, read_job_filters, write_job_filters
+from pipelines.spec import Spec
+from pipelines.spec.sections import NEWEST
 
 
 def filters_in(record: Mapping[str, Any]) -> dict[str, Any]:

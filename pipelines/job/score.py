@@ -12,22 +12,22 @@ from curation.clips.delivery import BOX_COLUMNS
 from curation.decisions.clip_ids import id_numbers
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import checksum
-from pipelines.catalog.choices.corrections import update_decisions
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import open_catalog
+from pipelines.choices.corrections import update_decisions
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_clips, unscored_or_stale
 from pipelines.job.curate import Show, _compact, finish, score_concepts, written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
+from pipelines.job.output import job_transaction
 from pipelines.job.preflight import Refused, check_weights
 from pipelines.job.saved_rules import saved_rules
-from pipelines.job.spec import Spec
-from pipelines.job.spec.former_models import with_former_models
 from pipelines.job.status.live import Progress, describe, told
-from pipelines.job.store.output import job_transaction
-from pipelines.job.store.unscored import Only, Unscored
+from pipelines.spec import Spec
+from pipelines.spec.former_models import with_former_models
+from pipelines.store.unscored import Only, Unscored
 
 Run = Callable[..., Iterator[Any]]
 

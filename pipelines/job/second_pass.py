@@ -17,14 +17,14 @@ from curation.decisions.rules import Rules, parse_rules
 from curation.decisions.sampling_rules import BALANCE
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import expensive_columns, given_by, only
-from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import with_choices
 from pipelines.job._preset_rules import find_gaps, without_gaps
 from pipelines.job._stored_clips import mismatched_transcripts, unscored_clips
 from pipelines.job.saved_rules import SavedChanges
-from pipelines.job.spec import Spec
-from pipelines.job.store.unscored import Unscored
+from pipelines.selection.clips import open_clips
+from pipelines.spec import Spec
+from pipelines.store.unscored import Unscored
 
 
 def deferred(spec: Spec) -> set[str]:

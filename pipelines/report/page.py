@@ -30,10 +30,10 @@ from curation.errors import CannotDecode
 from curation.url_secrets import public
 from curation.version import __version__
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision, write_parquet
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
-from pipelines.catalog.review.audit import Audit, audit_lines
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.words import display
 from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of, overlaps

@@ -13,12 +13,12 @@ from pipelines.job.preflight import Refused, check_weights
 from pipelines.job.resources.admission import admit, least_cpus
 from pipelines.job.resources.demands import demands_of
 from pipelines.job.resources.nodes import nodes_of
-from pipelines.job.spec import Spec
 from pipelines.service._store import JobError
 from pipelines.service.record import (
     JOB_ID,
     is_job_id,
 )
+from pipelines.spec import Spec
 
 
 def job_name(output: str, root: Storage) -> str:

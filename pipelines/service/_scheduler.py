@@ -8,7 +8,6 @@ from contextlib import suppress
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from pipelines.job.cluster.connection import KEPT
 from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, UnknownRayJob
-from pipelines.job.spec.changes import Scoring, named_scorers
 from pipelines.service._admission import check_scorers
 from pipelines.service._logs import last_message, save_log
 from pipelines.service._store import JobError, JobStore
@@ -17,6 +16,7 @@ from pipelines.service.record import (
     Record,
     now,
 )
+from pipelines.spec.changes import Scoring, named_scorers
 
 _MOST_DEATHS = 3
 _NOT_SCHEDULED = "could not be scheduled"  # Ray's message of a job that no node took: so it is while a node is ended

@@ -8,8 +8,7 @@ from collections.abc import Iterable, Mapping
 from curation.dataset.storage import Storage
 from curation.url_secrets import PublicError, public
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.sources.inputs import absolute
-from pipelines.job.spec import Spec, SpecError, parse_spec, read_yaml_text
+from pipelines.inputs.sources import absolute
 from pipelines.service.record import (
     BadRecord,
     Record,
@@ -18,6 +17,7 @@ from pipelines.service.record import (
     write_record,
 )
 from pipelines.service.tally import Tallies, Tally
+from pipelines.spec import Spec, SpecError, parse_spec, read_yaml_text
 
 log = logging.getLogger("clipmill.service")
 

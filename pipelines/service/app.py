@@ -15,13 +15,13 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Match, Route
 from starlette.types import Receive, Scope, Send
 
-from pipelines.job.spec import Spec
 from pipelines.service.auth import Failures, Gate, refusal
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.ownership import Ownership
 from pipelines.service.pages import pages
 from pipelines.service.routes import Fault, api
 from pipelines.service.tokens import TokenError, TokenStore
+from pipelines.spec import Spec
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _LOCAL_NAMES = ["127.0.0.1", "localhost", "[::1]"]

@@ -9,10 +9,10 @@ from typing import Any
 import httpx
 
 from curation.addresses import NEEDS_SERVICE, protocol_at
-from pipelines.job.sources.inputs import absolute
-from pipelines.job.spec import Spec
-from pipelines.job.spec.changes import Scoring
+from pipelines.inputs.sources import absolute
 from pipelines.service.record import is_job_id
+from pipelines.spec import Spec
+from pipelines.spec.changes import Scoring
 
 DEFAULT_ADDRESS = "http://127.0.0.1:8080"
 _PATIENCE_S = 60.0  # with a service that has gone away while a log is followed: it may be started again

@@ -10,9 +10,9 @@ from typing import Literal
 
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.export.trainers.plan import ExportPlan
-from pipelines.export.trainers.run import Order, export_for, place, preview
 from pipelines.service.jobs import JobError, Jobs
+from pipelines.trainers.plan import ExportPlan
+from pipelines.trainers.run import Order, export_for, place, preview
 
 log = logging.getLogger("clipmill.service")
 

@@ -8,8 +8,8 @@ from typing import Any, Literal
 
 from curation.dataset.as_written import resolved
 from curation.fetch.input_policy import Forbidden, InputPolicy
-from pipelines.job.spec import json_schema, parse_spec
-from pipelines.job.spec.spec_template import sentences
+from pipelines.spec import json_schema, parse_spec
+from pipelines.spec.spec_template import sentences
 
 Kind = Literal["text", "number", "switch", "choice", "lines", "data"]
 _LEFT_OUT = ("version", "input.retry_failed")  # a new job has nothing to retry

@@ -18,12 +18,9 @@ from curation.fetch.input_policy import InputPolicy
 from curation.fetch.store_urls import distinct
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.inputs.sources import is_there
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
-from pipelines.job.sources.inputs import is_there
-from pipelines.job.spec import Spec, SpecError, parse_spec
-from pipelines.job.spec.changes import Scoring, named_scorers, resolve
-from pipelines.job.spec.presets import with_own_preset
 from pipelines.job.status.live import LiveJob, read_live
 from pipelines.service._admission import check_chat, check_inputs, check_scorers, job_name, least_cpus_of
 from pipelines.service._logs import LOG, headline, log_so_far
@@ -36,6 +33,9 @@ from pipelines.service.record import (
     now,
 )
 from pipelines.service.tally import Tally
+from pipelines.spec import Spec, SpecError, parse_spec
+from pipelines.spec.changes import Scoring, named_scorers, resolve
+from pipelines.spec.presets import with_own_preset
 
 __all__ = ["LOG", "Job", "JobError", "Jobs"]
 

@@ -38,7 +38,7 @@ class Record:
         sources_done: of the dataset, when the last attempt began.
         ended: how it ended; None while it is queued or running.
         message: why it failed, or what happened last.
-        changes, decision: of `pipelines.job.spec.changes.Scoring`, where scores are added; None for a job that curates.
+        changes, decision: of `pipelines.spec.changes.Scoring`, where scores are added; None for a job that curates.
         retry_failed: whether it was resumed to try all failed videos again.
     """
 

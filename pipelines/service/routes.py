@@ -11,10 +11,6 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from curation.data_files import read_json, read_yaml
 from curation.url_secrets import public
-from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.run import Order
-from pipelines.job.spec import Spec
-from pipelines.job.spec.changes import Scoring, job_models
 from pipelines.report.usage import Usage
 from pipelines.service.auth import SAFE_METHODS, principal_of
 from pipelines.service.exports import Export, Exports
@@ -23,6 +19,10 @@ from pipelines.service.ownership import check_may_change
 from pipelines.service.pulse import Pulse
 from pipelines.service.record import ENDED, JOB_ID, State
 from pipelines.service.tokens import Principal, Role
+from pipelines.spec import Spec
+from pipelines.spec.changes import Scoring, job_models
+from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.run import Order
 
 BODY_BYTES = 1 << 20
 _YAML = ("application/yaml", "application/x-yaml", "text/yaml")

@@ -15,7 +15,7 @@ import torch
 from curation.scorers.captions.captioners import Captioners
 from curation.scorers.captions.fields import DEFAULTS, ROLE
 from curation.weights.registry import load
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 from tests.benchmarks.false_captions import key_frames
 from tests.benchmarks.harness import find_listed, new_parser, read_list, timed
 

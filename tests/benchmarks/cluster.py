@@ -33,11 +33,11 @@ from ray.cluster_utils import Cluster
 
 from curation.ray_usage import no_usage_requests
 from pipelines.catalog.dataset import Dataset
+from pipelines.inputs.survey import survey
 from pipelines.job import curate
 from pipelines.job.execution.workplace import Work, Workplace
-from pipelines.job.sources.survey import survey
-from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress, describe, told
+from pipelines.spec import parse_spec
 from tests.benchmarks.harness import new_parser, peak_gib
 from tests.benchmarks.sleeping import Sleeper
 from tests.pipelines.job.in_process import in_process

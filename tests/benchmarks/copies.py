@@ -24,8 +24,8 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.job.curate import curate
 from pipelines.job.score import score
-from pipelines.job.spec import parse_spec
-from pipelines.job.spec.changes import resolve
+from pipelines.spec import parse_spec
+from pipelines.spec.changes import resolve
 from tests.benchmarks.clean_labels import Delivered, Labels, find_videos, labels_of
 from tests.benchmarks.harness import new_parser, print_table
 

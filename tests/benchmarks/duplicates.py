@@ -30,8 +30,8 @@ from curation.dataset.segment import parquet_bytes
 from curation.scorers.duplicates import signature
 from curation.scorers.duplicates.fingerprint import SIZE
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.store.commit import ROWS_PER_FILE, compact
-from pipelines.job.store.duplicates import _find
+from pipelines.store.commit import ROWS_PER_FILE, compact
+from pipelines.store.duplicates import _find
 from tests.benchmarks.harness import new_parser, peak_gib, timed
 
 DIMENSIONS, THRESHOLD, PER_SOURCE = 512, 0.93, 10

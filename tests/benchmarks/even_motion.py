@@ -17,7 +17,7 @@ from curation.clips._even_motion import interpolate
 from curation.clips.clip import Stretch
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
-from pipelines.export.trainers.sizes import best
+from pipelines.trainers.sizes import best
 from tests.benchmarks.harness import new_parser, timed
 
 

@@ -17,8 +17,8 @@ import numpy as np
 from curation.clips.delivery import Box
 from curation.fetch.location import local_path
 from pipelines.catalog.dataset import Dataset
-from pipelines.export.trainers.run import Order, preview
-from pipelines.export.trainers.write import Record
+from pipelines.trainers.run import Order, preview
+from pipelines.trainers.write import Record
 from tests.benchmarks.harness import new_parser
 
 RATE_HZ = 16000

@@ -27,9 +27,9 @@ from curation.scorers.embedding.conse import ConseSimilarity
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.search.find import Finder, Question, told
-from pipelines.catalog.search.index import FOLDER, update_index
-from pipelines.job.store.commit import ROWS_PER_FILE
+from pipelines.search.find import Finder, Question, told
+from pipelines.search.index import FOLDER, update_index
+from pipelines.store.commit import ROWS_PER_FILE
 from tests.benchmarks import harness
 
 SIZE, CLUSTERS, NEAREST = 384, 2000, 20

@@ -98,8 +98,8 @@ def shards(clips: int) -> None:
     import pyarrow.parquet as pq
 
     from curation.dataset.segment import parquet_bytes
-    from pipelines.catalog.clips import open_clips
     from pipelines.export.shards.write import export
+    from pipelines.selection.clips import open_clips
     from tests.benchmarks import many_clips
 
     with tempfile.TemporaryDirectory() as folder:

@@ -31,8 +31,8 @@ import ray
 from curation.scoring.plan import Task
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.execution.workplace import Work, Workplace
-from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress
+from pipelines.spec import parse_spec
 from tests.benchmarks import sleeping_models
 from tests.benchmarks.cluster import SMALL_NODE, nodes
 from tests.benchmarks.gpu_costs import PROFILES, READ_S, Model, Node, cluster, optimum, rate, videos

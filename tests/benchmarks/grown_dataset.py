@@ -27,9 +27,9 @@ from curation.dataset.segment import FinishedClip, media_file
 from curation.decisions.clip_ids import id_numbers
 from curation.scorers.duplicates import signature
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.review._mark_cache import MarkCache, write_cache
 from pipelines.catalog.tables.files import file_name
-from pipelines.job.store.commit import table_layout
+from pipelines.choices.review._mark_cache import MarkCache, write_cache
+from pipelines.store.commit import table_layout
 from tests.benchmarks.harness import new_parser
 
 COPY_EVERY = 20

@@ -34,11 +34,11 @@ from pipelines.catalog.tables import _clip_files
 from pipelines.export.shards import write as export
 from pipelines.job.curate import finish
 from pipelines.job.preflight import open_output
-from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store import commit, small_sources
-from pipelines.job.store.commit import Committer, compact
-from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.spec import Spec, parse_spec
+from pipelines.store import commit, small_sources
+from pipelines.store.commit import Committer, compact
+from pipelines.store.duplicates import near_duplicates_of
 from tests.benchmarks.harness import new_parser, timed
 from tests.curation.clips.deliveries import cropped
 from tests.media import film

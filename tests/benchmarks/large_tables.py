@@ -31,17 +31,17 @@ from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.storage import Storage
 from curation.scorers.duplicates.neighbours import MATCH, PER_CLUSTER, centroids_in_groups
-from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables import _clip_files
 from pipelines.changes.merging import merge
 from pipelines.export.shards.write import export
 from pipelines.job.curate import _compact
 from pipelines.job.preflight import open_output
-from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store import commit, duplicates
-from pipelines.job.store.commit import ROWS_PER_FILE
+from pipelines.selection.clips import open_clips
+from pipelines.spec import Spec, parse_spec
+from pipelines.store import commit, duplicates
+from pipelines.store.commit import ROWS_PER_FILE
 from tests.benchmarks import many_clips
 from tests.benchmarks.harness import new_parser, peak_gib
 from workers import tasks

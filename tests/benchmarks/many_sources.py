@@ -24,15 +24,15 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.schema import SOURCES
+from pipelines.inputs import sources as inputs
+from pipelines.inputs.survey import survey
 from pipelines.job._inputs import pending_work
 from pipelines.job.cluster.connection import cluster
 from pipelines.job.curate import _curate_sources, prepare
 from pipelines.job.execution.workplace import Workplace
-from pipelines.job.sources import inputs
-from pipelines.job.sources.survey import survey
-from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status.live import Progress, describe, told
-from pipelines.job.store.commit import ROWS_PER_FILE, Committer
+from pipelines.spec import Spec, parse_spec
+from pipelines.store.commit import ROWS_PER_FILE, Committer
 from tests.benchmarks.harness import new_parser, peak_gib
 from tests.benchmarks.instant import Instant
 

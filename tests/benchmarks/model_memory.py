@@ -24,7 +24,7 @@ from curation.scorers.captions.local import working_memory_gb
 from curation.weights.compat import ensure_torchvision
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import load
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 from tests.benchmarks.harness import new_parser
 from tests.curation import tiny_vlm
 

@@ -22,10 +22,10 @@ from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
 from curation.decisions.choices import with_changes
 from curation.decisions.decide import resolve
 from curation.decisions.rules import parse_rules
-from pipelines.catalog.review.audit import random_order
-from pipelines.catalog.review.interval import estimate
-from pipelines.catalog.review.queue import SCREEN, Queue
+from pipelines.catalog.decisions.audit import random_order
+from pipelines.catalog.decisions.interval import estimate
 from pipelines.catalog.words.display import delivered_time
+from pipelines.choices.review.queue import SCREEN, Queue
 from tests.benchmarks import clean_labels as labels
 from tests.benchmarks.clean import faults
 from tests.benchmarks.clean_labels import Delivered, Labels

@@ -29,8 +29,8 @@ from curation.decisions.score_table import ScoreTable
 from curation.scorers.concepts.calibration import Phrases
 from curation.scorers.concepts.classifier import Classifier, Description, fit
 from curation.weights.registry import Choice, choose, load, load_texts, name_of
-from pipelines.catalog.search import embedding_file, index, vectors
-from pipelines.catalog.search.vectors import Vectors, Wanted
+from pipelines.search import embedding_file, index, vectors
+from pipelines.search.vectors import Vectors, Wanted
 from tests.benchmarks.harness import new_parser
 
 FIRST = 20

@@ -24,8 +24,8 @@ from model.training.run_file.recipe import recipe
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
 from pipelines.job.plan import Node, make_plan, measured
-from pipelines.job.spec.changes import resolve
 from pipelines.report.disk_use import bytes_in, disk_use
+from pipelines.spec.changes import resolve
 from tests.benchmarks.harness import new_parser, of_command, print_table
 from tests.benchmarks.training_feed import SHAPES, opened
 from tests.curation.clips.deliveries import delivery_of

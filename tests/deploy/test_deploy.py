@@ -22,7 +22,7 @@ from pipelines.commands.curate import resolve
 from pipelines.commands.main import main
 from pipelines.job.cluster.node import PORTS
 from pipelines.job.resources.nodes import MOST_CPUS, MOST_GPUS
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 MANIFESTS = sorted((DEPLOY / "kubernetes").glob("*.yaml"))

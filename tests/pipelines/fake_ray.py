@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, Status, UnknownRayJob
-from pipelines.job.spec import Spec
-from pipelines.job.spec.changes import Scoring
+from pipelines.spec import Spec
+from pipelines.spec.changes import Scoring
 
 
 @dataclass

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows import parts
-from pipelines.job.store import commit
+from pipelines.store import commit
 from tests.synthetic import make_dataset
 
 

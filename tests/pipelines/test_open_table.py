@@ -22,10 +22,10 @@ from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.commands.main import main
-from pipelines.job.spec.changes import apply
-from pipelines.job.store.commit import compact
-from pipelines.job.store.output import locked
+from pipelines.job.output import locked
 from pipelines.report.page import write_report
+from pipelines.spec.changes import apply
+from pipelines.store.commit import compact
 from tests.synthetic import make_dataset
 
 NOISE = Score("my.noise", "number", "", "sensor noise", "low")

@@ -24,10 +24,10 @@ import numpy as np
 import yaml
 from pipelines.curate import curate
 from pipelines.live import Progress
-from pipelines.spec import parse_spec
 from safetensors import safe_open
 from safetensors.torch import save_file
 
+from pipelines.spec import parse_spec
 from tests.model.training.training_shards import encode, moving_square
 from tests.pipelines.service.service_rig import Rig
 from tests.released.list_names import release

@@ -4,7 +4,7 @@ import pytest
 from pipelines.job.execution.growth import largest, plan_on_cluster
 
 from pipelines.job.preflight import Refused, plan_pools
-from pipelines.job.spec import Spec, parse_spec
+from pipelines.spec import Spec, parse_spec
 
 GROWING = {"CPU": 2.0, "clipmill_most_cpus": 66.0, "clipmill_most_gpus": 2.0}
 FULL = GROWING | {"CPU": 66.0, "GPU": 2.0}

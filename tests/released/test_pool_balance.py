@@ -5,7 +5,7 @@ import math
 from pipelines.job.execution.balance import Load, next_sizes, targets
 from pipelines.job.execution.pools import balanced_stages, pools_for
 
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 
 
 def test_cpus_are_divided_by_cost_within_memory_and_work() -> None:

@@ -27,10 +27,10 @@ from starlette.testclient import TestClient
 from curation.weights.registry import name_of
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.dashboard.registry import Registry
-from pipelines.job.spec import Spec
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
+from pipelines.spec import Spec
 from tests import media
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process

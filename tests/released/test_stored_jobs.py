@@ -13,8 +13,8 @@ import clipmill
 from curation.decisions import presets
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.spec import read_spec
-from pipelines.job.spec.presets import with_preset
+from pipelines.spec import read_spec
+from pipelines.spec.presets import with_preset
 from tests import media
 from tests.pipelines.job.in_process import in_process
 from tests.released.stored import ARCHIVES, NEWEST, unpacked

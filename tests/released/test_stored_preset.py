@@ -10,8 +10,8 @@ import yaml
 import clipmill
 from curation.decisions import presets
 from pipelines.job.saved_rules import filters_in
-from pipelines.job.spec import parse_spec
-from pipelines.job.spec.former_models import with_former_models
+from pipelines.spec import parse_spec
+from pipelines.spec.former_models import with_former_models
 from tests.pipelines.job.in_process import in_process
 from tests.released.make_preset import CURATE, pan
 from tests.released.stored import unpacked

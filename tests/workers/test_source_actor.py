@@ -8,9 +8,9 @@ import pytest
 
 from curation.source import SourceSettings
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.sources.inputs import find_sources
-from pipelines.job.sources.survey import gather, survey
-from pipelines.job.store.commit import Committer
+from pipelines.inputs.sources import find_sources
+from pipelines.inputs.survey import gather, survey
+from pipelines.store.commit import Committer
 from tests.media import Shot, make_film
 from workers.source import SourceActor
 from workers.wire import messages

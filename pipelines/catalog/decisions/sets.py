@@ -14,10 +14,10 @@ from curation.dataset.segment import parquet_bytes
 from curation.decisions.rules import DECISION_NAME, Rule, Rules, RulesError
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name
-from pipelines.catalog.footage import rule
-from pipelines.catalog.footage.record import discard
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.transaction import transaction
+from pipelines.choices.footage import rule
+from pipelines.choices.footage.record import discard
 
 SET: pa.Schema = pa.schema(
     [

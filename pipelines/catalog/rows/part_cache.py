@@ -33,7 +33,7 @@ from curation.decisions.results import Call, Missing, Results
 from curation.decisions.results import digest_of as digest_of
 
 _FOLDER = "cache/decisions"
-_PACKAGES = ("curation", "pipelines/catalog", "pipelines/report")
+_PACKAGES = ("curation", "pipelines")
 _ARRAY = "\0array"  # no label or message has this key
 _ARROW = b"ARROW1"  # how an Arrow file begins
 _MOST_KEYS = 128  # of an entry that depends on thresholds: those of a few decisions

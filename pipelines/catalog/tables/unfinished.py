@@ -11,7 +11,7 @@ REMOVAL = versions.REMOVAL
 PRUNING = ".pruning"
 """Is there until the tars of pruned clips are deleted: see `pipelines.changes.removal.prune`."""
 WRITES = "edits/unfinished.json"
-"""The choices that are being written: see `pipelines.catalog.choices.clip_changes`."""
+"""The choices that are being written: see `pipelines.choices.clip_changes`."""
 HELD = "edits/held.json"
 """A `Held`, which is there while a job or a merge changes the clips of videos with choices."""
 JOB, MERGE = "curate", "merge"

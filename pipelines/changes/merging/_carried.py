@@ -11,12 +11,12 @@ from collections.abc import Mapping
 import pyarrow as pa
 
 from curation.dataset.segment import parquet_bytes
-from pipelines.catalog.choices.pending_changes import Following
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.sets import stored_sets
-from pipelines.catalog.footage.cuts import Layout, take_in_cuts
-from pipelines.catalog.footage.rule import COLUMN, DECISION, SET, PlacedClip, VideoChoices
 from pipelines.catalog.rows.journal import FOOTAGE
+from pipelines.choices.footage.cuts import Layout, take_in_cuts
+from pipelines.choices.footage.rule import COLUMN, DECISION, SET, PlacedClip, VideoChoices
+from pipelines.choices.pending_changes import Following
 
 _FILE = ".carried.parquet"
 _UNKNOWN = "?"  # a value that neither side has any more

@@ -1,6 +1,6 @@
 """Give a merged dataset what people have decided in its parts.
 
-Each video's record keeps the parts' choices apart from the merged dataset's own (`pipelines.catalog.footage.rule`), so
+Each video's record keeps the parts' choices apart from the merged dataset's own (`pipelines.choices.footage.rule`), so
 a merge only has to replace the former, and let the clips follow.
 """
 
@@ -8,18 +8,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
-from pipelines.catalog.choices.by_clip import Fields, videos_with_choices, with_prefix
-from pipelines.catalog.choices.clip_changes import changing, hold
-from pipelines.catalog.choices.pending_changes import Following
-from pipelines.catalog.choices.writes import write
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.sets import change_set, stored_sets
-from pipelines.catalog.footage.cuts import Layout
-from pipelines.catalog.footage.former_clips import remember_clips
-from pipelines.catalog.footage.layouts import joined_columns
-from pipelines.catalog.footage.record import read_records
-from pipelines.catalog.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices
-from pipelines.catalog.footage.spans import without
 from pipelines.catalog.rows import corrected_scores
 from pipelines.catalog.rows.journal import TAG, Edits, conflict_warnings
 from pipelines.catalog.tables.unfinished import HELD, MERGE
@@ -28,7 +18,17 @@ from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.merging._carried import Carried
 from pipelines.changes.merging._members import Member, reading
 from pipelines.changes.merging._sources import MergedSources
-from pipelines.job.store.joined_columns import columns_joined_here, store_corrected_columns
+from pipelines.choices.by_clip import Fields, videos_with_choices, with_prefix
+from pipelines.choices.clip_changes import changing, hold
+from pipelines.choices.footage.cuts import Layout
+from pipelines.choices.footage.former_clips import remember_clips
+from pipelines.choices.footage.layouts import joined_columns
+from pipelines.choices.footage.record import read_records
+from pipelines.choices.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices
+from pipelines.choices.footage.spans import without
+from pipelines.choices.joined_columns import columns_joined_here, store_corrected_columns
+from pipelines.choices.pending_changes import Following
+from pipelines.choices.writes import write
 
 
 class _InPart(NamedTuple):

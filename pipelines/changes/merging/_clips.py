@@ -33,7 +33,7 @@ from pipelines.changes.merging._additions import File, Files, additions, describ
 from pipelines.changes.merging._columns import Combiner, common_schema, replaced, scores_in
 from pipelines.changes.merging._members import Member, reading
 from pipelines.changes.merging._sources import MergedSources
-from pipelines.job.store.joined_columns import columns_joined_here
+from pipelines.choices.joined_columns import columns_joined_here
 
 _EARLIER = -1  # stands among the numbers of the members for the merged dataset's own rows
 _ROWS = 4096  # that a task combines at once; it holds several copies of them

@@ -15,8 +15,8 @@ from curation.decisions.lacking import written_columns
 from curation.scoring.column import SCORED_ON
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.merging._members import Member, reading
-from pipelines.job.errors import Refused
-from pipelines.job.sources.columns import widest
+from pipelines.errors import Refused
+from pipelines.inputs.columns import widest
 
 _NEAR = "near_duplicate"
 NEAR_COLUMNS = (*written_columns([_NEAR]), "duplicate_of")

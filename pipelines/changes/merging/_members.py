@@ -14,12 +14,12 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.snapshot import Stamps, table_files
 from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.removal.parts import JOURNAL
-from pipelines.job.errors import Refused
-from pipelines.job.sources.partition import Partition, read_seen
-from pipelines.job.spec import Spec, SpecError
-from pipelines.job.spec.changes import resolve
+from pipelines.errors import Refused
+from pipelines.inputs.partition import Partition, read_seen
 from pipelines.job.status.live import read_live
-from pipelines.job.store.dependents import was_part
+from pipelines.spec import Spec, SpecError
+from pipelines.spec.changes import resolve
+from pipelines.store.dependents import was_part
 
 
 @dataclass(frozen=True)

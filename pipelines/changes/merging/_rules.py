@@ -22,8 +22,8 @@ from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.merging._carried import Carried, digest, write_carried
 from pipelines.changes.merging._members import Member, reading
 from pipelines.job.saved_rules import filters_in
-from pipelines.job.spec import Spec
-from pipelines.job.spec.presets import version_in
+from pipelines.spec import Spec
+from pipelines.spec.presets import version_in
 
 _RULES = "rules"
 _SAVED = "saved"  # the parts' rules as the merged dataset saved them: a number of videos has become a percentage

@@ -22,9 +22,9 @@ from pipelines.catalog.tables.spill import insert
 from pipelines.catalog.tables.tasks import wide_tasks
 from pipelines.changes.merging._columns import replaced
 from pipelines.changes.merging._members import Member, reading
-from pipelines.job.errors import Refused
-from pipelines.job.sources.removed import COLUMNS, Removed, is_removed
-from pipelines.job.store import commit
+from pipelines.errors import Refused
+from pipelines.inputs.removed import COLUMNS, Removed, is_removed
+from pipelines.store import commit
 
 _KEYS = [*COLUMNS, "clips", "duplicate_of"]
 _ID_DIGITS = 8  # of the id that tells two videos with one name apart

@@ -24,7 +24,6 @@ from curation.fetch.store_urls import distinct
 from curation.weights.versions import REVISED, have_one_scale, second_version
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.snapshot import table_files
-from pipelines.catalog.search.examples import copy_files
 from pipelines.catalog.tables.change import Change
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.catalog.tables.unfinished import JOB, MERGE
@@ -35,22 +34,23 @@ from pipelines.changes.merging._clips import StagedClips, stage_clips
 from pipelines.changes.merging._members import Member, open_members, reading
 from pipelines.changes.merging._rules import PartRules
 from pipelines.changes.merging._sources import MergedSources
+from pipelines.changes.own_media import copying_media
 from pipelines.changes.removal.remove import remove_only_here
+from pipelines.errors import Refused
+from pipelines.inputs.removed import NAME as REMOVED
+from pipelines.inputs.removed import add_removed, read_removed
 from pipelines.job.curate import Show, finish, score_concepts, written
-from pipelines.job.errors import Refused
 from pipelines.job.execution.workplace import Workplace
+from pipelines.job.output import job_transaction
 from pipelines.job.second_pass import deferred
-from pipelines.job.sources.removed import NAME as REMOVED
-from pipelines.job.sources.removed import add_removed, read_removed
-from pipelines.job.spec import Spec, parse_spec
-from pipelines.job.spec.changes import resolve
-from pipelines.job.spec.concepts import with_concepts_of
 from pipelines.job.status.live import Progress, describe, told
-from pipelines.job.store.commit import compact, finish_compaction, replace_tables
-from pipelines.job.store.dependents import register
-from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.job.store.output import job_transaction
-from pipelines.job.store.own_media import copying_media
+from pipelines.search.examples import copy_files
+from pipelines.spec import Spec, parse_spec
+from pipelines.spec.changes import resolve
+from pipelines.spec.concepts import with_concepts_of
+from pipelines.store.commit import compact, finish_compaction, replace_tables
+from pipelines.store.dependents import register
+from pipelines.store.duplicates import near_duplicates_of
 
 _QUIET_S = 3.0
 

@@ -10,7 +10,6 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
-from pipelines.catalog.choices.by_clip import manual_choices
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts
 from pipelines.catalog.rows.corrected_rows import CorrectedRows
@@ -19,7 +18,8 @@ from pipelines.catalog.tables.spill import insert, number, query_batches, spilli
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.changes.removal.decisions import readable
 from pipelines.changes.removal.plan import Deletion
-from pipelines.job.store.dependents import dependents
+from pipelines.choices.by_clip import manual_choices
+from pipelines.store.dependents import dependents
 
 _COLUMNS = ["clip_id", "source_id", "duration_s", "media_file", "media_size", "thumbnail_size"]
 _IDS_AT_ONCE = 1 << 18

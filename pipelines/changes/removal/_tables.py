@@ -15,7 +15,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.files import read_columns
 from pipelines.catalog.tables.spill import insert
 from pipelines.changes.removal import shards
-from pipelines.job.store.lookups import current_sources
+from pipelines.store.lookups import current_sources
 
 _COLUMNS = (
     *("clip_id", "source_id", "source_uri", "duplicate_of"),

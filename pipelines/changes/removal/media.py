@@ -11,7 +11,7 @@ from curation.dataset.media import is_in_part
 from curation.dataset.segment import PRUNED
 from curation.dataset.storage import Storage
 from pipelines.catalog.tables.change import Change, Complete, FileContents, media_of, unchanged
-from pipelines.job.store.small_sources import LOCATION_COLUMNS, copy_to_new_tar, tar_bytes, with_new_locations
+from pipelines.store.small_sources import LOCATION_COLUMNS, copy_to_new_tar, tar_bytes, with_new_locations
 
 Show = Callable[[str], None]
 """Is told what is being done, in a few words."""

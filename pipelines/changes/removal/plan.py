@@ -17,16 +17,16 @@ from curation.fetch.member import member_of
 from curation.fetch.signed_urls import last_segment, names_signed_url, unsigned
 from curation.fetch.store_urls import spellings
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.footage.former_clips import former_clips
 from pipelines.catalog.rows.corrected_rows import CorrectedRows, split_origins
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.changes.removal import shards
 from pipelines.changes.removal._tables import Source, Tables
 from pipelines.changes.removal.media import with_strays
-from pipelines.export.trainers.locations import holding
-from pipelines.job.sources.inputs import absolute
-from pipelines.job.sources.removed import COLUMNS, Removed, aliases_of, identities, is_removed, read_removed
+from pipelines.choices.footage.former_clips import former_clips
+from pipelines.inputs.removed import COLUMNS, Removed, aliases_of, identities, is_removed, read_removed
+from pipelines.inputs.sources import absolute
+from pipelines.trainers.locations import holding
 
 
 @dataclass(frozen=True)

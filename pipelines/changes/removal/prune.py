@@ -19,7 +19,6 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
 from curation.dataset.storage import Storage
-from pipelines.catalog.choices.clip_changes import changing
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.tables.change import media_of, new_values
 from pipelines.catalog.tables.spill import enough_room
@@ -29,8 +28,9 @@ from pipelines.changes.removal.media import Show, moved_out, moving_out, show_wr
 from pipelines.changes.removal.parts import follow_parts, uses_parts
 from pipelines.changes.removal.plan import Deletion
 from pipelines.changes.removal.remove import Confirm, opened
-from pipelines.job.store.commit import compact
-from pipelines.job.store.dependents import dependents, register
+from pipelines.choices.clip_changes import changing
+from pipelines.store.commit import compact
+from pipelines.store.dependents import dependents, register
 
 _IN_TARS = """
     CREATE OR REPLACE TABLE new_values AS

@@ -20,33 +20,33 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
-from pipelines.catalog.choices.clip_changes import changing
 from pipelines.catalog.dataset import SCORED, Dataset, DatasetError, check_is_dataset
-from pipelines.catalog.footage.former_clips import forget_clips
-from pipelines.catalog.footage.record import write_records
-from pipelines.catalog.review import marks
 from pipelines.catalog.rows.journal import forget
-from pipelines.catalog.search.index import update_index
-from pipelines.catalog.search.user_cache import delete_cached
 from pipelines.catalog.tables.change import Change, unchanged
 from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.transaction import transaction
+from pipelines.changes.own_media import copying_media
 from pipelines.changes.removal import decisions, shards
 from pipelines.changes.removal._versions import purge_versions
 from pipelines.changes.removal.media import Show, moving_out, show_written
 from pipelines.changes.removal.parts import JOURNAL as JOURNAL
 from pipelines.changes.removal.parts import follow_parts, parts_holding, stranded_clips, uris_of
 from pipelines.changes.removal.plan import Deletion, Planner, Removal, plan_removal, planning
+from pipelines.choices.clip_changes import changing
+from pipelines.choices.footage.former_clips import forget_clips
+from pipelines.choices.footage.record import write_records
+from pipelines.choices.review import marks
+from pipelines.errors import Refused
 from pipelines.export.shards.card import exported_clips, renew_card
-from pipelines.job.errors import Refused
-from pipelines.job.sources.removed import Removed, add_removed, identities
-from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import resolve
-from pipelines.job.store.commit import Complete, compact, finish_compaction
-from pipelines.job.store.dependents import dependents
-from pipelines.job.store.duplicates import near_duplicates_of
-from pipelines.job.store.lookups import RowsByFile
-from pipelines.job.store.own_media import copying_media
+from pipelines.inputs.removed import Removed, add_removed, identities
+from pipelines.search.index import update_index
+from pipelines.search.user_cache import delete_cached
+from pipelines.spec import SpecError
+from pipelines.spec.changes import resolve
+from pipelines.store.commit import Complete, compact, finish_compaction
+from pipelines.store.dependents import dependents
+from pipelines.store.duplicates import near_duplicates_of
+from pipelines.store.lookups import RowsByFile
 
 Confirm = Callable[[Deletion], bool]
 _at_work: ContextVar[frozenset[str]] = ContextVar("at_work", default=frozenset())

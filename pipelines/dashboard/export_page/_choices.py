@@ -8,10 +8,10 @@ from pydantic import BaseModel
 
 from curation.dataset.schema import CAPTIONS
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.run import Order, place
-from pipelines.export.trainers.sizes import Size
-from pipelines.job.spec.changes import job_models
+from pipelines.spec.changes import job_models
+from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.run import Order, place
+from pipelines.trainers.sizes import Size
 
 EXACT = "exact"
 

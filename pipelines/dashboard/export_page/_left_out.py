@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.plan import (
+from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.plan import (
     DELETED,
     MASKED,
     NO_CAPTION,

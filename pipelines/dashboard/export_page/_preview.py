@@ -15,11 +15,11 @@ from pipelines.catalog.decisions.splits import splits_of
 from pipelines.catalog.tables.media import clip_media
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import drawn_mask, for_player
-from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.plan import ExportPlan, Planned
-from pipelines.export.trainers.run import Order, preview
-from pipelines.export.trainers.target import Bucket
-from pipelines.export.trainers.write import FinalCaption, final_captions
+from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.plan import ExportPlan, Planned
+from pipelines.trainers.run import Order, preview
+from pipelines.trainers.target import Bucket
+from pipelines.trainers.write import FinalCaption, final_captions
 
 _MOST_CLIPS = 20_000  # the plan is made again, in the dashboard's memory, for every change of the form
 _FOUND_IN_BROWSE = 1000  # it looks for the clip of a link among so many of the view

@@ -10,9 +10,9 @@ from pipelines.catalog.words.formatting import clip_count, count
 from pipelines.dashboard.export_dialog import Cancelled
 from pipelines.dashboard.export_page._preview import Preview
 from pipelines.dashboard.page import fault
-from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.run import export_plan
-from pipelines.export.trainers.write import Written
+from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.run import export_plan
+from pipelines.trainers.write import Written
 
 log = logging.getLogger("clipmill.export")
 

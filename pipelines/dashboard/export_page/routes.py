@@ -27,10 +27,10 @@ from pipelines.dashboard.files import check_parts
 from pipelines.dashboard.page import _links, head
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link
-from pipelines.export.trainers.all import TRAINERS
-from pipelines.export.trainers.drop import Dropped, drop_piece, restore_piece
-from pipelines.export.trainers.plan import NO_CAPTION, NoCaptions
 from pipelines.report import figures
+from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.drop import Dropped, drop_piece, restore_piece
+from pipelines.trainers.plan import NO_CAPTION, NoCaptions
 
 _TILES = 48  # at a time
 _KEPT_PREVIEWS = 4

@@ -24,7 +24,7 @@ from curation.decisions.crop import masks_overlays
 from curation.decisions.split import SPLITS, TRAIN
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.review.audit import Audit, audit_lines
+from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.words import formatting

@@ -25,8 +25,8 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from curation.addresses import NEEDS_DASHBOARD
 from pipelines.job.resources.nodes import largest, total
-from pipelines.job.spec import Spec
-from pipelines.job.spec.changes import Scoring, named_scorers
+from pipelines.spec import Spec
+from pipelines.spec.changes import Scoring, named_scorers
 
 if TYPE_CHECKING:
     from ray.job_submission import JobSubmissionClient
@@ -245,7 +245,7 @@ def _own_code(scorers: list[str]) -> list[Path]:
 
 def absolute_paths(spec: Spec) -> Spec:
     """The spec with its local paths made absolute, from the folder of this process."""
-    from pipelines.job.sources.inputs import absolute
+    from pipelines.inputs.sources import absolute
 
     spec = spec.with_input(uris=[absolute(uri) for uri in spec.input.uris])
     return spec.model_copy(update={"output": absolute(spec.output)})

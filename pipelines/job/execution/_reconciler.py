@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from pipelines.job.errors import Refused
+from pipelines.errors import Refused
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._gpu_pool import GpuPool
 from pipelines.job.execution._launcher import Launcher

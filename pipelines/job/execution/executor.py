@@ -14,7 +14,7 @@ from typing import Any, Literal, NamedTuple, Protocol, get_args
 import pyarrow as pa
 
 from curation.scoring.prefetch import SERVER_BATCHES
-from pipelines.job.errors import JobFailed
+from pipelines.errors import JobFailed
 from pipelines.job.execution._long_videos import LongVideo, tell_workers
 from pipelines.job.resources.demands import Pool
 from workers.watchdog import Limits
@@ -106,7 +106,7 @@ class Executor(Protocol):
         """What has happened since the last call; waits a while if nothing has.
 
         Raises:
-            pipelines.job.errors.Refused: a stage cannot start.
+            pipelines.errors.Refused: a stage cannot start.
         """
 
     def close(self) -> None:

@@ -12,7 +12,7 @@ from uuid import uuid4
 
 import pyarrow as pa
 
-from pipelines.job.errors import Refused
+from pipelines.errors import Refused
 from pipelines.job.execution._local_meter import LocalMeter
 from pipelines.job.execution.executor import BATCH_BYTES, Event, Outcome, Stage
 from workers import watchdog

@@ -7,9 +7,9 @@ from typing import Any
 
 from curation.fetch.location import is_web, local_path
 from curation.url_secrets import without_secrets
-from pipelines.job.errors import JobFailed
+from pipelines.errors import JobFailed
 from pipelines.job.execution.executor import Event
-from pipelines.job.spec import Resources
+from pipelines.spec import Resources
 from workers.node_check import container_of, input_problem
 
 _OUTSIDE = ("fetch_failed", "unreadable", "missing", "private", "internal_error")

@@ -10,8 +10,8 @@ from curation.dataset import segment_copies
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by
 from pipelines.job.execution.workplace import Work
-from pipelines.job.spec import Resources, Spec
-from pipelines.job.spec.units import write_bytes
+from pipelines.spec import Resources, Spec
+from pipelines.spec.units import write_bytes
 from workers.source import SourceActor
 from workers.stored import ScoreWriterActor, StoredClipActor
 from workers.writer import WriterActor

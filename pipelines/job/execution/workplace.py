@@ -19,8 +19,8 @@ from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
 from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset
+from pipelines.errors import Refused
 from pipelines.job.cluster import connection
-from pipelines.job.errors import Refused
 from pipelines.job.execution.division import LEAST_GPUS, coordinators_for, coordinators_for_gpus, divided, narrowest
 from pipelines.job.execution.executor import Event, Executor, Stage, stream
 from pipelines.job.execution.local import LocalExecutor
@@ -39,10 +39,10 @@ from pipelines.job.resources.demands import (
     workers_of,
 )
 from pipelines.job.resources.nodes import largest, nodes_of, total
-from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress, waiting
 from pipelines.job.status.metrics import Metrics
 from pipelines.report.usage import add_usage
+from pipelines.spec import Spec
 from workers.scoring import ScorerActor
 from workers.source import SourceActor
 from workers.tasks import Trust, using

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from curation.scoring.plan import Task, by_stage
-from pipelines.job.errors import Refused
+from pipelines.errors import Refused
 from pipelines.job.resources.allocate import allocate
 from pipelines.job.resources.demands import (
     Demand,
@@ -21,7 +21,7 @@ from pipelines.job.resources.demands import (
 )
 from pipelines.job.resources.nodes import Gpu, Node
 from pipelines.job.resources.share import Share
-from pipelines.job.spec import Spec
+from pipelines.spec import Spec
 
 
 def admit(spec: Spec, tasks: Sequence[Task], nodes: Sequence[Node]) -> Pools:

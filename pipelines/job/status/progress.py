@@ -21,7 +21,7 @@ from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.words.formatting import value
 from pipelines.job.status.live import Progress
-from pipelines.job.store.commit import TIMINGS
+from pipelines.store.commit import TIMINGS
 
 _PLAIN_EVERY_S = 15.0
 _LONGEST_SILENCE_S = 60.0  # in a log, while models load or one video takes long

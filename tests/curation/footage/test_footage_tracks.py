@@ -5,7 +5,7 @@ import pytest
 
 from curation.video.audio import clip_audio, source_audio
 from curation.video.probe import probe
-from pipelines.job.spec import SpecError, parse_spec
+from pipelines.spec import SpecError, parse_spec
 from tests.curation.footage.footage_videos import X264, curated, ffmpeg, joined
 
 VIDEO = "-f lavfi -i testsrc2=s=64x48:r=25:d=1"

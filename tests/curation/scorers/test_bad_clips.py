@@ -36,7 +36,7 @@ from curation.scoring.scorer import Context
 from curation.weights.compat import ensure_torchvision
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import choose, load
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, serving
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_siglip, tiny_video_blip, tiny_vlm
 from tests.curation.scorers.test_faces import with_two_faces

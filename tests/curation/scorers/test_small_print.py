@@ -11,8 +11,8 @@ from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import union_ratio
 from curation.scorers.text.text_look import TextLook
 from curation.weights.registry import load, name_of
-from pipelines.job.spec import parse_spec
-from pipelines.job.spec.former_models import with_former_models
+from pipelines.spec import parse_spec
+from pipelines.spec.former_models import with_former_models
 from tests.media import film_frames
 from tests.media.pages import STYLES, page
 from tests.synthetic import make_dataset

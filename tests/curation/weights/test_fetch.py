@@ -23,8 +23,8 @@ from curation.weights.fetch import fetch_missing
 from curation.weights.registry import Choice, choose
 from curation.weights.remote import UrlWeights
 from model.evaluation import i3d
-from pipelines.job.spec import parse_spec
-from pipelines.job.spec.former_models import with_former_models
+from pipelines.spec import parse_spec
+from pipelines.spec.former_models import with_former_models
 
 
 @pytest.fixture(autouse=True)

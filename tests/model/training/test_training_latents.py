@@ -25,7 +25,7 @@ from model.training.stage_data.latents_check import AUTOENCODER, check_autoencod
 from model.training.stage_data.precompute import precompute
 from model.training.step.encode import signed
 from pipelines.catalog.dataset import Dataset
-from pipelines.export.trainers.locations import holding
+from pipelines.trainers.locations import holding
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
 

@@ -4,9 +4,9 @@ import numpy as np
 
 from curation.scorers.duplicates.fingerprint import fingerprint
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.spec import parse_spec
-from pipelines.job.store.commit import compact
-from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.spec import parse_spec
+from pipelines.store.commit import compact
+from pipelines.store.duplicates import near_duplicates_of
 from tests.synthetic import make_dataset
 
 

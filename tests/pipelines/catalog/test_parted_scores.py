@@ -25,7 +25,6 @@ from curation.decisions.decide import resolve
 from curation.decisions.rules import RulesError, parse_rules
 from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import per_source, statistics
-from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions import _parts
 from pipelines.catalog.decisions.diff import diff
@@ -39,6 +38,7 @@ from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands import _part_progress
 from pipelines.commands.decide import decide_command
 from pipelines.report.page import write_report
+from pipelines.selection.clips import open_clips
 from tests.pipelines.catalog.awkward import RULES, awkward_dataset
 from tests.pipelines.job.kill_points import before_each_change
 from tests.pipelines.many_files import table_sizes
@@ -115,7 +115,7 @@ def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path,
         clips.split_clip(ids[70], 0.25)
         remove_videos(root, ["/films/film 4.mp4"], False, lambda _: True, lambda _: None)
 
-    with patch("pipelines.job.store.commit.ROWS_PER_FILE", 32):
+    with patch("pipelines.store.commit.ROWS_PER_FILE", 32):
         assert_same_both_ways(tmp_path / "whole", work)
 
 
@@ -226,7 +226,7 @@ def test_reused_statistics_are_those_from_scratch_after_every_change(tmp_path: P
     }
     before = None
     for change, make in changes.items():
-        with in_parts(), patch("pipelines.job.store.commit.ROWS_PER_FILE", 32):
+        with in_parts(), patch("pipelines.store.commit.ROWS_PER_FILE", 32):
             make()
             open_clips(tmp_path).decide(rules)
             reused = saved(tmp_path)

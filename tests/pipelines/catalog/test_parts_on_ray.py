@@ -6,12 +6,12 @@ from unittest.mock import patch
 
 import pytest
 
-from pipelines.catalog.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.parts import ClipPart
-from pipelines.changes import concept
-from pipelines.job.store import concepts
 from pipelines.report.page import write_report
+from pipelines.search import concept
+from pipelines.search import concept_columns as concepts
+from pipelines.selection.clips import open_clips
 from tests.pipelines.catalog.awkward import RULES, awkward_dataset
 from tests.pipelines.catalog.test_parted_scores import in_parts, saved
 from tests.pipelines.catalog.topics import topic_job

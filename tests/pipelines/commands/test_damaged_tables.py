@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from tests.pipelines.job.kill_points import files
-from tests.pipelines.job.test_large_tables import add
+from tests.pipelines.store.test_large_tables import add
 
 COMMANDS = (
     "decide data --rules rules.yaml --name other",

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.curate import command
-from pipelines.job.spec import SpecError, parse_spec
+from pipelines.spec import SpecError, parse_spec
 from tests.media import small_bikes
 
 

@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from curation.decisions import presets
 from pipelines.commands import curate, score, submit
-from pipelines.job.spec import Spec
+from pipelines.spec import Spec
 
 
 @pytest.fixture

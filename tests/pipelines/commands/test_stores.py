@@ -17,11 +17,11 @@ from curation.fetch.input_policy import VARIABLE, InputPolicy
 from curation.fetch.store_urls import canonical, spellings
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
+from pipelines.inputs.found import Reading
+from pipelines.inputs.sources import InputError, find_described, find_sources
 from pipelines.job.curate import curate
-from pipelines.job.sources.found import Reading
-from pipelines.job.sources.inputs import InputError, find_described, find_sources
-from pipelines.job.spec.changes import stored_job
-from pipelines.job.spec.sections import Input
+from pipelines.spec.changes import stored_job
+from pipelines.spec.sections import Input
 from tests.cloud_stores import ACCOUNT
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
@@ -81,7 +81,7 @@ def test_a_video_whose_sidecar_an_earlier_release_missed_keeps_its_clips(s3_buck
     with in_process():
         with monkeypatch.context() as earlier:
             earlier.setattr("curation.source._stage.__version__", "0.7.0")
-            earlier.setattr("pipelines.job.sources._metadata.files_beside", lambda *_: {})
+            earlier.setattr("pipelines.inputs._metadata.files_beside", lambda *_: {})
             sources = curate(spec).sources()
         shown = []
         assert curate(spec, show=shown.append).sources() == sources

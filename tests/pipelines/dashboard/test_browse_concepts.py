@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import locked
-from pipelines.changes import concept
+from pipelines.search import concept
 from tests.pipelines.catalog.topics import TOPICS, topic_job
 from tests.synthetic import make_dataset
 

@@ -16,7 +16,7 @@ from playwright.sync_api import Page, expect
 
 import clipmill
 from tests import chat_server
-from tests.pipelines.catalog.test_corrections import HEIGHT, SPEC, WIDTH, exported, numbers_of, shown, write_video
+from tests.pipelines.choices.test_corrections import HEIGHT, SPEC, WIDTH, exported, numbers_of, shown, write_video
 from tests.pipelines.dashboard.pages import WAIT_MS, Network, fetch, wait_in_browse
 from tests.pipelines.export.cropping import SIDES
 from tests.pipelines.job.in_process import in_process

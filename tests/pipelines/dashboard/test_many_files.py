@@ -22,10 +22,10 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide
 from pipelines.catalog.queries import parted_scores
 from pipelines.catalog.rows.part_cache import exploring
-from pipelines.catalog.search import conditions
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.registry import Registry
+from pipelines.selection import conditions
 from tests.benchmarks.many_clips import write_dataset
 from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb, kept_clips, serving_app, settled
 from tests.pipelines.many_files import huge_dataset

@@ -28,10 +28,10 @@ from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.catalog.queries.preset_preview import clean_preview
 from pipelines.job.curate import finish
 from pipelines.job.saved_rules import saved_rules
-from pipelines.job.spec import parse_spec
-from pipelines.job.spec.presets import with_preset
 from pipelines.job.status.progress import Progress
 from pipelines.report.page import write_report
+from pipelines.spec import parse_spec
+from pipelines.spec.presets import with_preset
 from tests.curation.clips.clip_proof import span
 from tests.curation.clips.deliveries import cropped, delivery_of
 from tests.media.encode import make_film

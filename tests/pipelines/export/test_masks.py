@@ -21,8 +21,8 @@ from curation.decisions.rules import RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.catalog.rows.parts import is_large
-from pipelines.job.spec import SpecError, parse_spec
 from pipelines.report.page import write_report
+from pipelines.spec import SpecError, parse_spec
 from tests.pipelines.export.masked import OVERLAY, RULES, masked_dataset, overlay_pixels
 from tests.pipelines.many_files import table_sizes
 

@@ -23,8 +23,8 @@ from pipelines.commands.main import main
 from pipelines.export.shards import _media
 from pipelines.export.shards.write import export
 from pipelines.job.plan import Node, make_plan, measured
-from pipelines.job.spec import parse_spec
 from pipelines.report.disk_use import disk_use
+from pipelines.spec import parse_spec
 from tests.pipelines.job.kill_points import files_with, killed
 from tests.synthetic import make_dataset
 

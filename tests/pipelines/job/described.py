@@ -11,9 +11,9 @@ import pyarrow.parquet as pq
 from curation.dataset.entries import Given
 from curation.dataset.schema import CONTENT_ID
 from pipelines.catalog.dataset import Dataset
+from pipelines.inputs.survey import survey
 from pipelines.job._inputs import read_inputs
-from pipelines.job.sources.survey import survey
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 
 
 def described(uri: Path | str, said: list[str] | None = None, **keys: Any) -> dict[str, list[tuple[Any, ...]]]:

@@ -6,8 +6,8 @@ from typing import Any
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.execution.executor import Stage
 from pipelines.job.execution.workplace import Work
-from pipelines.job.spec import Spec, parse_spec
-from pipelines.job.store.commit import without_timings
+from pipelines.spec import Spec, parse_spec
+from pipelines.store.commit import without_timings
 from tests.media import Shot, make_film
 
 

@@ -8,14 +8,14 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from pipelines.job.errors import Refused
+from pipelines.errors import Refused
 from pipelines.job.resources.admission import admit
 from pipelines.job.resources.allocate import Slot, allocate
 from pipelines.job.resources.demands import Demand, demands_of
 from pipelines.job.resources.nodes import Gpu, Node, nodes_of
 from pipelines.job.resources.placement import Footprint
 from pipelines.job.resources.share import Claim, Need, Share, shares
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 from tests.examples import examples
 
 costs = st.floats(0.01, 10)

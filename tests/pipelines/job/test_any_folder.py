@@ -71,7 +71,7 @@ def test_a_program_of_the_users_own_with_the_installed_wheel_and_then_score_from
     program = tmp_path_factory.mktemp("programs") / "mine.py"
     program.write_text(
         "import sys\nimport pipelines\nfrom pipelines.job.curate import curate\n"
-        "from pipelines.job.spec import read_spec\n"
+        "from pipelines.spec import read_spec\n"
         "curate(read_spec('job.yaml'), sys.argv[1])\nprint(pipelines.__file__)\n"
     )
     command = [sys.executable, str(program), ray_cluster.address]

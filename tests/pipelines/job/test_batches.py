@@ -24,7 +24,7 @@ from pipelines.job.execution.executor import BATCH_BYTES, Stage, stream
 from pipelines.job.execution.local import LocalExecutor
 from pipelines.job.execution.on_ray import RayExecutor
 from pipelines.job.resources.demands import Pool
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, said, serving
 from workers.on_ray import BatchWorker
 from workers.process import Entered

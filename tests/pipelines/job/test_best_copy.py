@@ -16,10 +16,10 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.dashboard.clip_page import read_clip
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.view import View
-from pipelines.export.trainers.run import Order, export_for, preview
-from pipelines.job.spec.changes import resolve
-from pipelines.job.store.commit import compact
-from pipelines.job.store.duplicates import near_duplicates_of
+from pipelines.spec.changes import resolve
+from pipelines.store.commit import compact
+from pipelines.store.duplicates import near_duplicates_of
+from pipelines.trainers.run import Order, export_for, preview
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.test_cropped_scores import write_video

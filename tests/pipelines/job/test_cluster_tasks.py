@@ -17,14 +17,14 @@ from curation.scorers.duplicates import neighbours as _neighbours
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
-from pipelines.export.trainers.write import _write_task
 from pipelines.job.execution.workplace import Workplace
-from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store import _similar, small_sources
+from pipelines.spec import parse_spec
+from pipelines.store import _similar, small_sources
+from pipelines.trainers.write import _write_task
 from tests.pipelines.job.kill_points import files
-from tests.pipelines.job.test_duplicates_across import many, pairs
-from tests.pipelines.job.test_small_sources import add
+from tests.pipelines.store.test_duplicates_across import many, pairs
+from tests.pipelines.store.test_small_sources import add
 from tests.synthetic import make_dataset
 from workers import tasks
 from workers.tasks import each, threads, using

@@ -13,16 +13,16 @@ from hypothesis import strategies as st
 
 from curation.dataset.schema import SOURCES
 from pipelines.catalog.dataset import Dataset
+from pipelines.errors import JobFailed, Refused
+from pipelines.inputs.removed import Removed, add_removed
 from pipelines.job import _coordinators
 from pipelines.job.curate import curate
-from pipelines.job.errors import JobFailed, Refused
 from pipelines.job.execution.division import divided, narrowest
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.resources.demands import asked_pools
-from pipelines.job.sources.removed import Removed, add_removed
-from pipelines.job.spec import SpecError
-from pipelines.job.store.commit import Committer
+from pipelines.spec import SpecError
+from pipelines.store.commit import Committer
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job, write_short_films
 

@@ -16,9 +16,9 @@ from pipelines.job.cluster.health_record import Fault, HealthRecord, Scope
 from pipelines.job.curate import curate
 from pipelines.job.status.live import Progress
 from tests.benchmarks.cluster import nodes
+from tests.pipelines.changes.test_merge import outcome
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
-from tests.pipelines.job.test_merge import outcome
 
 NODES, VIDEOS = 3, 24
 RESTARTED = "a coordinator died and was restarted; its unfinished videos start again"

@@ -15,7 +15,7 @@ from curation.scorers.overlays.scorer import Overlays
 from curation.video.clip_frames import sample_clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.shards.write import export
-from pipelines.export.trainers.run import Order, preview
+from pipelines.trainers.run import Order, preview
 from tests.chat_server import MODEL, ChatServer, serving
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process

@@ -14,9 +14,9 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job.plan import Node, make_plan, measured
-from pipelines.job.spec import read_spec
-from pipelines.job.spec.changes import Scoring
 from pipelines.service.jobs import JobError, Jobs
+from pipelines.spec import read_spec
+from pipelines.spec.changes import Scoring
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import write_short_films

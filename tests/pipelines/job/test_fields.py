@@ -12,7 +12,7 @@ from curation.scorers.captions.caption_flaws import Written
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job.curate import curate
-from pipelines.job.spec.changes import resolve
+from pipelines.spec.changes import resolve
 from tests.chat_server import MODEL, ChatServer, in_schema, serving
 from tests.curation import tiny_vlm
 from tests.media import Shot, make_film

@@ -17,8 +17,8 @@ from pipelines.job.execution.workplace import Workplace
 from pipelines.job.resources.admission import admit, on_one_gpu
 from pipelines.job.resources.demands import memory_gb, scoring_pools, with_footprints
 from pipelines.job.resources.nodes import nodes_of
-from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import Progress
+from pipelines.spec import parse_spec
 from tests.gpus import install_gpus
 from tests.pipelines.job.jobs import job, write_short_films
 from workers.scoring import ScorerActor

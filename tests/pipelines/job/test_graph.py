@@ -10,7 +10,7 @@ from curation.weights.registry import choose
 from pipelines._released import graph, processes
 from pipelines._released.stages import scoring
 from pipelines.job.preflight import plan_pools
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 from tests.media import film_frames
 from tests.pipelines.job.jobs import job, write_short_films
 from workers.wire import message, messages, pack, unpack

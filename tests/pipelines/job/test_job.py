@@ -13,7 +13,7 @@ import webdataset
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import JobFailed, curate
-from pipelines.job.store.commit import seconds_close
+from pipelines.store.commit import seconds_close
 from tests.bad_media import EXPECTED, write_bad_films
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process

@@ -16,7 +16,7 @@ from pipelines.job.curate import curate
 from pipelines.job.execution.executor import Stage
 from pipelines.job.preflight import Pool
 from pipelines.job.status.live import Progress
-from pipelines.job.store.commit import seconds_close
+from pipelines.store.commit import seconds_close
 from tests.pipelines.conftest import Cluster
 from tests.pipelines.job import fragile
 from tests.pipelines.job.in_process import in_process

@@ -11,8 +11,8 @@ import pytest
 import pipelines.job.curate
 from curation.dataset.storage import Storage
 from pipelines.job.curate import JobFailed, curate
-from pipelines.job.spec import parse_spec
 from pipelines.job.status.live import SILENT_S, Progress, describe, read_live, told
+from pipelines.spec import parse_spec
 
 
 def test_a_job_tells_its_queue_and_the_time_left_while_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

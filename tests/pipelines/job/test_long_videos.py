@@ -21,14 +21,14 @@ from curation.source._clips import _ClipMaker
 from curation.video import frames as video_frames
 from curation.video.probe import probe
 from pipelines.catalog.dataset import Dataset
+from pipelines.errors import JobFailed, Refused
 from pipelines.job.curate import curate
-from pipelines.job.errors import JobFailed, Refused
 from pipelines.job.execution import work
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.workplace import Workplace
-from pipelines.job.spec import Spec
 from pipelines.job.status.live import Progress
-from pipelines.job.store.commit import seconds_close
+from pipelines.spec import Spec
+from pipelines.store.commit import seconds_close
 from tests.curation.clips import test_clips_telecined as telecine
 from tests.media import Join, Shot, make_film
 from tests.pipelines.conftest import Cluster

@@ -7,11 +7,11 @@ import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.missing_captions import caption_command
 from pipelines.commands.main import main
-from pipelines.export.trainers.run import Order, preview
 from pipelines.job.score import score
-from pipelines.job.spec.changes import resolve
+from pipelines.spec.changes import resolve
+from pipelines.trainers.run import Order, preview
 from tests.chat_server import MODEL, ChatServer, serving
-from tests.pipelines.catalog.test_corrections import write_video
+from tests.pipelines.choices.test_corrections import write_video
 from tests.pipelines.job.in_process import in_process
 
 

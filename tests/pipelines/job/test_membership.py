@@ -10,10 +10,10 @@ import ray
 from click.testing import CliRunner
 
 from pipelines.commands.main import main
+from pipelines.errors import Refused
 from pipelines.job.cluster import claims, membership
 from pipelines.job.cluster.membership import Membership
 from pipelines.job.curate import curate
-from pipelines.job.errors import Refused
 from pipelines.job.resources.share import Claim
 from tests.pipelines.job.jobs import job, write_short_films
 from tests.pipelines.service.service_rig import free_port

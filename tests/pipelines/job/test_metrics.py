@@ -21,9 +21,9 @@ from ray.util.metrics import Gauge
 from pipelines.job.curate import curate
 from pipelines.job.execution.executor import Stage
 from pipelines.job.preflight import Pool
-from pipelines.job.spec import parse_spec
 from pipelines.job.status.metrics import Metrics
 from pipelines.report.usage import StageUsage
+from pipelines.spec import parse_spec
 from tests.pipelines.conftest import Cluster
 from tests.pipelines.job.jobs import add_stage, write_short_films
 from tests.pipelines.service.service_rig import free_port

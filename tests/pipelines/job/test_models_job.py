@@ -20,9 +20,9 @@ from curation.weights.compat import ensure_torchvision
 from model.data.shards import CAPTION_COLUMNS
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide, open_scores
-from pipelines.catalog.search.find import Finder, Question, told
 from pipelines.job.curate import curate
-from pipelines.job.spec import Spec, parse_spec
+from pipelines.search.find import Finder, Question, told
+from pipelines.spec import Spec, parse_spec
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process

@@ -5,7 +5,7 @@ from click.testing import CliRunner
 
 import clipmill
 from pipelines.commands.main import main
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 

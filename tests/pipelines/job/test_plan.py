@@ -14,8 +14,8 @@ from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.job._after_scoring import steps
 from pipelines.job.plan import Node, PlanError, make_plan, measured
-from pipelines.job.spec import parse_spec
 from pipelines.report.usage import StageUsage, Totals, Usage, add_usage
+from pipelines.spec import parse_spec
 
 
 @pytest.fixture

@@ -12,10 +12,10 @@ from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
 from pipelines.changes.removal.remove import remove_videos
-from pipelines.job.store.verify import verify
+from pipelines.job.verify import verify
 from tests.pipelines.job.kill_points import files
 from tests.pipelines.job.power_cuts import power_cuts, restore
-from tests.pipelines.job.test_large_tables import add, rows
+from tests.pipelines.store.test_large_tables import add, rows
 
 CHANGES = {
     "add": lambda root: add(root, range(3)),

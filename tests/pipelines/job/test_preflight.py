@@ -18,9 +18,9 @@ from curation.weights.registry import load, name_of
 from pipelines.commands.main import main
 from pipelines.job import preflight
 from pipelines.job.preflight import Pool, Pools, Refused, locked, open_output, plan_pools, traceless
-from pipelines.job.spec import Spec, parse_spec
-from pipelines.job.spec.changes import roles_turned_off
-from pipelines.job.spec.former_models import with_former_models
+from pipelines.spec import Spec, parse_spec
+from pipelines.spec.changes import roles_turned_off
+from pipelines.spec.former_models import with_former_models
 from tests.media import film
 
 

@@ -14,7 +14,7 @@ from pipelines.job.curate import curate
 from pipelines.job.execution import local
 from pipelines.job.execution import work as _work
 from pipelines.job.score import score
-from pipelines.job.spec import Spec, parse_spec
+from pipelines.spec import Spec, parse_spec
 from tests.media import Shot, make_film
 from tests.pipelines.job.fragile import FragileActor, FragileWriter
 

@@ -66,7 +66,7 @@ def test_the_next_run_retries_outages_and_only_the_option_what_is_gone_or_privat
 
 
 def test_a_file_that_was_missing_is_curated_once_it_is_there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pipelines.job.sources.inputs.LONG_LIST", 0)  # nobody looks whether it is there
+    monkeypatch.setattr("pipelines.inputs.sources.LONG_LIST", 0)  # nobody looks whether it is there
     (tmp_path / "list.txt").write_text("videos/000.mp4\n")
     assert reasons(tmp_path / "list.txt", tmp_path / "out") == {"000.mp4": "missing"}
     write_short_films(tmp_path / "videos", 1)

@@ -7,10 +7,10 @@ import pytest
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
+from pipelines.errors import Refused
 from pipelines.job.curate import curate
-from pipelines.job.errors import Refused
+from pipelines.job.job_filters import NAME
 from pipelines.job.saved_rules import saved_rules
-from pipelines.job.store.job_filters import NAME
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 

@@ -27,8 +27,8 @@ from pipelines.commands.score import resolve
 from pipelines.job.curate import curate
 from pipelines.job.preflight import Refused, locked
 from pipelines.job.score import score
-from pipelines.job.spec import Spec, parse_spec
-from pipelines.job.store import small_sources
+from pipelines.spec import Spec, parse_spec
+from pipelines.store import small_sources
 from tests.media import film, small_bikes
 from tests.pipelines.job.in_process import InProcess, in_process
 from tests.pipelines.job.jobs import content
@@ -229,7 +229,7 @@ def test_a_video_that_kills_its_worker_does_not_fail_those_in_its_batch(
     here: InProcess, dataset: Dataset, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pipelines.job.score.finish", lambda *_, **__: None)
-    monkeypatch.setattr("pipelines.job.store.unscored._FEWEST_AT_ONCE", 64)
+    monkeypatch.setattr("pipelines.store.unscored._FEWEST_AT_ONCE", 64)
     monkeypatch.setattr("pipelines.job._stored_clips.expensive_columns", given_by)  # so that videos share a batch
     assert len(pc.unique(dataset.clips()["media_file"])) == 1
     fatal = dataset.clips()["source_id"][0].as_py()

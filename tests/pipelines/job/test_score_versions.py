@@ -18,8 +18,8 @@ from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.decide import decide_command
 from pipelines.job.curate import curate
 from pipelines.job.score import score
-from pipelines.job.spec import SpecError
-from pipelines.job.spec.changes import resolve
+from pipelines.spec import SpecError
+from pipelines.spec.changes import resolve
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job

@@ -6,8 +6,8 @@ import pytest
 
 from pipelines.job.execution.division import divided, narrowest
 from pipelines.job.resources.demands import Pool, followed_servers
-from pipelines.job.spec import parse_spec
 from pipelines.report.usage import StageUsage, Totals, Usage, side_by_side
+from pipelines.spec import parse_spec
 from tests.benchmarks.gpu_costs import Model, Node, rate, videos
 from tests.simulated_ray import simulated, stages_of
 

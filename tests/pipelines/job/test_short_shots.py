@@ -14,7 +14,7 @@ from curation.clips.plan import Plan
 from curation.clips.remaining import StoredClip, remaining
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.store.commit import seconds_close
+from pipelines.store.commit import seconds_close
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.kill_points import files_with, killed

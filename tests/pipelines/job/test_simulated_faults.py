@@ -5,7 +5,7 @@ from itertools import islice
 
 import pytest
 
-from pipelines.job.errors import Refused
+from pipelines.errors import Refused
 from tests.benchmarks.gpu_costs import PROFILES, Model, Node, Video, optimum, rate, videos
 from tests.pipelines.job.test_gpu_balance import MODELS, feed
 from tests.simulated_ray import simulated, stages_of

@@ -17,12 +17,12 @@ from curation.dataset.entries import Entry
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from pipelines.catalog.dataset import Dataset
-from pipelines.export.trainers.run import Order, export_for
+from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job.curate import curate
-from pipelines.job.errors import Refused
-from pipelines.job.spec import Spec
-from pipelines.job.store.commit import seconds_close
+from pipelines.spec import Spec
+from pipelines.store.commit import seconds_close
+from pipelines.trainers.run import Order, export_for
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job

@@ -18,8 +18,8 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import transaction
 from pipelines.export.shards.write import export
 from pipelines.job.curate import curate
-from pipelines.job.store.commit import Committer, compact
 from pipelines.service._logs import LOG, log_so_far
+from pipelines.store.commit import Committer, compact
 from tests.object_store import counting
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films

@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
-from pipelines.job.spec import Spec, parse_spec
-from pipelines.job.spec.changes import Scoring
+from pipelines.spec import Spec, parse_spec
+from pipelines.spec.changes import Scoring
 from tests.examples import examples
 from tests.media import small_bikes
 from tests.pipelines.conftest import Cluster

@@ -7,8 +7,8 @@ from click.testing import CliRunner
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
+from pipelines.errors import JobFailed
 from pipelines.job.curate import curate
-from pipelines.job.errors import JobFailed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job, write_short_films
 

@@ -247,7 +247,7 @@ def test_a_job_counts_opt_outs_and_one_setting_leaves_them_out(videos, tmp_path)
 
 
 def test_of_two_rows_with_one_video_the_clips_have_the_one_that_is_ok(videos, tmp_path, monkeypatch):
-    monkeypatch.setattr("pipelines.job.sources.inputs.LONG_LIST", 0)  # no size is known before a video is read
+    monkeypatch.setattr("pipelines.inputs.sources.LONG_LIST", 0)  # no size is known before a video is read
     for name in "abc":
         shutil.copy(videos / "000.mp4", tmp_path / f"{name}.mp4")
     for names in ("ab", "abc"):

@@ -9,8 +9,8 @@ import ray
 from pipelines.job.cluster.connection import ClusterError
 from pipelines.job.curate import curate
 from pipelines.job.execution import workplace
-from pipelines.job.spec import Spec, parse_spec
 from pipelines.job.status import live
+from pipelines.spec import Spec, parse_spec
 from tests.model.training.training_shards import encode, moving_square
 
 

@@ -11,10 +11,10 @@ from starlette.testclient import TestClient
 
 from curation.fetch.input_policy import InputPolicy
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
-from pipelines.job.spec.changes import resolve
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from pipelines.service.record import read_record
+from pipelines.spec.changes import resolve
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import LOCAL, Service, refused
 

@@ -9,10 +9,10 @@ from curation.clips.clip import Stretch
 from curation.clips.delivery import plan_delivery
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.recurring import Template
-from pipelines.catalog.review import marks
-from pipelines.catalog.review._mark_cache import MarkCache, numbers_of, write_cache
 from pipelines.catalog.transaction import transaction
-from pipelines.job.store.commit import compact
+from pipelines.choices.review import marks
+from pipelines.choices.review._mark_cache import MarkCache, numbers_of, write_cache
+from pipelines.store.commit import compact
 from tests.pipelines.together.numbered_videos import FPS
 
 TITLE_FRAMES = 3

@@ -7,13 +7,13 @@ import pytest
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.footage.rule import Clip, VideoChoices
-from pipelines.catalog.footage.spans import Span
 from pipelines.changes.join import join
 from pipelines.changes.merging._choices import PartChoices
 from pipelines.changes.merging.merge import Options, merge
+from pipelines.choices.footage.rule import Clip, VideoChoices
+from pipelines.choices.footage.spans import Span
 from pipelines.export.shards.write import export
-from tests.pipelines.job.test_merge_datasets import dataset, ids, merged
+from tests.pipelines.changes.test_merge_datasets import dataset, ids, merged
 
 
 def clip(name, start, end):

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 import clipmill
 from curation.clips.delivery import MAX_LOSS, plan_delivery
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.review.marks import FILE, find_marks
+from pipelines.choices.review.marks import FILE, find_marks
 from pipelines.commands.main import main
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.together.recurring_logo import FAINT, LOGO, curate, logo_videos, write_video
@@ -101,7 +101,7 @@ def test_a_job_says_where_it_sees_only_a_partition(curated, tmp_path):
 
 
 def test_a_job_says_when_a_mark_is_missed_in_too_many_videos(out, tmp_path, monkeypatch):
-    monkeypatch.setattr("pipelines.catalog.review.marks._MOST_MARKED", 0)
+    monkeypatch.setattr("pipelines.choices.review.marks._MOST_MARKED", 0)
     write_video(tmp_path / "later.mp4", "carphone_pristine.mp4", 5, FAINT)
     with in_process():
         assert "a mark was missed in 1 videos" in run("curate", tmp_path / "later.mp4", "--add", "-o", out)

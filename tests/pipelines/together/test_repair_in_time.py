@@ -25,7 +25,6 @@ from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip
 from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.search.listing import Query
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.words.formatting import clock, repair_words
 from pipelines.commands.main import main
@@ -33,8 +32,9 @@ from pipelines.dashboard._balance_page import read_balance
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.view import read_view
-from pipelines.export.trainers.drop import drop_piece
-from pipelines.export.trainers.run import Order, preview
+from pipelines.selection.listing import Query
+from pipelines.trainers.drop import drop_piece
+from pipelines.trainers.run import Order, preview
 from tests.media.packaged import rgb
 from tests.pipelines.job.in_process import in_process
 

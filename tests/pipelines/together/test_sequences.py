@@ -23,19 +23,19 @@ from curation.dataset.shard_listing import SPLITS
 from curation.dataset.versions import Hold, Versions
 from model.data.held import list_held
 from model.data.shards import member_of, open_shard
-from pipelines.catalog.choices.by_clip import manual_choices
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.sets import stored_sets, write_set
-from pipelines.catalog.review.marks import settle_mark
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.search.examples import answers, set_answers
 from pipelines.changes.join import join
 from pipelines.changes.merging.merge import Options, merge
 from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
+from pipelines.choices.by_clip import manual_choices
+from pipelines.choices.review.marks import settle_mark
 from pipelines.export.shards.named_versions import keep_version, release_version
-from pipelines.export.trainers.run import Order, export_for
 from pipelines.job.curate import curate
+from pipelines.search.examples import answers, set_answers
+from pipelines.trainers.run import Order, export_for
 from tests.examples import examples
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job

@@ -5,9 +5,9 @@ import shutil
 import pytest
 
 import clipmill
-from pipelines.export.trainers.run import Order, export_for
 from pipelines.job.curate import curate
-from pipelines.job.store.output import locked
+from pipelines.job.output import locked
+from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import files_with

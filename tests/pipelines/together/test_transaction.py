@@ -19,11 +19,11 @@ from pipelines.changes.removal import decisions
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
 from pipelines.job.curate import curate
-from pipelines.job.store.commit import replace_sources
-from pipelines.job.store.output import locked
+from pipelines.job.output import locked
+from pipelines.store.commit import replace_sources
+from tests.pipelines.changes.test_merge_datasets import dataset, ids
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
-from tests.pipelines.job.test_merge_datasets import dataset, ids
 from tests.pipelines.together.numbered_videos import write_video
 from tests.pipelines.together.test_shared_files import take_spans
 from tests.test_imports import imported, modules
@@ -82,7 +82,7 @@ def test_nothing_writes_outside_a_transaction(tmp_path):
 def test_only_the_transaction_takes_the_locks():
     """The two others lock to make an id once, and for the service's folder."""
     users = {name for name in modules() if "pipelines.catalog.tables.locks" in imported(name)}
-    assert users == {"pipelines.catalog.transaction", "pipelines.catalog.tables.identity", "pipelines.job.store.output"}
+    assert users == {"pipelines.catalog.transaction", "pipelines.catalog.tables.identity", "pipelines.job.output"}
 
 
 def test_a_writer_that_knows_nothing_of_choices_leaves_them_with_their_frames(tmp_path):

@@ -11,11 +11,11 @@ import clipmill
 from curation.dataset.structured_log import JsonLines
 from curation.url_secrets import without_secrets
 from pipelines.commands.main import main
+from pipelines.errors import Refused
 from pipelines.export.shards import _samples
 from pipelines.export.shards.write import export
-from pipelines.export.trainers.run import Order, export_for
 from pipelines.job.curate import curate
-from pipelines.job.errors import Refused
+from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import files_with

@@ -11,7 +11,7 @@ from curation.scorers.captions import _attempts, _routing, chat, chat_api
 from curation.scorers.captions.asking import Question
 from curation.weights.registry import load
 from pipelines.job.preflight import Refused, check_weights
-from pipelines.job.spec import parse_spec
+from pipelines.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, said, serving
 
 DOG = "The dog runs on the beach."

@@ -19,7 +19,7 @@ from curation.scorers.captions import _attempts, chat_api
 from curation.scorers.captions.prompts import PROMPT_OF, presets, prompt
 from curation.weights.registry import load
 from pipelines.job.preflight import Refused, check_weights
-from pipelines.job.spec import SpecError, parse_spec
+from pipelines.spec import SpecError, parse_spec
 from tests.chat_server import KEY, MODEL, ChatServer, Reply, said, serving
 from tests.curation.clip_bytes import mp4
 from tests.media import film_frames

@@ -16,7 +16,7 @@ from curation.scorers.captions.local import finished
 from curation.scoring import int8 as _int8
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import Choice, load, name_of
-from pipelines.job.spec import SpecError, parse_spec
+from pipelines.spec import SpecError, parse_spec
 from tests.curation import tiny_vlm
 from tests.large_models import pull
 from tests.media import film_frames

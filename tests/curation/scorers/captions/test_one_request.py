@@ -19,7 +19,7 @@ from curation.scoring.loaded import load as load_task
 from curation.scoring.scorer import ClipInput, Context
 from curation.weights.registry import load
 from pipelines.job.preflight import Refused, check_weights
-from pipelines.job.spec import SpecError, parse_spec
+from pipelines.spec import SpecError, parse_spec
 from tests.chat_server import MODEL, ChatServer, in_schema, said, serving
 from tests.curation.clip_bytes import mp4
 from tests.media import film_frames

@@ -10,8 +10,8 @@ from curation.scorers.captions._reading import Reading
 from curation.scorers.captions._unsure import without_guesses
 from curation.scorers.captions.asking import TimedFrames
 from curation.weights.registry import choose, load, name_of
-from pipelines.job.spec import parse_spec
-from pipelines.job.spec.former_models import with_former_models
+from pipelines.spec import parse_spec
+from pipelines.spec.former_models import with_former_models
 from tests.curation import tiny_vlm
 from tests.media import film_frames
 from tests.synthetic import make_dataset

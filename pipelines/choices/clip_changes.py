@@ -1,0 +1,214 @@
+"""Let the choices follow the footage when a video's clips change.
+
+    a correction:      correct
+    a job or a merge:  hold (whatever commits sources) -> the clips are replaced -> follow_held (the transaction)
+
+Transactions and readers call `finish_change` first, so that it does not matter where one of these was interrupted.
+"""
+
+import hashlib
+import json
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+
+from curation.dataset.video_identity import video_id
+from curation.moved import former
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.queries.cache import Catalog, open_catalog
+from pipelines.catalog.queries.snapshot import table_files
+from pipelines.catalog.rows.journal import CONCEPT, FOLLOWED, FOOTAGE, TRANSCRIPT, Change, Values
+from pipelines.catalog.tables.unfinished import HELD, JOB, WRITES, Held, read_held
+from pipelines.catalog.transaction import transaction
+from pipelines.choices.footage.cuts import Layout
+from pipelines.choices.footage.layouts import videos_of
+from pipelines.choices.footage.record import File, Record, read_records, write_records
+from pipelines.choices.footage.rule import DECISION, DROP, Conflict, VideoChoices
+from pipelines.choices.footage.spans import without
+from pipelines.choices.footage.whole_video import ByField, on_all_frames
+from pipelines.choices.pending_changes import Fixed, Following
+from pipelines.choices.writes import finish_writes, write
+
+__getattr__ = former(__name__, "pipelines._released.opening")
+
+_TAKES_DROPPED = ", which takes in frames that were dropped"
+
+ForVideos = Mapping[str, Callable[[VideoChoices], ByField]]
+"""By video, a function from its choices to those that replace them in some fields."""
+
+
+@contextmanager
+def changing(dataset: Dataset) -> Iterator[Catalog]:
+    """A `transaction` for whoever also queries the dataset. It gives the catalog, whose lock it holds."""
+    catalog = open_catalog(dataset)
+    with catalog.lock, transaction(dataset):
+        yield catalog
+
+
+def finish_change(dataset: Dataset) -> None:
+    """Finish an interrupted change of choices, and let them follow the clips that an unfinished job has stored.
+
+    Raises:
+        DatasetError: that is needed, and the dataset cannot be written to.
+    """
+    held = read_held(dataset)
+    is_behind = held is not None and held.command == JOB and held.tables != _digest(dataset)
+    if not is_behind and not dataset.storage.exists(WRITES):
+        return
+    try:
+        with changing(dataset) as catalog:
+            finish_writes(catalog)
+            if is_behind and read_held(dataset):
+                tables = _digest(dataset)
+                _follow(catalog, is_final=False)
+                _mark(dataset, Held(JOB, tables))
+    except PermissionError as error:
+        way_out = "open it once with write permission"
+        raise DatasetError(f"{dataset} has an unfinished change of its manual choices ({error}); {way_out}") from None
+
+
+def correct(
+    dataset: Dataset,
+    action: str,
+    values: Values,
+    parents: Mapping[str, str],
+    undoes: int | None = None,
+    for_videos: ForVideos | None = None,
+) -> Change | None:
+    """Change the footage or the crop of some clips, as one change of the journal. Returns None if nothing changes.
+
+    Args:
+        values: for the journal.
+        parents: for each clip that a person has cut out of one other clip, that one. It has the same choices.
+    """
+    with changing(dataset) as catalog:
+        edits = catalog.edits.refresh()
+        footages = {clip_id: value for (name, clip_id), value in values.items() if name == FOOTAGE}
+        for_videos = for_videos or {}
+        following = Following(edits, videos_of(edits, (clip_id for _, clip_id in values)).union(for_videos))
+        following.take_in()
+        for clip_id, value in footages.items():
+            following.set(FOOTAGE, clip_id, value, edits.value(FOOTAGE, clip_id))
+        for video, before in following.layouts.items():
+            after = before.changed(footages)
+            replaced = for_videos[video](following.records[video].chosen) if video in for_videos else {}
+            following.replace_choices(video, replaced)
+            retained = _retained(following, video, after, parents)
+            fixed = {key: value for key, value in retained.items() if key[0] not in replaced} | dict(values)
+            for conflict, is_dropped in _partly_dropped(following.records[video], after, fixed):
+                if is_dropped:
+                    following.conflicts.append(conflict)
+                elif undoes is None and _TAKES_DROPPED not in action:
+                    action += _TAKES_DROPPED
+            following.give(video, after, {key: value for key, value in fixed.items() if key[0] != FOOTAGE})
+        change = write(catalog, following.writes(action, undoes)) if following.fields else None
+    conflicts = tuple(str(each) for each in dict.fromkeys(following.conflicts) if each.clip_id not in parents)
+    return change and replace(change, conflicts=conflicts)
+
+
+def choose_for_videos(
+    dataset: Dataset,
+    action: str,
+    clip_ids: Collection[str],
+    fields: Mapping[str, str | None],
+    trims: Values | None = None,
+) -> Change | None:
+    """Give every clip that these clips' videos have, or will have, these values. `trims` join the same change."""
+    with changing(dataset) as catalog:
+        videos = videos_of(catalog.edits.refresh(), clip_ids)
+        action += ", for the whole video" if len(videos) == 1 else f", for {len(videos)} whole videos"
+        parents = {clip_id: clip_id for _, clip_id in trims or ()}
+        for_videos = dict.fromkeys(videos, partial(on_all_frames, fields))
+        return correct(dataset, action, trims or {}, parents, for_videos=for_videos)
+
+
+def _partly_dropped(record: Record, after: Layout, fixed: Fixed) -> Iterator[tuple[Conflict, bool]]:
+    """Yield the changed clips that have both dropped frames and others, each with whether it ends up dropped."""
+    changed = [clip for clip in after.clips() if record.clips.get(clip.clip_id) != clip.span]
+    for name in sorted(name for name in record.chosen.fields() if name.startswith(DECISION)):
+        dropped = record.chosen.chosen(name, DROP)
+        for clip in changed:
+            value = record.chosen.value(name, clip)
+            if value == DROP and without([clip.span], dropped):
+                yield Conflict(name, clip.clip_id), fixed.get((name, clip.clip_id), value) == DROP
+
+
+def _retained(following: Following, video: str, after: Layout, parents: Mapping[str, str]) -> Fixed:
+    """Return the values that clips keep because the person who corrected them has seen them with these."""
+    record, before = following.records[video], following.values(video)
+    fields = record.chosen.fields() - {TRANSCRIPT}
+    fixed: dict[tuple[str, str], str | None] = {}
+    for clip in after.clips():
+        if parents.get(clip.clip_id) in before:
+            fixed |= {(name, clip.clip_id): before[parents[clip.clip_id]].get(name) for name in fields}
+        elif (was := record.clips.get(clip.clip_id)) and clip.span.length > was.length:  # it takes in another clip
+            own = [name for name in before[clip.clip_id] if name in fields and not name.startswith((DECISION, CONCEPT))]
+            fixed |= {(name, clip.clip_id): before[clip.clip_id][name] for name in own}
+    return fixed
+
+
+def hold(
+    dataset: Dataset,
+    videos: Collection[str],
+    files: Mapping[str, File] | None = None,
+    command: str = JOB,
+    prepare: Callable[[Following], None] = lambda _: None,
+) -> None:
+    """Record the choices of these videos, and of all that have a record, before their stored clips change.
+
+    Args:
+        files: for videos without a content hash, which file they are. The choices go to what is curated from it.
+        prepare: may change the records before they take in what the clips have.
+    """
+    finish_change(dataset)  # follow the clips that this job has stored so far
+    recorded = read_records(dataset).keys()
+    if not videos and not recorded:
+        return
+    with changing(dataset) as catalog:
+        # The clips of a video that is held already may have changed, and lack its choices so far.
+        following = Following(catalog.edits, set(videos) - recorded if read_held(dataset) else {*videos, *recorded})
+        prepare(following)
+        following.take_in()
+        records = read_records(dataset, files or ()) | following.records
+        for video, file in (files or {}).items():
+            records.get(video, Record()).file = file
+        write_records(dataset, {video: each for video, each in records.items() if video in recorded or each.chosen})
+        _mark(dataset, Held(command, _digest(dataset)))
+
+
+def follow_held(dataset: Dataset) -> list[Conflict]:
+    """Give the clips that a job has stored the choices about their frames. The caller has locked the tables."""
+    held = read_held(dataset)
+    if held is None or held.command != JOB:
+        return []
+    with changing(dataset) as catalog:
+        conflicts = _follow(catalog, is_final=True)
+        dataset.storage.remove(HELD)
+    return conflicts
+
+
+def _follow(catalog: Catalog, is_final: bool) -> list[Conflict]:
+    dataset = catalog.dataset
+    records = read_records(dataset)
+    files = {each.file: video for video, each in records.items() if each.file}
+    sources = dataset.sources([file.uri for file in files]).to_pylist() if files else []
+    found = {File(row["source_uri"], row["size_bytes"]): video_id(row) for row in sources if row["status"] == "ok"}
+    renamed = {video: found[file] for file, video in files.items() if found.get(file, video) != video}
+    following = Following(catalog.edits, records, renamed)
+    following.take_in_held()
+    for video, layout in following.layouts.items():
+        if layout.stored or is_final:  # else the job may be about to store the same clips again
+            following.give(video, following.recut(video))
+    for video in renamed.values():
+        following.records[video].file = None
+    write(catalog, following.writes(FOLLOWED))
+    return following.conflicts
+
+
+def _mark(dataset: Dataset, held: Held) -> None:
+    dataset.storage.write(HELD, json.dumps(held._asdict()).encode())
+
+
+def _digest(dataset: Dataset) -> str:
+    return hashlib.sha256(repr(table_files(dataset)).encode()).hexdigest()[:16]

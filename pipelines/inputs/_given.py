@@ -1,0 +1,172 @@
+"""What the inputs say about each source, kept in the survey's DuckDB, since it may be more than memory holds."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from functools import reduce
+from itertools import groupby
+from operator import xor
+from typing import Any
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.dataset.entries import CAPTION, values_by_span
+from curation.dataset.schema import CONTENT_ID
+from curation.fetch.store_urls import StoreUrl
+from curation.source import failed_row
+from pipelines.catalog.dataset import Dataset
+from pipelines.inputs.found import Found, former_digest, tables
+
+CHANGED = "input_changed"
+_AT_ONCE = 1000
+
+
+class Parts:
+    """The parts of `pipelines.inputs.found.DESCRIBED`, by source.
+
+    Attributes:
+        types: of the columns that the parts have, by name.
+        commas: those of them that are written with a decimal comma.
+        reads_more: whether they hold a caption or a span that 0.6 missed.
+        place: what all sources have in `Given.place`.
+    """
+
+    def __init__(self, con: duckdb.DuckDBPyConnection) -> None:
+        self.types: Mapping[str, str] = {}
+        self.commas: list[str] = []
+        self.reads_more = False
+        self.place: dict[str, Any] = {}
+        self._con = con
+        con.execute("CREATE TABLE IF NOT EXISTS parts (uri BLOB, part TEXT, digest BIGINT, spans BOOL, place BIGINT)")
+
+    def add(self, found: pa.Table, place: int) -> None:
+        rows = found.select(["uri", "part", "digest", "spans"])
+        rows = rows.append_column("place", pa.array(np.arange(place, place + found.num_rows)))
+        self._con.register("described", rows.filter(rows["part"].is_valid()))
+        self._con.execute("INSERT INTO parts SELECT * FROM described")
+        self._con.unregister("described")
+
+    def have_spans(self) -> bool:
+        return bool(self._con.execute("SELECT 1 FROM parts WHERE spans LIMIT 1").fetchall())
+
+    def borrow(self, duplicates: Mapping[str, str]) -> list[str]:
+        """Give each source the caption and columns that only its copies have. Returns what to tell the user.
+
+        Args:
+            duplicates: for the uri of each copy, that of the source which is curated instead.
+        """
+        values = self._values([*duplicates, *duplicates.values()])
+        borrowed: dict[str, dict[str, Any]] = defaultdict(dict)
+        unused = []
+        for copy in sorted(values.keys() & duplicates.keys()):
+            original = duplicates[copy]
+            has = values.get(original, {}) | borrowed[original]
+            borrowed[original] |= {name: value for name, value in values[copy].items() if name not in has}
+            if CAPTION in has and values[copy].get(CAPTION, has[CAPTION]) != has[CAPTION]:
+                unused.append(f"{copy} is a copy of {original}")
+        for found in tables(Found(uri, part={"borrowed": some}) for uri, some in borrowed.items() if some):
+            self.add(found, 0)
+        return [f"{len(unused)} copies have another caption, which is not used: {unused[0]}"] if unused else []
+
+    def _values(self, uris: list[str]) -> dict[str, dict[str, Any]]:
+        """What the parts say about each of these whole videos."""
+        self._con.register("asked", pa.table({"uri": pa.array([uri.encode() for uri in uris], pa.binary())}))
+        sql = "SELECT decode(uri), list(part ORDER BY place) FROM parts SEMI JOIN asked USING (uri) GROUP BY uri"
+        found = self._con.execute(f"{sql} HAVING NOT bool_or(spans)").fetchall()
+        self._con.unregister("asked")
+        return {uri: values_by_span(list(map(json.loads, parts)))[0][1] for uri, parts in found}
+
+    def compare(self, dataset: Dataset) -> tuple[list[dict[str, Any]], list[str]]:
+        """After `survey`, find the sources of the dataset whose spans, captions or columns are others now.
+
+        Returns rows that take them out of the dataset, so that they are curated again, and what to tell the user.
+        Those that an earlier release curated keep their clips; so do those that may no longer be there.
+        """
+        con = self._con
+        differing = """
+            FROM done JOIN (SELECT uri, size AS size_now FROM named) USING (uri) ANTI JOIN pending USING (uri)
+            LEFT JOIN (SELECT uri, bit_xor(DISTINCT digest) AS now FROM parts GROUP BY uri) USING (uri)
+            WHERE coalesce(hash, 0) != coalesce(now, 0) AND status != 'duplicate'
+        """
+        again = "(status = 'failed' OR (hash IS NOT NULL AND size_now IS NOT NULL))"
+        changed, kept = [], 0
+        if con.execute("SELECT 1 FROM parts UNION ALL SELECT 1 FROM done WHERE hash != 0 LIMIT 1").fetchall():
+            changed = con.execute(f"SELECT decode(uri) {differing} AND {again} ORDER BY uri").fetchall()
+            ((kept,),) = con.execute(f"SELECT count(*) {differing} AND NOT {again}").fetchall()
+            curated = f"SELECT uri, hash {differing} AND {again} AND status = 'ok'"
+            unchanged = self._only_read_differently(curated, dataset)
+            if self.reads_more and changed:  # an upgrade must not cut videos anew
+                stored = dataset.sources([uri for (uri,) in changed])
+                is_earlier = pc.field("clipmill_version").is_null() & (pc.field("status") == "ok")
+                unchanged.update(stored.filter(is_earlier)["source_uri"].to_pylist())
+            unchanged |= _curated_without_sidecars([uri for (uri,) in changed], dataset)
+            changed, kept = [row for row in changed if row[0] not in unchanged], kept + len(unchanged)
+        what = "spans, captions or columns"
+        said = [f"the {what} of {len(changed)} videos have changed; they are curated again"] * bool(changed)
+        if changed and self.have_spans():
+            said.append("if a video's spans changed, its clips get new ids; manual choices stay with their frames")
+        if kept:
+            said.append(
+                f"{kept} videos keep the clips of an earlier run, which did not have their present {what}; "
+                "to apply these, curate into a new folder"
+            )
+        return [failed_row(uri, CHANGED, f"its {what} have changed", input_hash=-1) for (uri,) in changed], said
+
+    def _only_read_differently(self, differing: str, dataset: Dataset) -> set[str]:
+        """The sources that an earlier release curated, and whose inputs differ only in what it did not read.
+
+        An upgrade must not cut them anew or bring pruned clips back. `differing`: a query of uris and stored hashes.
+        """
+        found = self._con.cursor().execute(
+            f"SELECT decode(uri), hash, list(DISTINCT part) FROM parts JOIN ({differing}) USING (uri) "
+            """GROUP BY uri, hash HAVING bool_or(contains(part, '"former"'))"""
+        )
+        uris = set()
+        while some := found.fetchmany(_AT_ONCE):
+            for uri, stored, parts in some:
+                if reduce(xor, {former_digest(json.loads(part)) for part in parts}) == stored:
+                    uris.add(uri)
+        if not uris:
+            return uris
+        # Those releases stored no content hash. A video that has one got its list after it was curated.
+        return set(dataset.sources(list(uris)).filter(pc.field(CONTENT_ID).is_null())["source_uri"].to_pylist())
+
+    def of_pending(self) -> Callable[[bytes], tuple[str, int]]:
+        """Gives the parts of a source as JSON, and their hash. It must be asked about all pending uris, in order."""
+        groups = groupby(self._pending(), lambda row: row[0])
+        described, rows = next(groups, (None, iter(())))
+        common = {"types": self.types, "commas": self.commas, "place": self.place, "parts": []}
+        start = json.dumps(common).removesuffix("]}")
+        nothing = f"{start}]}}", 0
+
+        def given(uri: bytes) -> tuple[str, int]:
+            nonlocal described, rows
+            if described != uri:
+                return nothing
+            parts = {part: digest for _, part, digest in rows}
+            described, rows = next(groups, (None, iter(())))
+            return f"{start}{', '.join(parts)}]}}", reduce(xor, set(parts.values()), 0)
+
+        return given
+
+    def _pending(self) -> Iterator[tuple[Any, ...]]:
+        query = "SELECT uri, part, digest FROM parts SEMI JOIN pending USING (uri) ORDER BY uri, place"
+        found = self._con.cursor().execute(query)
+        while some := found.fetchmany(_AT_ONCE):
+            yield from some
+
+
+def _curated_without_sidecars(uris: list[str], dataset: Dataset) -> set[str]:
+    """Return the objects whose sidecars releases up to 0.7 missed, because of a `?` in their key."""
+    suspects = [uri for uri in uris if "?" in uri and StoreUrl.parse(uri)]
+    if not suspects:
+        return set()
+    version = pc.field("clipmill_version")
+    is_earlier = version.is_null() | pc.starts_with(version, "0.7.")
+    was_undescribed = (pc.field("status") == "ok") & (pc.field("input_hash") == 0)
+    return set(dataset.sources(suspects).filter(is_earlier & was_undescribed)["source_uri"].to_pylist())

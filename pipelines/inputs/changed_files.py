@@ -1,0 +1,109 @@
+"""Find the sources of a dataset whose files have other content than when they were curated.
+
+Another size is enough. Another modification time is not: a folder that was copied or touched must not be curated
+again, so these files are read and compared.
+"""
+
+import os
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.errors import CannotDecode
+from curation.fetch.archives import Archives
+from curation.fetch.identity import source_id
+from curation.fetch.input_policy import Forbidden
+from curation.fetch.local_file import fetched
+from curation.fetch.location import local_path
+from curation.fetch.version import checksum
+from curation.source import failed_row
+from pipelines.catalog.dataset import Dataset
+from pipelines.inputs._given import CHANGED
+from pipelines.inputs.survey import Survey, Touched
+from workers.tasks import in_threads
+
+_THREADS = 8
+_NAMED = 10
+_AT_ONCE = 32  # neighbours share an open archive
+
+Row = dict[str, Any]
+
+
+class Changes(NamedTuple):
+    rows: list[Row]
+    """For `sources/`. They take changed videos out of the dataset, and note the new version of the others."""
+    remarks: list[str]
+
+
+def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Callable[[int, int], None]) -> Changes:
+    """`fps`: of folders of frames. `show` is told how many files of how many have been compared."""
+    touched, changed, finished = work.touched(), set(work.resized()), work.finished_downloads()
+    about_trash = _about_trash(work.curated_trash(), dataset)
+    if not (touched or changed or finished):
+        return Changes([], about_trash)
+    sources = dataset.sources([*touched, *changed])
+    rows, done = [], 0
+    for some in in_threads(_compare, _batches(sources, touched, fps), _THREADS):
+        rows += [row for row, is_same in some if is_same]
+        changed.update(row["source_uri"] for row, is_same in some if is_same is False)
+        show(done := done + len(some), len(touched))
+    curated = _having(sources.filter(pc.field("status") == "ok"), "source_uri", list(changed))
+    remarks = [f"the content of {len(curated)} videos has changed; they are curated again"] if curated else []
+    if finished:
+        remarks.append(f"{len(finished)} downloads have finished; the clips of their unfinished files are removed")
+    changed.update(work.copies_of([*changed, *finished]))
+    rows = [row for row in rows if row["source_uri"] not in changed]
+    rows += [failed_row(uri, CHANGED, "its content has changed") for uri in sorted(changed)]
+    for uri, whole in finished.items():
+        row = failed_row(uri, "duplicate", f"is the unfinished download of {whole}", duplicate_of=whole)
+        rows.append(row | {"status": "duplicate"})
+    return Changes(rows, remarks + about_trash)
+
+
+def _about_trash(uris: list[str], dataset: Dataset) -> list[str]:
+    """An earlier release has curated these. Their clips may have edits, so it is for the user to remove them."""
+    if not uris:
+        return []
+    command = shlex.join(["clipmill", "remove", str(dataset), *uris[:_NAMED]])
+    which = "them" if len(uris) <= _NAMED else f"the first {_NAMED}"
+    return [f"the dataset has clips of {len(uris)} deleted videos or previews; to remove {which}: {command}"]
+
+
+def _having(sources: pa.Table, column: str, values: Sequence[str]) -> pa.Table:
+    return sources.filter(pc.is_in(sources[column], pa.array(values, pa.string())))
+
+
+def _batches(sources: pa.Table, touched: dict[str, Touched], fps: float | None) -> Iterator[tuple[Any, ...]]:
+    for batch in _having(sources, "source_uri", list(touched)).to_batches(_AT_ONCE):
+        yield [(row, touched[row["source_uri"]]) for row in batch.to_pylist()], fps
+
+
+def _compare(files: list[tuple[Row, Touched]], fps: float | None) -> list[tuple[Row, bool | None]]:
+    """Each row with its file's present version, and whether the content is the same; None if it cannot be read now."""
+    found: list[tuple[Row, bool | None]] = []
+    with closing(Archives()) as archives:
+        for row, now in files:
+            try:
+                is_same = _is_same(row, now, archives, fps)
+            except (CannotDecode, Forbidden, OSError):
+                is_same = None
+            found.append((row | {"file_version": now.version}, is_same))
+    return found
+
+
+def _is_same(row: Row, now: Touched, archives: Archives, fps: float | None) -> bool | None:
+    uri, is_first_look = row["source_uri"], row["file_version"] is None  # earlier releases noted no version
+    if row["checksum"] is None:
+        has_id = row["source_id"] is not None and not now.has_spans
+        if not has_id or (is_first_look and local_path(uri) is None):
+            return is_first_look
+    with fetched(uri, {"fps": fps} if fps else {}, archives) as source:
+        if row["checksum"] is not None:
+            crc = checksum(source.path)
+            return None if crc is None else bool(crc == row["checksum"])
+        with open(source.path, "rb") as file:
+            return bool(source_id(file, os.path.getsize(source.path)) == row["source_id"])

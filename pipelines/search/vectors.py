@@ -1,0 +1,267 @@
+"""Rank a dataset's clips by their embeddings: the images' side of `find`.
+
+A small dataset is compared exactly, in memory. In a large one, the index gives an estimate for every clip, and the best
+candidates are then compared exactly. Whatever has no index is compared exactly too, so the index is only a shortcut.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import chain
+from typing import Protocol, TypeVar
+
+import numpy as np
+
+from curation.dataset.storage import Storage
+from curation.decisions.by_part import Scores, reusable
+from curation.decisions.clip_set import ClipSet
+from curation.decisions.part_scores import PartScores
+from curation.decisions.score_table import ScoreTable
+from curation.moved import former
+from curation.scorers.concepts.classifier import Classifier, probability
+from curation.scorers.embedding.scorer import FRAMES
+from pipelines.catalog.tables.tasks import over_parts
+from pipelines.search.embedding_file import MODEL_COLUMNS, count_models, usual_model
+from pipelines.search.index import build_indexes, without_index, worth_indexing
+from pipelines.search.pieces import InFile, InMemory, Piece, pieces_of
+from pipelines.search.rounded import Rounded as Rounded
+
+__getattr__ = former(__name__, "pipelines._released.vectors")
+
+HIT = np.dtype([("place", np.int64), ("value", np.float32), ("products", np.float32, (FRAMES,))])
+"""A clip with its logit or cosine. With a logit, it has the products of its frames with the classifier's weights."""
+RERANKED = 200
+"""So many candidates of the index are compared exactly. Each costs a page; see tests/benchmarks/search_recall.py."""
+_HELD = 50_000  # clips without an index whose embeddings stay in memory: 115 MB of SigLIP's
+_ROUNDING = 1e-4  # a likeness is rounded before it is compared with a cut-off
+
+_T = TypeVar("_T")
+
+
+class HasFiles(Protocol):
+    """Local files of `clips/`, such as those of a released `ClipTable`."""
+
+    files: list[str]
+
+
+def as_scores(clips: Scores | HasFiles) -> Scores:
+    """Return the clips in the form that a search reads."""
+    return clips if isinstance(clips, Scores) else ScoreTable(clips.files, scores=())
+
+
+def model_of(scores: Scores | HasFiles) -> str | None:
+    """Return the model that most clips have an embedding of. Only those can be compared with one another."""
+    clips = as_scores(scores)
+
+    def count() -> Counter[str]:
+        return sum(map(Counter, clips.map(_count_models, step="counting embeddings")), Counter[str]())
+
+    return usual_model(clips.once("embeddings by model", count))
+
+
+@reusable
+def _count_models(part: PartScores) -> dict[str, int]:
+    return count_models(part.stored(MODEL_COLUMNS))
+
+
+@dataclass(frozen=True)
+class Wanted:
+    """Which of the ranked clips are returned.
+
+    Attributes:
+        most: how many, at most.
+        within: the clips that may be; by default all.
+        least: the lowest probability or cosine.
+        exact: whether every clip is compared exactly, though there is an index.
+    """
+
+    most: int
+    within: ClipSet | None = None
+    least: float = -np.inf
+    exact: bool = False
+
+
+class Vectors:
+    """The embeddings of one model among some clips. Any number of threads may use it at once.
+
+    Its methods raise DatasetError if the embeddings have changed meanwhile.
+    """
+
+    def __init__(self, storage: Storage, scores: Scores, model: str, say: Callable[[str], None]) -> None:
+        """Build what is missing of the index in `storage`, which is the dataset's. `say` is told what takes a while."""
+        self._clips = scores.clips
+        pieces = list(chain.from_iterable(scores.map(pieces_of, model, step="checking embeddings")))
+        self._pieces = _with_small_ones_held(_with_indexes(storage, pieces, say))
+
+    def best(self, query: Classifier | np.ndarray, wanted: Wanted) -> np.ndarray:
+        """Return `HIT`s, the best first. Of equal ones, the earlier place comes first.
+
+        `query`: a classifier gives logits, and a unit vector gives its cosine with each clip's mean embedding.
+        """
+        has_index = any(isinstance(piece, InFile) and piece.index_root for piece in self._pieces)
+        if wanted.exact or wanted.most >= self._clips or not has_index:
+            return _ranked(_exact_hits, self._pieces, query, wanted, "comparing embeddings")
+        hits = _ranked(_estimated_hits, self._pieces, query, replace(wanted, most=max(wanted.most, RERANKED)), "search")
+        candidates = Wanted(RERANKED, ClipSet.at(self._clips, [hits["place"][:RERANKED]]))
+        paged = [
+            piece for piece in self._pieces if isinstance(piece, InFile) and piece.index_root and piece.file.chunks
+        ]
+        exact = _ranked(_exact_hits, paged, query, candidates, "comparing the best clips")
+        return _best([exact, hits[~np.isin(hits["place"], exact["place"])]], wanted.most)
+
+    def frames(self, places: Iterable[int]) -> dict[int, np.ndarray]:
+        """Return by place the embeddings (frames, dimension) of those of these clips that have some."""
+        there = np.array([place for place in places if 0 <= place < self._clips], np.int64)
+        found: dict[int, np.ndarray] = {}
+        for some in _over_pieces(_frames, self._pieces, ClipSet.at(self._clips, [there]), step="reading examples"):
+            found |= some
+        return found
+
+
+def _with_indexes(storage: Storage, pieces: Sequence[Piece], say: Callable[[str], None]) -> list[Piece]:
+    files = worth_indexing([piece.file for piece in pieces if isinstance(piece, InFile)])
+    missing = without_index(storage, files)
+    own_folders = (storage.url(), storage.url("clips"))  # a copy that some program has made gets no index
+    try:
+        build_indexes(storage, [file for file in missing if Storage(file.root).url() in own_folders], say)
+    except OSError as error:
+        say(f"the search index cannot be stored, so each search reads the embeddings: {error}")
+    indexed = {file.key for file in files} - {file.key for file in without_index(storage, missing)}
+    found = []
+    for piece in pieces:
+        if isinstance(piece, InFile) and piece.file.key in indexed:
+            piece = replace(piece, index_root=storage.uri)
+        found.append(piece)
+    return found
+
+
+def _with_small_ones_held(pieces: Sequence[Piece]) -> list[Piece]:
+    small, others, room = list[Piece](), list[Piece](), _HELD
+    for piece in sorted(pieces, key=_size):
+        is_ready = isinstance(piece, InMemory) or (isinstance(piece, InFile) and piece.index_root)
+        if is_ready or _size(piece) > room:
+            others.append(piece)
+        else:
+            small.append(piece)
+            room -= _size(piece)
+    return [*others, *over_parts(_held, small, step="reading embeddings")]
+
+
+def _size(piece: Piece) -> int:
+    return piece.file.clips if isinstance(piece, InFile) else int(piece.places.stop - piece.places.start)
+
+
+def _held(piece: Piece) -> InMemory:
+    return InMemory(piece.places, Rounded.joined(piece.read(None)))
+
+
+def _over_pieces(
+    function: Callable[..., _T], pieces: Sequence[Piece], within: ClipSet | None, *arguments: object, step: str
+) -> Iterator[_T]:
+    """Yield `function(piece, its clips of within, *arguments)` for the pieces that have any, in no order."""
+    stored = []
+    for piece in pieces:
+        own = None if within is None else within.of_part(piece.places)
+        if own is not None and not len(own):
+            continue
+        if isinstance(piece, InMemory):  # sending it to a task would take longer than comparing it
+            yield function(piece, own, *arguments)
+        else:
+            stored.append((piece, own))
+    if stored:
+        yield from over_parts(_call, stored, function, *arguments, step=step)
+
+
+def _call(piece_and_clips: tuple[Piece, ClipSet | None], function: Callable[..., _T], *arguments: object) -> _T:
+    return function(*piece_and_clips, *arguments)
+
+
+def _ranked(
+    function: Callable[..., np.ndarray],
+    pieces: Sequence[Piece],
+    query: Classifier | np.ndarray,
+    wanted: Wanted,
+    step: str,
+) -> np.ndarray:
+    found = _over_pieces(function, pieces, wanted.within, query, replace(wanted, within=None), step=step)
+    return _best(found, wanted.most)
+
+
+def _best(batches: Iterable[np.ndarray], most: int) -> np.ndarray:
+    """Return the best `most` hits in order. It holds no more than twice as many, and one batch."""
+    held, count = [np.empty(0, HIT)], 0
+    for hits in batches:
+        held.append(hits)
+        count += len(hits)
+        if count > 2 * most:
+            held = [_sorted(held)[:most]]
+            count = len(held[0])
+    return _sorted(held)[:most]
+
+
+def _sorted(batches: Sequence[np.ndarray]) -> np.ndarray:
+    hits = np.concatenate(batches)
+    return np.asarray(hits[np.lexsort((hits["place"], -hits["value"]))])
+
+
+def _exact_hits(piece: Piece, own: ClipSet | None, query: Classifier | np.ndarray, wanted: Wanted) -> np.ndarray:
+    def batches() -> Iterator[np.ndarray]:
+        for clips in piece.read(own):
+            places = clips.places.astype(np.int64) + piece.places.start
+            if isinstance(query, Classifier):
+                yield _hits_by_products(places, clips.products(query.weights), query, wanted)
+            else:
+                yield _hits_by_cosines(places, clips.products(query).sum(axis=1) * clips.rows["mean_scale"], wanted)
+
+    return _best(batches(), wanted.most)
+
+
+def _estimated_hits(piece: Piece, own: ClipSet | None, query: Classifier | np.ndarray, wanted: Wanted) -> np.ndarray:
+    if not isinstance(piece, InFile) or (index := piece.index()) is None:
+        return _exact_hits(piece, own, query, wanted)
+    places, codes = piece.place_of_rows(own)[index.rows], index.codes
+    chosen = np.flatnonzero(places >= 0)
+    if len(chosen) < len(places) / 4:  # to copy the codes of more would take longer than to look up all
+        places, codes = places[chosen], codes.take(chosen)
+        chosen = np.arange(len(chosen))
+    places = places[chosen] + piece.places.start
+    if isinstance(query, Classifier):
+        return _hits_by_products(places, index.quantizer.products(codes, query.weights)[chosen], query, wanted)
+    return _hits_by_cosines(places, index.quantizer.cosines(codes, query)[chosen], wanted)
+
+
+def _hits_by_products(places: np.ndarray, products: np.ndarray, classifier: Classifier, wanted: Wanted) -> np.ndarray:
+    logits = classifier.logits(np.asfortranarray(products))  # in this order, NumPy finds the maxima much faster
+    chosen = _highest(logits, wanted.most)
+    chosen = chosen[probability(logits[chosen]) >= wanted.least - _ROUNDING]
+    hits = np.empty(len(chosen), HIT)
+    hits["place"], hits["value"], hits["products"] = places[chosen], logits[chosen], products[chosen]
+    return hits
+
+
+def _hits_by_cosines(places: np.ndarray, cosines: np.ndarray, wanted: Wanted) -> np.ndarray:
+    chosen = _highest(cosines, wanted.most)
+    chosen = chosen[cosines[chosen] >= wanted.least - _ROUNDING]
+    hits = np.zeros(len(chosen), HIT)
+    hits["place"], hits["value"] = places[chosen], cosines[chosen]
+    return hits
+
+
+def _highest(values: np.ndarray, most: int) -> np.ndarray:
+    """Return the positions of the `most` highest values, in no order. Of equal ones, the earlier count."""
+    if len(values) <= most:
+        return np.arange(len(values))
+    lowest = -np.partition(-values, most)[most]
+    above = np.flatnonzero(values > lowest)
+    return np.concatenate([above, np.flatnonzero(values == lowest)[: most - len(above)]])
+
+
+def _frames(piece: Piece, own: ClipSet) -> dict[int, np.ndarray]:
+    found = {}
+    for clips in piece.read(own):
+        for place in clips.places.tolist():
+            if (frames := clips.frames(place)) is not None:
+                found[piece.places.start + place] = frames
+    return found

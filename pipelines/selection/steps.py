@@ -1,0 +1,182 @@
+"""A selection as a recipe: steps of plain data, each of which narrows or orders the clips before it.
+
+A recipe names no row, so it can be pickled, and evaluated again when the dataset has changed.
+"""
+
+from dataclasses import dataclass, replace
+from typing import Any, ClassVar, Protocol
+
+import numpy as np
+import pyarrow as pa
+
+from curation.decisions.by_part import Scores, clips_where
+from curation.decisions.clip_ids import places_of_ids
+from curation.decisions.decide import judge, resolve
+from curation.decisions.rules import Rule, Rules, parse_rules
+from curation.decisions.sampling_rules import SPLIT
+from curation.decisions.split import SPLITS, VALIDATION, held_out
+from pipelines.catalog.decisions.files import bounds_of, read_decision, record_and_parts
+from pipelines.catalog.queries.clip_list import ClipList, SortKey
+from pipelines.catalog.queries.saved_verdicts import kept_clips
+from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.search.find import finder_of
+from pipelines.selection import listing
+
+
+class Selected:
+    """What a recipe gives on one snapshot."""
+
+    rules: Rules  # what selects them, as far as one set of rules can say it
+    record: dict[str, Any] | None  # of the saved decision whose clips they are
+    answer: listing.Answer | None  # of the last step, if that is a query
+
+    def __init__(
+        self,
+        places: ClipList | np.ndarray,
+        rules: Rules,
+        record: dict[str, Any] | None = None,
+        answer: listing.Answer | None = None,
+    ) -> None:
+        """`places`: the clips in the selection's order."""
+        self._clips, self.rules, self.record, self.answer = places, rules, record, answer
+
+    def clips_in(self, snapshot: Snapshot) -> ClipList:
+        """Return its clips, given the snapshot that it was made on."""
+        return ClipList.of(snapshot.parts, self._clips)
+
+    @property
+    def places(self) -> np.ndarray:
+        """The places of all its clips, which take 8 bytes each."""
+        return self._clips.places if isinstance(self._clips, ClipList) else self._clips
+
+
+class Step(Protocol):
+    reads: ClassVar[tuple[str, ...]]
+    """The folders, besides the tables, whose changes can change its result."""
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected: ...
+
+
+def everything(snapshot: Snapshot) -> Selected:
+    """What the first step starts from."""
+    return Selected(ClipList(snapshot.parts), Rules())
+
+
+@dataclass(frozen=True)
+class Filter:
+    """The clips that pass rules. Percentages and `balance` refer to the clips before it."""
+
+    rules: Rules
+    reads: ClassVar[tuple[str, ...]] = ("sets", "edits")
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
+        scores, clips = snapshot.parts, before.clips_in(snapshot)
+        within = clips.clips if len(clips) < scores.clips else None
+        bounds = resolve(scores, self._after(before.rules), within=within)
+        clips = clips.among(judge(scores, bounds).kept)
+        fixed = [replace(b.rule, min=b.low, max=b.high, drop_lowest=None, drop_highest=None) for b in bounds]
+        added = ([bound.rule for bound in bounds] if within is None else fixed)[: len(self.rules.rules)]
+        merged = {rule.score: rule for rule in (*before.rules.rules, *added)}
+        return Selected(clips, Rules(tuple(merged.values()), before.rules.crop or self.rules.crop))
+
+    def _after(self, before: Rules) -> Rules:
+        """Rules that follow a filter with `crop: auto` judge the cropped clips too."""
+        asked = self.rules
+        if not before.crop or any(rule.score == "crop_loss" for rule in asked.rules):
+            return Rules(asked.rules, asked.crop or before.crop)
+        return Rules((*asked.rules, Rule("crop_loss", on_error="keep")), crop=True)  # its limit is applied already
+
+
+@dataclass(frozen=True)
+class Decision:
+    """The clips that a saved decision keeps."""
+
+    name: str
+    reads: ClassVar[tuple[str, ...]] = ("decisions",)
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
+        scores = snapshot.parts
+        record, saved = record_and_parts(snapshot.dataset, self.name)
+        kept = kept_clips(scores, saved)
+        clips = before.clips_in(snapshot).among(kept)
+        is_whole = len(clips) == len(kept)
+        return Selected(clips, parse_rules(record, scores=scores.filterable), record if is_whole else None)
+
+
+@dataclass(frozen=True)
+class Split:
+    """The `train` or the `validation` clips."""
+
+    name: str
+    reads: ClassVar[tuple[str, ...]] = ()
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
+        rules = before.rules
+        fraction = next((rule.fraction for rule in rules.rules if rule.fraction is not None), None)
+        if self.name not in SPLITS:
+            raise ValueError(f"no split is called {self.name!r}; there are: {', '.join(SPLITS)}")
+        if fraction is None:
+            raise ValueError('no splits here; add them with .filter({"validation_split": {"fraction": "5%"}})')
+        others = replace(rules, rules=tuple(rule for rule in rules.rules if rule.score != SPLIT))
+        validation = clips_where(snapshot.parts, held_out, fraction, step="splitting")
+        return Selected(before.clips_in(snapshot).among(validation if self.name == VALIDATION else ~validation), others)
+
+
+@dataclass(frozen=True)
+class Where:
+    """The clips that answer a query. `decision` gives the verdicts, and says whether sizes are those after the crop."""
+
+    query: listing.Query
+    decision: str | None = None
+    reads: ClassVar[tuple[str, ...]] = ("decisions", "sets", "edits")
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
+        scores, edits, clips = snapshot.parts, snapshot.edits.refresh(), before.clips_in(snapshot)
+        bounds = bounds_of(scores, read_decision(snapshot.dataset, self.decision)) if self.decision else []
+        search = finder_of(snapshot).matches
+        answer = listing.answer(scores, edits, bounds, self.query, search, before.rules.crop, clips.clips)
+        has_order = self.query.search.strip() or self.query.sort
+        return Selected(answer.clips if has_order else clips.among(answer.clips.clips), before.rules, answer=answer)
+
+
+@dataclass(frozen=True)
+class Sort:
+    """The same clips in the order of a column, descending with `-` before it."""
+
+    column: str
+    reads: ClassVar[tuple[str, ...]] = ("edits",)
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
+        key = listing.sort_key(snapshot.parts, snapshot.edits.refresh(), self.column, before.rules.crop)
+        return Selected(before.clips_in(snapshot).sorted_by(key), before.rules, before.record)
+
+
+@dataclass(frozen=True)
+class Only:
+    """These clips, in this order, as far as they are among those before it."""
+
+    clip_ids: pa.ChunkedArray
+    reads: ClassVar[tuple[str, ...]] = ()
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
+        listed = ClipList.of(snapshot.parts, _places(snapshot.parts, self.clip_ids))
+        return Selected(listed.among(before.clips_in(snapshot).clips), before.rules)
+
+
+@dataclass(frozen=True)
+class First:
+    """The same clips, with these first and in this order."""
+
+    clip_ids: pa.ChunkedArray
+    reads: ClassVar[tuple[str, ...]] = ()
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
+        key = SortKey.of_places(_places(snapshot.parts, self.clip_ids))
+        return Selected(before.clips_in(snapshot).sorted_by(key), before.rules, before.record)
+
+
+def _places(scores: Scores, clip_ids: pa.ChunkedArray) -> np.ndarray:
+    """Return the places of those of these clips that are there, each once."""
+    places = places_of_ids(scores, clip_ids)
+    places = places[places >= 0]
+    return places[np.sort(np.unique(places, return_index=True)[1])]

@@ -1,0 +1,130 @@
+"""Changes to a spec, as `--set KEY=VALUE` writes them; and what `clipmill score` makes of the spec of a dataset."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any
+
+from curation import data_files
+from curation.dataset.storage import Storage
+from curation.decisions.rules import RULE_KEYS
+from curation.weights.registry import Choice
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.spec import Models, Spec, SpecError, parse_spec, read_yaml_text
+from pipelines.spec._fields import fields_by_name
+
+_SECTIONS = ("scores", "models", "resources", "scorers")
+
+
+@dataclass(frozen=True)
+class Scoring:
+    """What `clipmill score` is told beside the dataset: its options `--set` and `--decision`."""
+
+    changes: tuple[str, ...] = ()
+    decision: str | None = None
+
+    def arguments(self) -> list[str]:
+        """The options again."""
+        return [f"--set={change}" for change in self.changes] + [f"--decision={self.decision}"] * bool(self.decision)
+
+
+def stored_job(dataset: str) -> dict[str, Any]:
+    """The data in a dataset's `job.yaml`. Raises SpecError."""
+    where = f"{dataset.rstrip('/')}/job.yaml"
+    try:
+        data = read_yaml_text(Storage(dataset).read("job.yaml"), where)
+    except FileNotFoundError:
+        raise SpecError(f"{dataset} is not a dataset: it has no job.yaml") from None
+    except (OSError, ValueError, ImportError) as error:
+        raise SpecError(f"{where}: cannot be read ({error})") from None
+    if not isinstance(data, dict):
+        raise SpecError(f"{where}: is not a job spec")
+    return data
+
+
+def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
+    """The job of a dataset with these changes. Raises SpecError."""
+    data = stored_job(dataset)
+    for change in changes:
+        if change.partition("=")[0].partition(".")[0].strip() not in _SECTIONS:
+            raise SpecError(f"--set {change}: here only keys of {', '.join(_SECTIONS)} can be set")
+        before = data.get("scorers", [])
+        apply(data, change)
+        if isinstance(before, list) and (named := named_scorers([change])):  # added: the dataset keeps its columns
+            short = {each.rpartition(":")[2] for each in named}  # a scorer may have moved to another module
+            kept = [each for each in before if each in named or str(each).rpartition(":")[2] not in short]
+            data["scorers"] = kept + [each for each in named if each not in kept]
+    data["output"] = dataset
+    return parse_spec(data, f"{dataset.rstrip('/')}/job.yaml")
+
+
+def job_models(dataset: Dataset) -> dict[str, Choice]:
+    """The models of a dataset's job, by role; none for a dataset without a job. Raises DatasetError."""
+    if not dataset.storage.exists("job.yaml"):
+        return {}
+    try:
+        return Models.model_validate(stored_job(dataset.storage.url()).get("models") or {}).choices()
+    except (SpecError, ValueError) as error:
+        raise DatasetError(
+            f"{dataset}/job.yaml: its models cannot be read ({error}); --no-piece-captions does without them"
+        ) from None
+
+
+def roles_turned_off(spec: Spec) -> list[str]:
+    """The roles that the job in `spec.output` has and this spec turns off, if its models differ in nothing else.
+
+    A spec that says nothing of models turns none off: its `--profile` is more likely forgotten.
+    """
+    if "models" not in spec.model_fields_set:
+        return []
+    try:
+        before = Models.model_validate(stored_job(spec.output).get("models") or {})
+    except (SpecError, ValueError):  # no job, or `open_output` names what is wrong with it
+        return []
+    theirs, ours = before.choices(), spec.models.choices()
+    is_rest_same = all(theirs.get(role) == choice for role, choice in ours.items())
+    if not is_rest_same or before.near_duplicates != spec.models.near_duplicates:
+        return []
+    return [role for role in theirs if role not in ours]
+
+
+def named_scorers(changes: Iterable[str]) -> list[str]:
+    """The scorers that the changes themselves name. Raises SpecError."""
+    named = []
+    for change in changes:
+        data: dict[str, Any] = {}
+        apply(data, change)
+        value = data.get("scorers") or []
+        named += [str(each) for each in (value if isinstance(value, list) else [value])]
+    return named
+
+
+def apply(data: dict[str, Any], change: str) -> None:
+    """Put `a.b=value` into the data; the value is read as YAML."""
+    path, equals, value = change.partition("=")
+    if not equals:
+        raise SpecError(f"--set {change}: write KEY=VALUE")
+    *sections, key = _keys(path.strip())
+    for depth, section in enumerate(sections, 1):
+        if sections[:depth] == ["models", "fields"]:  # `default`, or a list of names, can be added to
+            data[section] = fields_by_name(data.get(section))
+        if data.get(section) is None:  # not there, or with all of its keys commented out
+            data[section] = {}
+        below = data[section]
+        if not isinstance(below, dict):
+            raise SpecError(f"--set {change}: {section} is not a section of the spec")
+        data = below
+    try:
+        data[key] = data_files.read_yaml(value, aliases=False)
+    except ValueError as error:
+        raise SpecError(f"--set {change}: {error}") from None
+
+
+def _keys(path: str) -> list[str]:
+    """The parts of a.b.c; a score's name is one, though it has a dot: decision.rules.motion.coarse.min has four."""
+    parts = path.split(".")
+    for section in (["gates"], ["decision", "rules"]):
+        name = parts[len(section) :]
+        if parts[: len(section)] == section and len(name) > 1:
+            key = [name.pop()] if name[-1] in (*RULE_KEYS, "keep", "drop") else []
+            return [*section, ".".join(name), *key]
+    return parts

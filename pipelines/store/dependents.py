@@ -1,0 +1,119 @@
+"""`dependents/`: the datasets that were merged from this one, and the tars in which each reads its clips.
+
+A part deletes no tar that is listed here, except to remove a video. Each merge renews its entry.
+"""
+
+import hashlib
+import json
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import pyarrow.compute as pc
+
+from curation.dataset.parts import Part, Parts, canonical_uri, read_parts
+from curation.dataset.storage import Storage
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.tables.identity import dataset_id
+from pipelines.errors import Refused
+
+_FOLDER = "dependents"
+
+
+@dataclass(frozen=True)
+class Dependent:
+    """A merged dataset, as one of its parts knows it.
+
+    Attributes:
+        file: its entry in the part.
+        key: the part's key in its `parts.json`.
+        place: where it is now, or where it was if it is not found.
+        media: the `media_file` values of the part that its rows point to.
+    """
+
+    file: str
+    id: str
+    key: str
+    place: str
+    is_found: bool
+    media: list[str]
+
+
+def media_in_use(dataset: Dataset) -> set[str]:
+    """Return every `media_file` that a row of the dataset has."""
+    columns = (dataset.clip_part(name, ["media_file"])["media_file"] for name in dataset.part_files("clips"))
+    return {name for column in columns for name in pc.unique(column.drop_null()).to_pylist()}
+
+
+def register(merged: Dataset) -> list[str]:
+    """Tell each part that this dataset depends on it. Returns a warning for each that cannot be written to."""
+    media: dict[str, list[str]] = defaultdict(list)
+    for name in sorted(media_in_use(merged)):
+        key, _, inside = name.partition("/")
+        media[key].append(inside)
+    identity, warnings = dataset_id(merged), []
+    for part in (read_parts(merged.storage) or Parts()).parts:
+        try:
+            _register(Storage(part.location(merged.storage)), merged, identity, part.key, media[part.key])
+        except (OSError, ValueError, ImportError) as error:
+            warnings.append(f"{part.uri} cannot note that {merged} depends on it ({error}); do not prune it")
+    return warnings
+
+
+def _register(part: Storage, merged: Dataset, identity: str, key: str, media: list[str]) -> None:
+    if not part.exists("job.yaml"):
+        return
+    here = Part.at("", merged.storage, part)
+    name = f"{_FOLDER}/{hashlib.sha256(here.uri.encode(errors='surrogateescape')).hexdigest()[:16]}.json"
+    earlier = list(_entries(part))
+    entry = {"id": identity, "key": key, "uri": here.uri, "relative": here.relative, "media": media}
+    part.write(name, (json.dumps(entry, indent=1) + "\n").encode())
+    for each in earlier:
+        has_moved_here = each.id == identity and (not each.is_found or canonical_uri(Storage(each.place)) == here.uri)
+        if has_moved_here and each.file != name:
+            part.remove(each.file)
+
+
+def is_part(storage: Storage) -> bool:
+    """Whether any dataset has been merged from this one."""
+    return bool(storage.list(_FOLDER))
+
+
+def pinned_media(storage: Storage) -> set[str]:
+    """Return the names in `media/` that a merged dataset still reads."""
+    return {name for each in dependents(storage) for name in each.media}
+
+
+def dependents(storage: Storage) -> list[Dependent]:
+    """Return the datasets that were merged from this one. A copy of a part has none. Raises Refused."""
+    return [each for each in _entries(storage) if not each.is_found or _uses(each, storage)]
+
+
+def was_part(storage: Storage, merged: Dataset, key: str) -> bool:
+    """Whether a dataset, or the one that it was copied from, has been the part with this key. Raises Refused."""
+    return any(each.key == key and each.id == dataset_id(merged) for each in _entries(storage))
+
+
+def _entries(storage: Storage) -> Iterator[Dependent]:
+    for name in (f"{_FOLDER}/{name}" for name in storage.list(_FOLDER)):
+        try:
+            entry = json.loads(storage.read(name))
+            place = Part("", entry["uri"], entry["relative"]).location(storage)
+            yield Dependent(name, entry["id"], entry["key"], place, _is_there(place), entry["media"])
+        except (ValueError, KeyError, TypeError):
+            raise Refused(f"{storage.url(name)} is damaged; delete it and run `clipmill merge` again") from None
+
+
+def _is_there(place: str) -> bool:
+    try:
+        return read_parts(Storage(place)) is not None
+    except (OSError, ValueError, ImportError):
+        return False
+
+
+def _uses(dependent: Dependent, part: Storage) -> bool:
+    """Where the merged dataset does not find its part, this is that part under a new name."""
+    merged = Storage(dependent.place)
+    parts = (read_parts(merged) or Parts()).parts
+    places = (Storage(each.location(merged)) for each in parts if each.key == dependent.key)
+    return any(canonical_uri(each) == canonical_uri(part) or not each.exists("job.yaml") for each in places)

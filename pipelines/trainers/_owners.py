@@ -1,0 +1,101 @@
+"""Which files of an export's folder came from a dataset. Several datasets can export into one folder."""
+
+import json
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+
+from curation.dataset.parts import canonical_uri
+from curation.dataset.storage import Storage
+from curation.url_secrets import without_secrets
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.tables.identity import ID_FILE, dataset_id
+from pipelines.choices.footage.former_clips import former_ids_among
+from pipelines.choices.footage.layouts import videos_of
+from pipelines.trainers._destination import Destination
+
+Files = Mapping[str, Mapping[str, str]]
+"""As `Record.files`."""
+
+
+def clip_id_of(name: str) -> str:
+    """Return the clip that a file of an export is from, given its path in the folder."""
+    return name.partition("/")[2].partition("-")[0].partition(".")[0]
+
+
+class Owner:
+    """A dataset that exports into a folder."""
+
+    def __init__(self, dataset: Dataset) -> None:
+        self._dataset, self._id, self._place = dataset, dataset_id(dataset), dataset.storage.url()
+        self._removed = removed_clips(dataset)
+
+    def stamp(self, source_uri: str) -> dict[str, str]:
+        """Return what the folder's record says about the origin of a file from this video."""
+        return {"dataset": self._id, "place": self._place, "source": source_uri}
+
+    def own(self, files: Files, source_uris: Collection[str]) -> set[str]:
+        """Return the names of its files, and of any others that show a video which it has removed.
+
+        Args:
+            source_uris: the videos that it exports now.
+        """
+        by_dataset: dict[tuple[str, str], dict[str, Mapping[str, str]]] = defaultdict(dict)
+        for name, file in files.items():
+            by_dataset[file["dataset"], file.get("place", "")][name] = file
+        copies = [key for key in by_dataset if key[0] == self._id and self._is_copy(key[1], by_dataset.keys())]
+        found = {name for name in files if clip_id_of(name) in self._removed}
+        candidates = ((key, its) for (key, place), its in by_dataset.items() if (key, place) not in copies)
+        return found.union(*(its for key, its in candidates if self._is_this(key, its, source_uris)))
+
+    def delete_removed(self, out: Destination, folders: Collection[str]) -> None:
+        """Delete what is left of removed videos, such as a caption that a person has changed."""
+        for folder in folders if self._removed else ():
+            for name in (f"{folder}/{name}" for name in out.storage.list(folder)):
+                if clip_id_of(name) in self._removed:
+                    out.remove(name)
+
+    def _is_copy(self, place: str, exporters: Collection[tuple[str, str]]) -> bool:
+        """Whether the dataset that has exported from there with this one's id is another. Else this one has moved."""
+        if place in ("", self._place):
+            return False
+        try:
+            there = Dataset(place)
+            if there.storage.exists(ID_FILE) and dataset_id(there) == self._id:
+                return canonical_uri(there.storage) != canonical_uri(self._dataset.storage)
+        except (OSError, ValueError, ImportError):
+            pass
+        return (self._id, self._place) in exporters  # an export takes over all its files at once
+
+    def _is_this(self, key: str, files: Files, source_uris: Collection[str]) -> bool:
+        if key in (self._id, self._place):  # earlier releases recorded the place
+            return True
+        if any("place" in file for file in files.values()):  # it may have been deleted and curated again
+            here = (without_secrets(file["source"]) for file in files.values() if file.get("place") == self._place)
+            return not set(here).isdisjoint(map(without_secrets, source_uris))
+        return _is_gone(key) and self._has_any(set(map(clip_id_of, files)))
+
+    def _has_any(self, clip_ids: set[str]) -> bool:
+        return bool(
+            clip_ids & self._removed
+            or videos_of(Edits(self._dataset).refresh(), clip_ids)
+            or former_ids_among(self._dataset, clip_ids)
+        )
+
+
+def _is_gone(place: str) -> bool:
+    try:
+        return not Storage(place).exists("job.yaml")
+    except (OSError, ValueError, ImportError):
+        return False
+
+
+def removed_clips(dataset: Dataset) -> set[str]:
+    """Return the clip ids in `removed.jsonl`. A job reports a damaged line; an export goes by the others."""
+    found: set[str] = set()
+    with suppress(FileNotFoundError):
+        for line in dataset.storage.read("removed.jsonl").splitlines():
+            with suppress(ValueError, AttributeError, TypeError):
+                found.update(json.loads(line).get("clip_ids", ()))
+    return found

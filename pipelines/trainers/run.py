@@ -1,0 +1,243 @@
+"""The whole export for a trainer: what the command, the dashboard and the service ask for."""
+
+import re
+import shlex
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from curation.weights.registry import Choice
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import check_name
+from pipelines.trainers._destination import Destination
+from pipelines.trainers._folder_edits import leave_out_deleted
+from pipelines.trainers._notes import notes
+from pipelines.trainers._owners import clip_id_of, removed_clips
+from pipelines.trainers._piece_captions import roles_for
+from pipelines.trainers._shared_sizes import Sizing
+from pipelines.trainers._template import OF_MODEL, Template
+from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.captions import captioner, generated_kind
+from pipelines.trainers.lengths import Lengths
+from pipelines.trainers.locations import remember
+from pipelines.trainers.plan import ExportPlan, NothingKept, plan
+from pipelines.trainers.sizes import Size
+from pipelines.trainers.target import MODELS, Model, Trainer
+from pipelines.trainers.write import Record, Written, open_folder, write
+
+
+@dataclass(frozen=True)
+class Order:
+    """An export that is wanted. Where a choice is None, it is made to fit the data set."""
+
+    trainer: str
+    decision: str = "default"
+    model: str | None = None
+    caption: str | None = None
+    """See `pipelines.trainers.captions.captioner`."""
+    trigger: str = ""
+    lengths: Lengths | None = None
+    """In frames."""
+    size: Size | None = None
+    """(width, height) whose area no clip exceeds."""
+    even_motion: bool = False
+    """Interpolate frames where the model's frame rate would make a clip judder."""
+    batch_size: int | None = None
+    """Clips per optimizer step, for a trainer that stops on a smaller bucket."""
+    split: str = "train"
+    """Of a decision with a validation split."""
+    exact_size: Size | None = None
+    """(width, height) of every clip, in place of `size`."""
+    caption_template: str | None = None
+    """A text with `{fields}`, or `model` for the model's ready one."""
+    piece_captions: bool | None = None
+    """Caption each piece of a clip anew; by default where a template is used."""
+    job_models: Callable[[Dataset], Mapping[str, Choice]] | None = None
+    """Gives the models of the dataset's job by role, for `piece_captions`: `pipelines.spec.changes.job_models`."""
+    max_sizes: int | None = None
+    """The number of sizes, for fuller buckets. Clips may then lose up to 45 % of their image in place of 10 %."""
+    restore_deleted: bool = False
+    """Write the videos again that a person has deleted from the folder."""
+    real_size: bool = False
+    """Take each clip for as small as its `real_scale` says. A folder keeps this until another size is asked for."""
+
+
+def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> ExportPlan:
+    """What the export would hold; nothing is written. In a folder with an earlier export it keeps to the lengths and
+    sizes that are there, unless others are asked for.
+
+    Raises:
+        DatasetError: the order cannot be met: why, and what to do.
+    """
+    trainer, model = _trainer(order), model_of(order)
+    name = model.name if model else None
+    record = open_folder(folder, trainer, name) if folder else Record(trainer.name, name)
+    template = _template(order, model)
+    if template is None:
+        caption = captioner(order.caption, order.trigger)
+    else:
+        caption = captioner(order.caption) if order.caption != "none" else lambda row: ""
+    try:
+        found = plan(
+            dataset,
+            order.decision,
+            model,
+            caption,
+            lengths=_lengths(order, model),
+            size=order.size,
+            known=record.buckets,
+            split=order.split,
+            sizing=_sizing(order, trainer, model, record) if model else None,
+            template=template,
+            known_lengths=tuple(record.lengths),
+            reads_masks=trainer.reads_masks and (model is None or model.takes_masks),
+        )
+    except NothingKept as error:  # after any other error, the corrected command removes those clips
+        if removed_clips(dataset).isdisjoint(map(clip_id_of, record.files)):
+            raise
+        raise DatasetError(f"{error}. {folder} still holds clips of removed videos: delete that folder") from None
+    found.clips = [
+        replace(clip, even_motion=order.even_motion, silent=trainer.needs_audio and not clip.row["has_audio"])
+        for clip in found.clips
+    ]
+    if folder and not order.restore_deleted:
+        leave_out_deleted(Destination(folder), record.files, found)
+    if template and "caption" in template.fields and order.piece_captions is not False:
+        _plan_piece_captions(found, dataset, order)
+    found.notes = [*notes(found, trainer), *found.notes]
+    if model and (trimmed := [str(frames) for frames in order.lengths or () if model.fitting(frames) != frames]):
+        found.notes.append(f"--frames {','.join(trimmed)}: shortened to {model.frame_step}n+1, as {trainer.name} would")
+    return found
+
+
+def export_for(
+    dataset: Dataset, order: Order, folder: Path | str, show: Callable[[int, int], None] = lambda *_: None
+) -> tuple[ExportPlan, Written]:
+    """Write the export into a folder or URL. Raises what `preview` and `write` raise."""
+    planned = preview(dataset, order, folder)
+    return planned, export_plan(dataset, order, planned, folder, show)
+
+
+def export_plan(
+    dataset: Dataset, order: Order, planned: ExportPlan, folder: Path | str, show: Callable[[int, int], None]
+) -> Written:
+    """Write what `preview` has planned for this order and folder. Raises what `write` raises."""
+    remember(dataset, folder)
+    return write(planned, dataset, _trainer(order), folder, show)
+
+
+def model_of(order: Order) -> Model | None:
+    """The model whose rate, lengths and sizes the clips get; None: they stay as they were cut. Raises DatasetError."""
+    trainer = TRAINERS[order.trainer]
+    try:
+        return trainer.model(order.model)
+    except KeyError:
+        names = ", ".join(each.name for each in trainer.models)
+        raise DatasetError(f"{trainer.name} does not train {order.model}; it trains: {names}") from None
+
+
+def place(dataset: Dataset, order: Order) -> Path:
+    """The folder of an export for which none is named: one for each decision, trainer and model, in the data set's own.
+
+    Raises:
+        DatasetError: no decision can have that name, or the data set is not on this machine, where trainers look.
+    """
+    check_name(order.decision)
+    if not dataset.storage.is_local:
+        command = shlex.join(["clipmill", "export", str(dataset), "--decision", order.decision, "--for", order.trainer])
+        raise DatasetError(f"{dataset} is not a folder of this machine; where you train, run: {command} -o FOLDER")
+    model = model_of(order)
+    return dataset.storage.local(f"exports/{order.decision}/{order.trainer}-{model.name if model else 'as-cut'}")
+
+
+def _trainer(order: Order) -> Trainer:
+    """The trainer, at the order's batch size."""
+    trainer = TRAINERS[order.trainer]
+    if order.batch_size is None:
+        return trainer
+    if trainer.batch_size is None:
+        names = ", ".join(name for name, each in TRAINERS.items() if each.batch_size)
+        raise DatasetError(f"--batch-size is only for {names}; set it in the configuration of {trainer.name}")
+    configure: Callable[..., Mapping[str, str]] = trainer.configure
+    return replace(trainer, batch_size=order.batch_size, configure=partial(configure, batch_size=order.batch_size))
+
+
+def _template(order: Order, model: Model | None) -> Template | None:
+    """None for the caption with the trigger word before it, which models of earlier releases get unless asked."""
+    text = order.caption_template
+    if text is None and model and model.template_is_default:
+        text = OF_MODEL
+    if text is None and order.piece_captions:
+        text = "{caption}"
+    if text is None:
+        return None
+    return Template(text, model, order.trigger, needs_content=not (order.caption == "none" and order.trigger.strip()))
+
+
+def _plan_piece_captions(found: ExportPlan, dataset: Dataset, order: Order) -> None:
+    """Mark the clips with a generated caption and a piece that it may not fit, if the job has the model for it."""
+    kinds = {
+        place: kind
+        for place, clip in enumerate(found.clips)
+        if (kind := generated_kind(order.caption, clip.row))
+        and not all(piece.is_whole for piece in clip.pieces(found.model))
+    }
+    choices = order.job_models(dataset) if kinds and order.job_models else {}
+    roles = {kind: roles_for(kind, choices) for kind in set(kinds.values())}
+    found.captioners = {role: choices[role] for needed in roles.values() for role in needed}
+    for place, kind in kinds.items():
+        if roles[kind]:
+            found.clips[place] = replace(found.clips[place], anew=kind)
+    if order.piece_captions and kinds and not found.captioners:
+        raise DatasetError(f"--piece-captions: the job of {dataset} has no captioner; see models.roles in its job.yaml")
+
+
+def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Sizing | None:
+    """What is asked, else the size that the folder was written with; None for the folder of an earlier release."""
+    if order.max_sizes is not None and (order.max_sizes < 1 or order.exact_size is not None):
+        raise DatasetError("--max-sizes takes a number from 1 up, and does not go with --exact-size")
+    if order.exact_size is not None:
+        step = model.size_step_px
+        if order.size is not None:
+            raise DatasetError("give --size or --exact-size, not both")
+        if any(side < step or side % step for side in order.exact_size):
+            near = "x".join(str(max(step, side // step * step)) for side in order.exact_size)
+            raise DatasetError(f"--exact-size: {order.trainer} takes multiples of {step} for {model.name}: try {near}")
+        return Sizing(order.exact_size, exact=True, full_buckets=trainer.full_buckets, real=order.real_size)
+    if record.files and not record.sizing and order.max_sizes is None and not order.real_size:
+        return None
+    earlier = Sizing.parse(record.sizing) if record.files and record.sizing else Sizing(model.size)
+    stays_exact = earlier.exact and order.size is None and order.max_sizes is None
+    is_real = order.real_size or (earlier.real and order.size is None)
+    asked = Sizing(order.size or earlier.size, stays_exact, order.max_sizes, trainer.full_buckets, real=is_real)
+    return replace(asked, placed=_placed(record)) if str(asked) == record.sizing else asked
+
+
+def _placed(record: Record) -> dict[str, Size]:
+    """`Sizing.placed`."""
+    names = (re.match(r"(\d+)x(\d+)x\d+/([^-]+(?:-crop\w+)?)", name) for name in record.files)
+    return {found[3]: (int(found[1]), int(found[2])) for found in names if found}
+
+
+def _lengths(order: Order, model: Model | None) -> Lengths | None:
+    """The lengths that are asked for, if the model takes them."""
+    conversions = (order.lengths, order.size, order.exact_size, order.max_sizes)
+    if all(each is None for each in conversions) and not (order.even_motion or order.real_size):
+        return None
+    if model is None:
+        raise DatasetError(f"{order.trainer} copies clips as they were cut; name a model (--model) to convert them")
+    published = next(each for each in MODELS if each.name == model.name)  # a trainer may take fewer lengths
+    for frames in order.lengths or ():
+        if model.only_lengths and frames not in model.only_lengths:
+            raise DatasetError(
+                f"{model.name} takes clips of {model.frame_step}n+{model.extra_frames} frames, not of {frames}: "
+                f"with {order.trainer}, choose from {', '.join(map(str, model.only_lengths))}"
+            )
+        if model.fitting(frames) <= 1 or published.fitting(frames) != frames:
+            near = max(model.fitting(frames), model.frame_step + 1)
+            raise DatasetError(
+                f"{model.name} takes clips of {model.frame_step}n+1 frames, not of {frames}: try {near} or "
+                f"{near + model.frame_step}"
+            )
+    return tuple(sorted({model.fitting(frames) for frames in order.lengths or ()})) or None
