@@ -14,10 +14,7 @@ from pipelines.job.resources.admission import admit, least_cpus
 from pipelines.job.resources.demands import demands_of
 from pipelines.job.resources.nodes import nodes_of
 from pipelines.service._store import JobError
-from pipelines.service.record import (
-    JOB_ID,
-    is_job_id,
-)
+from pipelines.service.record import is_job_id
 from pipelines.spec import Spec
 
 
@@ -27,7 +24,8 @@ def job_name(output: str, root: Storage) -> str:
     for base in (root.url(), root.root.rstrip("/")):
         name = name.removeprefix(base.rstrip("/") + "/")
     if not is_job_id(name):
-        said = f"{output!r} is not a name; the service makes a folder of it ({JOB_ID.strip('^$')})"
+        allowed = "use up to 100 letters, digits, and - _ . without spaces, and begin with a letter or digit"
+        said = f"{output!r} is not a name for a job and its folder; {allowed}"
         raise JobError(422, f"spec: output: {said}", {"output": said})
     if root.is_local and os.path.islink(root.path(name)):
         raise JobError(409, f"output {name} is a link; choose another")

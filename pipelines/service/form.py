@@ -1,5 +1,6 @@
 """The fields of the form for a new job, from the JSON schema of the spec, and the folders that it offers."""
 
+import json
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -13,9 +14,20 @@ from pipelines.spec.spec_template import sentences
 
 Kind = Literal["text", "number", "switch", "choice", "lines", "data"]
 _LEFT_OUT = ("version", "input.retry_failed")  # a new job has nothing to retry
-_FIRST = ("input.uris", "output", "decision.preset", "clips.min", "clips.max", "clips.mode", "models.profile")
+_FIRST = {
+    "input.uris": "Videos",
+    "output": "Name",
+    "decision.preset": "Filters",
+    "clips.min": "Shortest clip",
+    "clips.max": "Longest clip",
+    "clips.mode": "Cutting",
+    "models.profile": "Captions and learned scores",
+}
+"""The keys that matter to most jobs, with their labels."""
+_PROPOSED = {"decision.preset": "clean"}
+_SET_BY_PRESET = ("decision.crop", "on_error")
 _HERE = {
-    "output": "a name for the job; the service makes a folder of it",
+    "output": "of the job and its dataset folder: letters, digits, and - _ .",
     "resources.cpus": "The most CPUs for this job; empty: its fair share of the cluster",
 }
 """What a key means to the service, where that is not what it means on a command line."""
@@ -29,7 +41,7 @@ class Field:
     Attributes:
         path: dotted, as `--set` writes it.
         kind: data: a value of any shape, written as JSON.
-        default: as the field shows it; None where there is none.
+        default: what an empty field means; None where there is none.
         about: what it does, in a sentence.
     """
 
@@ -48,6 +60,29 @@ class Field:
     @property
     def label(self) -> str:
         return self.path.rpartition(".")[2]
+
+    @property
+    def title(self) -> str:
+        """Its label in plain words."""
+        return _FIRST.get(self.path) or self.label.replace("_", " ").capitalize()
+
+    @property
+    def proposed(self) -> str:
+        """What the field holds at first. An empty field is not sent, so that presets and profiles can set its key."""
+        return _PROPOSED.get(self.path, "")
+
+    @property
+    def placeholder(self) -> str:
+        """What the field shows while it is empty."""
+        if self.path in _SET_BY_PRESET:
+            return "from the preset"
+        if self.default is None:
+            return "default" if self.kind in ("choice", "switch") else ""
+        if self.kind == "switch":
+            return "default: yes" if self.default else "default: no"
+        if self.kind == "choice":
+            return f"default: {self.default}"
+        return json.dumps(self.default) if self.kind == "data" else str(self.default)
 
 
 def sections() -> list[tuple[str, list[Field]]]:
@@ -97,7 +132,7 @@ def _of(schema: Mapping[str, Any], root: Mapping[str, Any], defaults: Any, path:
         optional = {"type": "null"} in part.get("anyOf", ())  # with keys that count only where there is one of them
         part = resolved(part, root)
         default = defaults.get(name) if isinstance(defaults, dict) else None
-        must = required and name in schema.get("required", [])
+        must = here == "output" or (required and name in schema.get("required", []))
         if "properties" in part and not optional:
             found += _of(part, root, default, here, must)
         else:

@@ -25,22 +25,20 @@ function clock(seconds) {
   return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds % 3600 / 60)} min`;
 }
 
-// The spec that the form says: only what differs from the defaults.
+// The spec that the form says. An empty field is left out, because a default that is sent would override the preset.
 function spec() {
   const data = {};
   for (const field of form.elements) {
-    if (!field.name) continue;
-    const kind = field.dataset.kind, fallback = JSON.parse(field.dataset.default || "null");
-    let value = field.value;
-    if (kind === "switch") value = field.checked;
-    else if (kind === "number") value = value === "" ? null : Number(value);
+    if (!field.name || (!field.required && field.value.trim() === "")) continue;
+    const kind = field.dataset.kind;
+    let value = field.value.trim();
+    if (kind === "switch") value = value === "true";
+    else if (kind === "number" || (kind === "choice" && /^\d+$/.test(value))) value = Number(value);
     else if (kind === "lines") value = value.split("\n").map(line => line.trim()).filter(Boolean);
     else if (kind === "data") {
-      try { value = JSON.parse(value || "null"); }
+      try { value = JSON.parse(value); }
       catch { throw Object.assign(new Error(`${field.name} is not JSON`), {faults: {[field.name]: "is not JSON"}}); }
     }
-    const leftEmpty = field.value === "" && !fallback;
-    if (!field.required && (leftEmpty || JSON.stringify(value) === JSON.stringify(fallback))) continue;
     const keys = field.name.split("."), last = keys.pop();
     let below = data;
     for (const key of keys) {

@@ -8,6 +8,9 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from curation.fetch.input_policy import InputPolicy
+from pipelines.commands.curate import resolve, with_profile
+from pipelines.service.client import Client
+from pipelines.service.form import fields
 from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.fake_ray import FakeRay
@@ -84,3 +87,46 @@ def test_a_job_from_the_form_to_its_end(tmp_path: Path, browser: Browser) -> Non
         expect(page.get_by_text("bob (read)")).to_be_visible()
         expect(page.get_by_text("New job")).to_have_count(0)
         assert not faults
+
+
+def test_the_form_makes_the_job_of_submit_for_each_preset_and_profile(
+    tmp_path: Path, browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    videos = tmp_path / "videos"
+    videos.mkdir()
+    monkeypatch.setattr("pipelines.service.jobs.least_cpus_of", lambda spec, ray: 1.0)  # no profile's weights are here
+    jobs = Jobs(str(tmp_path / "data"), FakeRay(), InputPolicy.of([str(videos)]))
+    choices = {field.path: field.choices for field in fields()}
+    pairs = [(preset, "") for preset in choices["decision.preset"]]
+    pairs += [("clean", profile) for profile in choices["models.profile"]]
+    with serving(jobs, None) as url:
+        page, client = browser.new_page(), Client(url)
+        page.goto(f"{url}/jobs")
+        expect(page.locator("[name='decision.preset']")).to_have_value("clean")
+
+        def from_form(name: str) -> dict:
+            page.get_by_label("Videos (one per line)").fill(str(videos))
+            page.get_by_label("Name", exact=True).first.fill(name)
+            page.get_by_role("button", name="Submit").click()
+            expect(page.locator("#said")).to_have_text(f"{name} is in the queue.", timeout=60_000)
+            page.get_by_text("New job").click()
+            return jobs.spec(name).model_dump(exclude={"output"})
+
+        page.get_by_text("New job").click()
+        for preset, profile in pairs:
+            page.get_by_label("Filters", exact=True).select_option(preset)
+            page.get_by_label("Captions and learned scores").select_option(profile)
+            changes = with_profile((f"decision.preset={preset}",), profile or None)
+            submitted = client.submit(resolve(str(videos), f"submit-{preset}-{profile}", changes))
+            assert from_form(f"form-{preset}-{profile}") == jobs.spec(submitted).model_dump(exclude={"output"})
+        assert jobs.spec("form-clean-").decision.crop == "auto"
+
+        page.get_by_text("More: cuts").click()
+        page.locator("[name='decision.crop']").select_option("off")
+        page.locator("[name='on_error']").select_option("drop")
+        page.locator("[name='shards.write']").select_option("no")
+        page.locator("[name='scores.versions.sharpness']").select_option("1")
+        chosen = from_form("chosen")
+        assert (chosen["decision"]["crop"], chosen["on_error"], chosen["shards"]["write"]) == ("off", "drop", False)
+        assert chosen["scores"]["versions"]["sharpness"] == 1
+        page.close()
