@@ -11,7 +11,7 @@ from typing import Any
 
 from pipelines.ablation.study import Comparison, Study, StudyError
 
-_COMMAND = [sys.executable, "-m", "pipelines.commands.main", "evaluate", "study"]
+_COMMAND = [sys.executable, "-P", "-m", "pipelines.commands.main", "evaluate", "study"]
 
 
 def folder_of(study: Study, comparison: Comparison) -> Path:

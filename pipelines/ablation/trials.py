@@ -38,7 +38,7 @@ def start_here(action: str, folder: Path, place: int = 0) -> "subprocess.Popen[b
     study, which asks its trials to save. Where there are GPUs, each place has its own."""
     with (folder / "log.txt").open("ab") as log:
         return subprocess.Popen(
-            [sys.executable, "-m", COMMAND, action, str(folder), "--place", str(place)],
+            [sys.executable, "-P", "-m", COMMAND, action, str(folder), "--place", str(place)],
             stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
         )  # fmt: skip
 

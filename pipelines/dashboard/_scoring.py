@@ -99,7 +99,7 @@ class ScoringRun:
         self._dataset, self._began, self._stopped = dataset, False, False
         self.activity = activity
         self._log = tempfile.TemporaryFile("w+", errors="replace")  # noqa: SIM115
-        program = [sys.executable, "-m", "pipelines.commands.main", *command[1:]]
+        program = [sys.executable, "-P", "-m", "pipelines.commands.main", *command[1:]]
         self._process = subprocess.Popen(program, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=self._log)
         atexit.register(self.stop)
 
