@@ -61,6 +61,7 @@ def test_the_workers_of_a_job_get_our_packages(tmp_path: Path) -> None:
     assert len(clipmill.open(tmp_path / "out")) > 0
 
 
+@pytest.mark.long
 def test_a_scorer_still_imports_the_model_of_its_user(tmp_path: Path) -> None:
     write(tmp_path / "mine", ("model/__init__.py",), "ANSWER = 42\n")
     write(tmp_path / "mine", ("my_scorers.py",), SCORER)
