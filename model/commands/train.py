@@ -171,14 +171,22 @@ def render_command(config: str) -> None:
 
 @train.command("validate")
 @click.argument("config", type=LocalPath(dir_okay=False))
-@click.option("--ranks", default=1, show_default=True, help="Ranks it will run on.")
-@click.option("--memory-gib", type=float, help="Memory of one rank; default: of this machine.")
+@click.option("--ranks", type=click.IntRange(min=1), default=1, show_default=True, help="Ranks it will run on.")
+@click.option("--nodes", type=click.IntRange(min=1), help="Nodes of these ranks; default: one for every 8 GPUs.")
+@click.option("--memory-gib", type=float, help="Memory of each rank's GPU; default: this machine's GPU or CPU.")
+@click.option("--cores", type=click.IntRange(min=1), help="For each rank; default: 12 with --memory-gib, else as here.")
 @click.option("--quick", is_flag=True, help="Read only the indexes, and decode no clip.")
 @click.option("--all", "every_clip", is_flag=True, help="Decode every clip, so that none stops the run later.")
 def validate_command(
-    config: str, ranks: int, memory_gib: float | None, quick: bool = False, every_clip: bool = False
+    config: str,
+    ranks: int,
+    memory_gib: float | None,
+    quick: bool = False,
+    every_clip: bool = False,
+    nodes: int | None = None,
+    cores: int | None = None,
 ) -> None:
-    """Check CONFIG against the data and the memory, stage by stage, without training.
+    """Check CONFIG against the data and the memory, stage by stage, and print each stage's layout.
 
     A sample of each stage's clips is decoded.
     """
@@ -190,7 +198,13 @@ def validate_command(
 
     def act() -> None:
         for line in validate(
-            load_config(config), ranks=ranks, memory_gib=memory_gib, quick=quick, every_clip=every_clip
+            load_config(config),
+            ranks=ranks,
+            memory_gib=memory_gib,
+            quick=quick,
+            every_clip=every_clip,
+            nodes=nodes,
+            cores=cores,
         ):
             click.echo(line)
 

@@ -280,9 +280,8 @@ def _timed(config: TrainConfig) -> Iterator[tuple[StageConfig, float, int]]:
         for stage in config.stages:
             following = starting_point(config, stage, previous) if stage is not config.stages[-1] else None
             trainer = prepare(config, stage, Path(config.output), previous, ranks, reading=True)
-            batches = load_batches(
-                trainer.data.dataset, first_step=0, last_step=1 + _TIMED, micro_batch=config.compute.micro_batch
-            )
+            micro_batch = trainer.config.compute.micro_batch
+            batches = load_batches(trainer.data.dataset, first_step=0, last_step=1 + _TIMED, micro_batch=micro_batch)
             trainer.update(batches)  # the first one is slower
             began = time.perf_counter()
             for _ in range(_TIMED):

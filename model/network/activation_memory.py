@@ -29,6 +29,8 @@ class ActivationBytes:
     """Kept from the forward pass until the backward pass gets there."""
     largest_recompute: int
     """What the largest checkpointed module keeps while it is recomputed; 0 without checkpointing."""
+    by_module: tuple[int, ...] = ()
+    """The same for each of the checkpointed modules, in their order."""
 
     @property
     def peak(self) -> int:
@@ -48,7 +50,8 @@ def count_activations(
     """
     weights = {p.untyped_storage()._cdata for p in parameters}
     outer = _SavedTensors(weights)
-    largest = 0
+    checkpointed = list(checkpointed)
+    held = dict.fromkeys(checkpointed, 0)
     handles = []
     for module in checkpointed:
         inner = _SavedTensors(weights)
@@ -56,9 +59,8 @@ def count_activations(
         def before(_module: nn.Module, _args: object, inner: _SavedTensors = inner) -> None:
             inner.start()
 
-        def after(_module: nn.Module, _args: object, _out: object, inner: _SavedTensors = inner) -> None:
-            nonlocal largest
-            largest = max(largest, inner.stop())
+        def after(module: nn.Module, _args: object, _out: object, inner: _SavedTensors = inner) -> None:
+            held[module] = max(held[module], inner.stop())
 
         handles += [module.register_forward_pre_hook(before), module.register_forward_hook(after)]
     try:
@@ -69,7 +71,7 @@ def count_activations(
         for handle in handles:
             handle.remove()
     del result
-    return ActivationBytes(kept, largest)
+    return ActivationBytes(kept, max(held.values(), default=0), tuple(held.values()))
 
 
 def training_activations(

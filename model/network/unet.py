@@ -24,6 +24,8 @@ from .unet_config import ATTENTION_DOWN, ATTENTION_UP, UNetConfig
 
 __all__ = ["GROUPS", "UNetConfig", "VideoUNet"]
 
+_MOST_SHAPES = 64  # that a compiled block sees: more than all aspect-ratio buckets, as clips and as images
+
 
 class Level(nn.Module):
     """The layers of one resolution: residual blocks, a transformer behind each where there are any, and one resampler.
@@ -247,9 +249,10 @@ class VideoUNet(nn.Module):
         checkpointing and FSDP2. `options` go to `torch.nn.Module.compile`.
         """
         modules = [module for unit in self.fsdp_units() for module in unit]
-        # All blocks of a kind share one function, compiled once for each combination of channels.
+        # All blocks of a kind share one function, compiled once for each combination of channels and input shape.
         limit = torch._dynamo.config
-        limit.recompile_limit = max(limit.recompile_limit, 2 * len(modules))
+        limit.recompile_limit = max(limit.recompile_limit, _MOST_SHAPES * len(modules))
+        limit.accumulated_recompile_limit = max(limit.accumulated_recompile_limit, limit.recompile_limit)
         for module in modules:
             module.compile(**options)
 

@@ -30,16 +30,20 @@ from model.training.checkpoints.export import LORA, MODEL, export_stage
 from model.training.checkpoints.starting_point import learned_c_in, starting_point, token_width
 from model.training.launch.ranks import Ranks, process_group
 from model.training.reports.held_out import HeldOutLoss
+from model.training.reports.metrics import peak_tflops
 from model.training.reports.validation import Validation, clips_to_sample
-from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, data_of
+from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, compute_of, data_of
 from model.training.run_file.config_file import ConfigError, render
-from model.training.stage import ClipsRemoved, StageTrainer, is_trained, run_settings
+from model.training.stage import ClipsRemoved, StageTrainer, run_settings
 from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData, motion_map, stage_data
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
-from model.training.step.cost import MemoryEstimate, Shape, estimate_memory
-from model.training.step.encode import frozen_parts
+from model.training.step.cost import MemoryEstimate
+from model.training.step.hardware import Hardware
+from model.training.step.layout import Layout, choose_layout
+from model.training.step.rehearsal import rehearse
+from model.training.step.workload import Workload, is_trained
 
 log = logging.getLogger("clipmill.train")
 _UNFINISHED = ".unfinished"
@@ -231,8 +235,13 @@ def prepare(
     *,
     stop_asked: Callable[[], bool] = lambda: False,
     reading: bool = False,
+    layout: Layout | None = None,
 ) -> StageTrainer:
-    """Everything a stage needs, checked before the first step. `reading`: a run may be going on in the same folder.
+    """Everything a stage needs, checked before the first step.
+
+    Args:
+        reading: a run may be going on in the same folder. No layout is chosen then.
+        layout: in place of the one that suits the hardware best.
 
     Raises:
         ConfigError: sizes, ranks or memory do not fit.
@@ -249,16 +258,36 @@ def prepare(
     log.info("%s: %s", stage.name, data.summary)
     for warning in filter(None, [data.advice, *data.warnings]):
         log.warning("%s: %s", stage.name, warning)
-    if not reading:
-        estimate = memory_of(config, stage, model, ranks.world)
-        log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, estimate, free / 2**30, ranks.device)
-        if estimate.total > free:
-            raise ConfigError(too_large(stage, estimate, free, config))
-    if ranks.first and not reading:
+    if reading:
+        config = replace(config, compute=compute_of(config.compute, stage))
+        return StageTrainer(config, stage, folder, model, data, ranks, stop_asked=stop_asked, reading=True)
+    layout = layout or checked_layout(config, stage, model, _hardware(config, ranks, free))
+    log.info("%s: layout: %s", stage.name, layout)
+    log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, layout.memory, free / 2**30, ranks.device)
+    if ranks.first:
         folder.mkdir(parents=True, exist_ok=True)
         (folder.parent / "config.yaml").write_text(render(config))
     dist.barrier(ranks.control)
-    return StageTrainer(config, stage, folder, model, data, ranks, stop_asked=stop_asked, reading=reading)
+    trainer = StageTrainer(layout.applied_to(config), stage, folder, model, data, ranks, stop_asked=stop_asked)
+    if (instead := rehearse(trainer.passes, layout, ranks)) is None:
+        return trainer
+    del trainer, model
+    torch.compiler.reset()  # compiled code holds on to its modules
+    gc.collect()
+    torch.cuda.empty_cache()
+    return prepare(config, stage, folder, previous, ranks, stop_asked=stop_asked, layout=instead)
+
+
+def _hardware(config: TrainConfig, ranks: Ranks, free: int) -> Hardware:
+    return Hardware.of(ranks, free, peak_tflops(ranks.device, config.saving.peak_tflops))
+
+
+def checked_layout(config: TrainConfig, stage: StageConfig, model: VideoModel, hardware: Hardware) -> Layout:
+    """Return the stage's layout. Raises ConfigError if not even the smallest fits."""
+    layout = choose_layout(config, Workload.of(stage, model), hardware)
+    if layout.memory.total > hardware.memory:
+        raise ConfigError(too_large(stage, layout.memory, hardware.memory, layout.applied_to(config)))
+    return layout
 
 
 def _check_later(config: TrainConfig, number: int, model: VideoModel, ranks: Ranks, free: int) -> None:
@@ -269,23 +298,21 @@ def _check_later(config: TrainConfig, number: int, model: VideoModel, ranks: Ran
         DataError: the shards do not.
     """
     kind = model.input_scale.kind if model.input_scale else None
+    hardware = _hardware(config, ranks, free)
     for stage in config.stages[number:]:
         check_ranks(config, stage, ranks.world)
         token_width(stage, model.text_encoder, model.image_encoder, model.unet.config)
         kind = learned_c_in(stage, kind)
         check_trainable(stage, model)
         checked_data(config, stage, model)
-        estimate = memory_of(config, stage, model, ranks.world)  # its network has at most a few more inputs
-        if estimate.total > free:
-            raise ConfigError(too_large(stage, estimate, free, config))
+        checked_layout(config, stage, model, hardware)  # its network has at most a few more inputs
 
 
 def check_ranks(config: TrainConfig, stage: StageConfig, world: int) -> None:
     """Refuse a number of ranks that the replicas do not divide into. Raises ConfigError."""
-    if world % config.compute.replicate:
-        raise ConfigError(
-            f"compute.replicate: {config.compute.replicate} copies of the model do not divide {world} ranks"
-        )
+    replicate = compute_of(config.compute, stage).replicate
+    if world % replicate:
+        raise ConfigError(f"compute.replicate: {replicate} copies of the model do not divide {world} ranks")
 
 
 def checked_data(config: TrainConfig, stage: StageConfig, model: VideoModel) -> StageData:
@@ -328,18 +355,8 @@ def check_trainable(stage: StageConfig, model: VideoModel) -> None:
 
 
 def memory_of(config: TrainConfig, stage: StageConfig, model: VideoModel, ranks: int) -> MemoryEstimate:
-    """The memory one rank needs for a stage."""
-    factor = model.autoencoder.factor
-    tokens = {"text_to_video": 77, "interpolation": 2}.get(stage.task, 1)
-    shape = Shape(config.compute.micro_batch, stage.frames, stage.height // factor, stage.width // factor, tokens)
-    parameters = {name: p.numel() for name, p in model.unet.named_parameters()}
-    trained = sum(size for name, size in parameters.items() if is_trained(stage, name))
-    share = 0.01 if stage.lora is not None else trained / sum(parameters.values())
-    frozen = sum(p.numel() * p.element_size() for part in frozen_parts(model, stage) for p in part.parameters())
-    return estimate_memory(
-        model.unet.config, shape, config.compute, ranks=ranks, trained_share=share, ema=stage.ema_decay > 0,
-        frozen=frozen, lora=stage.lora is not None,
-    )  # fmt: skip
+    """The memory one rank needs for a stage, with the defaults of the keys that are `auto`."""
+    return Workload.of(stage, model).memory(compute_of(config.compute, stage), ranks)
 
 
 def too_large(stage: StageConfig, estimate: MemoryEstimate, free: int, config: TrainConfig) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import logging
 import math
-import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -24,7 +23,6 @@ from model.data.order import micro_batches
 from model.data.sample import TrainingSample
 from model.data.shards import DataError
 from model.diffusion.loss import DiffusionLoss
-from model.network.key_layouts import is_temporal
 from model.tasks.camera_lora import add_lora
 from model.tasks.video_model import VideoModel
 from model.training._output import Folder, log_folder, upload_logs
@@ -48,11 +46,13 @@ from model.training.stage_data.samples import StageData
 from model.training.step.adamw import ExactAdamW, ShardedAdamW
 from model.training.step.cost import step_flops
 from model.training.step.ema import Ema
-from model.training.step.encode import Encoder
+from model.training.step.encode import Encoder, compile_autoencoder
+from model.training.step.exchange import Exchange
 from model.training.step.gradients import Gradients
 from model.training.step.muon import Muon
-from model.training.step.parallelize import device_mesh, parallelize
+from model.training.step.parallelize import device_mesh, parallelize, reshards
 from model.training.step.update import Passes
+from model.training.step.workload import is_trained
 
 log = logging.getLogger("clipmill.train")
 FINISH_WITHIN_S = 5.0
@@ -123,14 +123,20 @@ class StageTrainer:
         for module in self.extras:
             module.to(ranks.device).requires_grad_(stage.lora is None)
         mesh = device_mesh(compute, ranks.world, ranks.device)
-        reductions = parallelize(model.unet, compute, mesh, exact=exact)
+        reductions = parallelize(model.unet, compute, mesh, exact=exact, images_only=stage.frames == 1)
+        keep_weights, defer_reduce = not reshards(model.unet, compute, mesh), compute.defer_reduce and not exact
+        exchange = Exchange(model.unet, reductions, keep_weights=keep_weights, defer_reduce=defer_reduce)
+        if compute.compile:
+            compile_autoencoder(model)
         self.trained: dict[str, nn.Parameter] = {n: p for n, p in model.unet.named_parameters() if p.requires_grad}
         replicated = {
             f"{type(m).__name__}.{n}": p for m in self.extras for n, p in m.named_parameters() if p.requires_grad
         }
         count = sum(p.numel() for p in model.unet.parameters())
         self.trained_share = sum(p.numel() for p in self.trained.values()) / count
-        self.gradients = Gradients(list(self.trained.values()), list(replicated.values()), reductions, exact=exact)
+        self.gradients = Gradients(
+            list(self.trained.values()), list(replicated.values()), reductions, exact=exact, exchange=exchange
+        )
         self.trained |= replicated
         settings: dict[str, Any] = {} if exact else {"fused": True}
         settings |= {"lr": stage.learning_rate, "betas": (stage.beta1, stage.beta2), "weight_decay": stage.weight_decay}
@@ -149,7 +155,7 @@ class StageTrainer:
         self.peak = peak_tflops(ranks.device, config.saving.peak_tflops)
         places = micro_batches(stage.global_batch, compute.micro_batch, ranks.rank, ranks.world)
         flops_of = partial(step_flops, model.unet.config, trained_share=self.trained_share) if self.peak else None
-        self._passes = Passes(
+        self.passes = Passes(
             self.encoder, self.denoiser, self.loss, self.gradients, stage.global_batch, places, flops_of
         )
         self._places = np.concatenate(places)
@@ -278,7 +284,7 @@ class StageTrainer:
     def update(self, loader: Any) -> tuple[StepResult, float]:
         """One update of the weights from one global batch."""
         stage = self.stage
-        mine = self._passes.run(self._micro_batches(loader))
+        mine = self.passes.run(self._micro_batches(loader))
         self._stalls.mark("updating, validating or saving")
         samples = [
             sample for sample, place in zip(mine.samples, self._places, strict=True) if place < stage.global_batch
@@ -309,7 +315,7 @@ class StageTrainer:
 
     def _micro_batches(self, loader: Any) -> Iterator[list[TrainingSample]]:
         """Yield those of one step."""
-        micro_steps, began = len(self._passes.places), time.perf_counter()
+        micro_steps, began = len(self.passes.places), time.perf_counter()
         for done in range(micro_steps):
             self._stalls.mark("loading data")
             if done:
@@ -473,19 +479,13 @@ class StageTrainer:
         self.checkpoints.save(self.step, self.state(), self.settings(), updates, self._measured)
 
 
-def is_trained(stage: StageConfig, name: str) -> bool:
-    """Whether a stage without adapters trains a parameter of the network. One of single images leaves the temporal
-    layers out: their gradients are zero, by which AdamW would do nothing but decay them."""
-    return re.fullmatch(stage.trainable, name) is not None and not (stage.frames == 1 and is_temporal(name))
-
-
 def run_settings(config: TrainConfig, stage: StageConfig, fingerprint: str | dict[str, Any]) -> dict[str, Any]:
     """What a stage must keep to be gone on with: all but its name and length, the data, their order and the model.
 
     Args:
         fingerprint: of its shards, or all their settings.
     """
-    kept = {key: value for key, value in asdict(stage).items() if key not in ("name", "steps", "data")}
+    kept = {key: value for key, value in asdict(stage).items() if key not in ("name", "steps", "data", "compute")}
     model = {f"model.{key}": value for key, value in asdict(from_anywhere(config).model).items()}
     order = {"seed": config.seed, "data.window_shards": data_of(config.data, stage).window_shards}
     return kept | model | order | ({"data": fingerprint} if isinstance(fingerprint, str) else fingerprint)

@@ -31,7 +31,7 @@ from model.training.launch.ranks import Ranks
 from model.training.reports.metrics import SigmaBuckets, with_progress
 from model.training.run_file.config import ComputeConfig, StageConfig
 from model.training.step.encode import Encoder
-from model.training.step.parallelize import forget_gathered
+from model.training.step.parallelize import evaluating
 
 log = logging.getLogger("clipmill.train")
 BANDS = 4
@@ -110,7 +110,9 @@ class HeldOutLoss:
         )  # fmt: skip
 
         def encoded(numbers: Iterable[int]) -> dict[int, TrainingSample]:
-            return {number: self._encoder.as_latents(clip) for number, clip in read_held_out(dataset, clips, numbers)}
+            with torch.compiler.set_stance("force_eager"):  # other shapes than in training
+                read = read_held_out(dataset, clips, numbers)
+                return {number: self._encoder.as_latents(clip) for number, clip in read}
 
         read = encoded(spread_over(clips, count)[ranks.rank :: ranks.world])
         self.numbers: list[int] = sorted(number for part in self._gathered(list(read)) for number in part)
@@ -125,12 +127,8 @@ class HeldOutLoss:
         self.fingerprint = hashlib.sha256(repr([(r["key"], r["media_size"]) for r in rows]).encode()).hexdigest()[:16]
 
     def __call__(self) -> Losses:
-        unet, was_training = self._model.unet, self._model.unet.training
-        unet.eval()
-        with torch.no_grad():
+        with evaluating(self._model.unet):
             mine = list(with_progress(map(self._of_clip, self._samples), len(self._samples), "held-out clips"))
-        forget_gathered(unet)
-        unet.train(was_training)
         by_turn = np.stack(self._gathered(np.array(mine)), axis=1)  # turn, rank, loss or sigma, band
         values, sigmas = by_turn.reshape(-1, 2, BANDS)[: len(self.numbers)].transpose(1, 0, 2)
         return Losses(values, sigmas)

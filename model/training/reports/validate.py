@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-import torch
-
+from curation.machine import cpu_count
 from model.conditioning.text import context_length_of
 from model.data.shards import DataError
 from model.network._device import default_device
 from model.network.activation_memory import available_memory
 from model.tasks.video_model import VideoModel
 from model.training.checkpoints.starting_point import starting_point
-from model.training.run import NO_HELD_OUT_LOSS, check_ranks, check_trainable, checked_data, memory_of, too_large
+from model.training.reports.metrics import peak_tflops
+from model.training.run import NO_HELD_OUT_LOSS, check_ranks, check_trainable, checked_data, checked_layout
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.sample_check import SAMPLE_CLIPS, SampleCheck
+from model.training.step.hardware import H100_TFLOPS, Hardware, even_nodes
+
+_GPUS_PER_NODE, _CORES_PER_GPU = 8, 12  # of a usual node of H100s
 
 
 def validate(
@@ -26,20 +30,21 @@ def validate(
     memory_gib: float | None = None,
     quick: bool = False,
     every_clip: bool = False,
+    nodes: int | None = None,
+    cores: int | None = None,
 ) -> Iterator[str]:
     """One line per stage that is in order, and one for each thing to know about its data.
 
     Args:
         quick: read only the indexes. A damaged clip may then stop the run.
         every_clip: decode all clips, not a sample of each stage's.
+        memory_gib, nodes, cores: see `described_hardware`.
 
     Raises:
         ConfigError, DataError: the first thing that is not.
     """
-    device = default_device() if memory_gib is None else torch.device("cpu")  # then it is about another machine
-    # On one machine, ranks on CPUs share its memory; GPUs have their own.
-    here = ranks if device.type == "cpu" else 1
-    free = available_memory(device, here) if memory_gib is None else int(memory_gib * 2**30)
+    hardware = described_hardware(config, ranks, memory_gib, nodes, cores)
+    free = hardware.memory
     previous: VideoModel | None = None
     sample_check = SampleCheck(config, ranks, None if every_clip else SAMPLE_CLIPS)
     for stage in config.stages:
@@ -50,9 +55,7 @@ def validate(
             raise ConfigError(f"stage {stage.name}: {error}") from error
         check_trainable(stage, model)
         data = checked_data(config, stage, model)
-        estimate = memory_of(config, stage, model, ranks)
-        if estimate.total > free:
-            raise ConfigError(too_large(stage, estimate, free, config))
+        layout = checked_layout(config, stage, model, hardware)
         tokens = context_length_of(model.text_encoder) if stage.task == "text_to_video" else None
         try:
             replaced = 0 if quick else sample_check(stage, data, tokens)
@@ -63,9 +66,9 @@ def validate(
         parameters = sum(p.numel() for p in model.unet.parameters())
         yield (
             f"{stage.name}: {data.summary}; {stage.steps} steps of {stage.global_batch} are {epochs:.1f} epochs; "
-            f"{parameters / 1e6:,.1f} M parameters; about {estimate} per rank of {free / 2**30:.1f} GiB"
+            f"{parameters / 1e6:,.1f} M parameters; about {layout.memory} per rank of {free / 2**30:.1f} GiB"
         )
-        notes = [data.advice, *data.warnings]
+        notes = [f"layout: {layout}", data.advice, *data.warnings]
         if len(data.selections) > 1:
             notes += data.usage_lines(stage.steps)
         if not quick and sample_check.checked < samples:
@@ -84,3 +87,29 @@ def validate(
         yield from (f"{stage.name}: {note}" for note in notes if note)
         if stage.lora is None:
             previous = replace(model)
+
+
+def described_hardware(
+    config: TrainConfig, ranks: int, memory_gib: float | None, nodes: int | None, cores: int | None
+) -> Hardware:
+    """Return the hardware that the options describe; what they leave out is as on this machine.
+
+    Args:
+        memory_gib: of one GPU of another machine, which is taken for an H100 unless `saving.peak_tflops` is set.
+        nodes: by default, GPUs come in nodes of eight, and CPU ranks share one.
+        cores: for each rank.
+
+    Raises:
+        ConfigError: there are more nodes than ranks.
+    """
+    device = default_device()
+    has_gpus = memory_gib is not None or device.type == "cuda"
+    nodes = nodes or (math.ceil(ranks / _GPUS_PER_NODE) if has_gpus else 1)
+    if nodes > ranks:
+        raise ConfigError(f"--nodes {nodes}: more than the {ranks} of --ranks, which counts those of all nodes")
+    sizes = even_nodes(ranks, nodes)
+    if memory_gib is not None:
+        peak = config.saving.peak_tflops or H100_TFLOPS
+        return Hardware(sizes, int(memory_gib * 2**30), cores or _CORES_PER_GPU, peak)
+    here = (peak_tflops(device, config.saving.peak_tflops) or H100_TFLOPS) if has_gpus else None
+    return Hardware(sizes, available_memory(device, sizes[0]), cores or max(1, cpu_count() // sizes[0]), here)

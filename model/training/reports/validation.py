@@ -30,8 +30,8 @@ from model.data.table import SampleTable
 from model.tasks.image_to_video import ImageToVideo
 from model.tasks.interpolation import Interpolation
 from model.tasks.orbit import Orbit
-from model.tasks.sampling import SamplingError, SamplingOptions
-from model.tasks.text_to_video import TextToVideo
+from model.tasks.sampling import SamplingError, SamplingOptions, explain_out_of_memory, sample_latents
+from model.tasks.text_to_video import TextToVideo, conditioning_side
 from model.tasks.video_model import VideoModel
 from model.training._output import log_folder
 from model.training.reports.held_out import source_of
@@ -39,7 +39,7 @@ from model.training.run_file.config import DataConfig, StageConfig, data_of
 from model.training.stage import StageTrainer
 from model.training.stage_data.samples import StageData, wanted_of
 from model.training.step.encode import signed
-from model.training.step.parallelize import forget_gathered
+from model.training.step.parallelize import evaluating
 from model.video_io import write_video
 
 log = logging.getLogger("clipmill.train")
@@ -104,8 +104,7 @@ class Validation:
         trainer = self.trainer
         averaged = trainer.ema.swapped_in() if trainer.ema is not None else nullcontext()
         scores = []
-        trainer.model.unet.eval()
-        with log_folder(trainer.folder / "samples") as folder, averaged, torch.no_grad():
+        with log_folder(trainer.folder / "samples") as folder, averaged, evaluating(trainer.model.unet):
             for sample in self.samples:
                 try:
                     made = self._sample(sample)
@@ -121,8 +120,6 @@ class Validation:
                 key = sample.key[-24:].replace("/", "-")  # a key may name folders of its shard
                 name = f"step-{step:08d}-{key}-{sample.ordinal - 2**62}.mp4"
                 write_video(picture, folder / name, fps=max(1.0, sample.fps))
-        forget_gathered(trainer.model.unet)  # they are the averages
-        trainer.model.unet.train()
         everyone: list[Any] = [None] * trainer.ranks.world
         dist.all_gather_object(everyone, scores, group=trainer.ranks.control)
         table = np.array([pair for part in everyone for pair in part])
@@ -145,20 +142,34 @@ class Validation:
 
 
 def sample_like(model: VideoModel, stage: StageConfig, sample: TrainingSample, options: SamplingOptions) -> Tensor:
-    """A video (T, 3, H, W) on [-1, 1] from what a stage's task is given of a clip: its first frame, its caption, ..."""
+    """A video (T, 3, H, W) on [-1, 1] from what a stage's task is given of a clip: its first frame, its caption, ...
+
+    A stage of single images gets one image, twice, as a video file needs two frames.
+    """
     motion = model.description.motion
     bucket = motion.bucket(sample.motion) if motion is not None and np.isfinite(sample.motion) else 127
     common: dict[str, Any] = {"fps": sample.fps, "motion_bucket": bucket, "options": options}
     first, last = _ends(sample)
     if stage.task == "text_to_video":
         height, width = first.shape[-2:]
-        common |= {"width": width, "height": height, "frames": max(2, stage.frames)}
-        return TextToVideo(model)([sample.caption], **common)[0]
+        if stage.frames == 1:
+            return _image_like(model, sample.caption, (height, width), options).expand(2, -1, -1, -1)
+        return TextToVideo(model)([sample.caption], width=width, height=height, frames=stage.frames, **common)[0]
     if stage.task == "interpolation":
         return Interpolation(model)(first, last, frames=stage.frames, **common)[0]
     if stage.task == "orbit":
         return Orbit(model)(first, elevation=sample.elevation_deg, frames=stage.frames, options=options)[0]
     return ImageToVideo(model)(first, frames=stage.frames, **common)[0]
+
+
+def _image_like(model: VideoModel, caption: str, size: tuple[int, int], options: SamplingOptions) -> Tensor:
+    """An image (1, 3, H, W) as a stage of single images trains it: without the temporal layers, and without motion."""
+    denoiser: Any = partial(model.denoiser, image_only=True)
+    shape = (1, 1, model.autoencoder.channels, *(side // model.autoencoder.factor for side in size))
+    with explain_out_of_memory(options, dtype=model.dtype), torch.no_grad():
+        conditioning = conditioning_side(model, [caption], None, 1.0, 0.0, options)
+        latents = sample_latents(denoiser, conditioning, shape, options, device=model.device)  # type: ignore[arg-type]
+    return model.decode(latents, options)[0]
 
 
 def _ends(sample: TrainingSample) -> tuple[Tensor, Tensor]:

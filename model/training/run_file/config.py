@@ -7,7 +7,7 @@ A run is a chain of stages, each starting from the weights of the last. The stag
 from __future__ import annotations
 
 from dataclasses import field, replace
-from typing import Literal
+from typing import Any, Literal
 
 from pydantic import ConfigDict
 from pydantic.dataclasses import dataclass
@@ -15,6 +15,15 @@ from pydantic.dataclasses import dataclass
 STRICT = ConfigDict(extra="forbid", use_attribute_docstrings=True)
 
 Task = Literal["text_to_video", "image_to_video", "interpolation", "orbit"]
+
+AUTO = {
+    "compute": (
+        "micro_batch", "replicate", "reshard_after_forward", "defer_reduce", "checkpointing", "checkpointed_blocks",
+        "encode_chunk",
+    ),
+    "data": ("workers", "prefetch"),
+}  # fmt: skip
+"""The keys that are `auto` in a run file that does not set them: each stage then chooses them (step/layout.py)."""
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
@@ -52,6 +61,20 @@ class StageDataConfig:
     prefetch: int | None = None
     window_shards: int | None = None
     bad_sample: Literal["stop", "replace"] | None = None
+
+
+@dataclass(config=STRICT, kw_only=True, frozen=True)
+class StageComputeConfig:
+    """The keys of the run's `compute` that a stage replaces."""
+
+    micro_batch: int | None = None
+    replicate: int | None = None
+    reshard_after_forward: bool | None = None
+    defer_reduce: bool | None = None
+    checkpointing: Literal["none", "selective", "full"] | None = None
+    checkpointed_blocks: int | None = None
+    encode_chunk: int | None = None
+    compile: bool | None = None
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
@@ -128,6 +151,8 @@ class StageConfig:
     """Learn a factor on c_in instead of using the published one alone. Later stages train it on."""
     data: StageDataConfig | None = None
     """Keys of the run's `data` with other values for this stage."""
+    compute: StageComputeConfig | None = None
+    """Keys of the run's `compute` with other values for this stage."""
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
@@ -147,7 +172,8 @@ class DataConfig:
     """Shards of held-out clips, for the held-out loss and validation samples; empty: the validation split of `shards`.
     Without either, training clips are sampled."""
     workers: int = 2
-    """Decoding processes per rank; 0 decodes in the training process. Does not change any result."""
+    """Decoding processes per rank; 0 decodes in the training process. Does not change any result. `auto`: one for each
+    spare core of a GPU, and 2 on CPUs."""
     prefetch: int = 4
     """Micro-batches prepared ahead by each of them."""
     window_shards: int = 16
@@ -163,7 +189,7 @@ class DataConfig:
 
 def data_of(data: DataConfig, stage: StageConfig) -> DataConfig:
     """The data of a stage: its own keys over the run's."""
-    own = {key: value for key, value in vars(stage.data or StageDataConfig()).items() if value is not None}
+    own = _keys_set(stage.data)
     if "shards" in own or "mix" in own:
         own = {"shards": (), "mix": (), "only": ""} | own
     return replace(data, **own)
@@ -197,18 +223,23 @@ class ComputeConfig:
     """How the work is laid out on the machines. Nothing here changes what is learned, beyond rounding."""
 
     micro_batch: int = 1
-    """Samples per forward pass of a rank; gradients are accumulated up to the global batch."""
+    """Samples per forward pass of a rank; gradients are accumulated up to the global batch. Each stage chooses the
+    keys that are `auto` from its hardware, and `clipmill train validate` prints them."""
     precision: Literal["bf16", "fp32"] = "bf16"
     """Of forward and backward passes; weights, reductions, optimizer and averages are float32 in both."""
     replicate: int = 1
     """Groups of ranks that hold a whole model each; the model is sharded over world / replicate ranks."""
     reshard_after_forward: bool = True
     """Free gathered weights between forward and backward (less memory, more communication)."""
+    defer_reduce: bool = False
+    """Keep whole gradients on each rank, and reduce them once a step (more memory, less communication)."""
     checkpointing: Literal["none", "selective", "full"] = "full"
     """Activation checkpointing of residual blocks and transformers, spatial and temporal: recompute everything, or
     (`selective`) all but matrix products, convolutions and attention."""
+    checkpointed_blocks: int | None = None
+    """How many blocks `checkpointing` applies to, those with the largest activations first; null: all."""
     compile: bool = False
-    """torch.compile of each repeated block."""
+    """torch.compile of each repeated block, and of the autoencoder. If that fails, the stage runs uncompiled."""
     exact: bool | None = None
     """Add gradients in the order of the samples, whatever the number of ranks, so that the result is the same to the
     last bit. Unset: on CPUs yes, on GPUs no."""
@@ -219,6 +250,15 @@ class ComputeConfig:
     6 GiB, less than the step itself, and 16 take 23."""
     frozen_precision: Literal["fp32", "bf16"] = "fp32"
     """In which the frozen autoencoder and encoders compute. Their weights stay float32."""
+
+
+def compute_of(compute: ComputeConfig, stage: StageConfig) -> ComputeConfig:
+    """The `compute` of a stage: its own keys over the run's."""
+    return replace(compute, **_keys_set(stage.compute))
+
+
+def _keys_set(section: StageComputeConfig | StageDataConfig | None) -> dict[str, Any]:
+    return {} if section is None else {key: value for key, value in vars(section).items() if value is not None}
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
@@ -270,3 +310,16 @@ class TrainConfig:
     """What is written on the way."""
     seed: int = 0
     """Of order, crops, captions, dropout, sigma and noise, and of fresh weights."""
+    auto: tuple[str, ...] = ()
+    """Not a key of the file: those of its keys that are `auto`. Their fields hold their defaults."""
+
+
+def auto_keys(config: TrainConfig, stage: StageConfig | None = None) -> set[str]:
+    """Return the keys of `compute` and `data` that are `auto`, for the run or for one of its stages."""
+    found = set()
+    for name, keys in AUTO.items():
+        section = getattr(config, name)
+        default = type(section)()
+        # A program may have replaced a value since the file was read.
+        found |= {key for key in keys if key in config.auto and getattr(section, key) == getattr(default, key)}
+    return found if stage is None else found - _keys_set(stage.compute).keys() - _keys_set(stage.data).keys()

@@ -23,13 +23,14 @@ from curation.data_files import naming_odd_spaces, read_yaml
 from curation.dataset.as_written import fault, fitted, shown
 from model.data.shards import CAPTION_COLUMNS
 from model.data.subset import DECISION_FILE
-from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, data_of
+from model.training.run_file.config import AUTO, DataConfig, StageConfig, TrainConfig, auto_keys, compute_of, data_of
 from model.training.run_file.presets import DOCS, PRESETS, preset
 
 log = logging.getLogger("clipmill.train")
 LEAST = {
     "data.workers": 0, "data.prefetch": 1, "data.window_shards": 1,
     "compute.micro_batch": 1, "compute.replicate": 1, "compute.threads": 0, "compute.encode_chunk": 1,
+    "compute.checkpointed_blocks": 0,
     "saving.every": 1, "saving.keep": 1, "saving.validate_every": 0, "saving.validation_clips": 1,
     "saving.validation_steps": 1, "saving.log_every": 1, "saving.held_out_every": 0, "saving.held_out_clips": 1,
 }  # fmt: skip
@@ -126,7 +127,10 @@ def parse_config(text: str, source: str = "configuration") -> TrainConfig:
 def _config_of(raw: Any, source: str) -> TrainConfig:
     if not isinstance(raw, dict):
         raise ConfigError(f"{source}: a mapping with `output`, `data` and `stages` is needed")
-    raw = fitted(raw, _json_schema())
+    if "auto" in raw:
+        raise ConfigError(f"{source}: auto: unknown key; write it as a value, as in `compute: {{micro_batch: auto}}`")
+    raw, auto = _without_auto(raw)
+    raw = fitted(raw, _json_schema()) | {"auto": auto}
     raw["stages"] = [_with_preset(stage, f"{source}: stages.{i}") for i, stage in enumerate(raw.get("stages", []))]
     if raw["stages"] and all(stage.get("data") for stage in raw["stages"]):
         raw.setdefault("data", {})
@@ -137,6 +141,20 @@ def _config_of(raw: Any, source: str) -> TrainConfig:
         raise ConfigError(f"{source}: " + "; ".join(lines)) from error
     check(config, source)
     return config
+
+
+def _without_auto(raw: dict[str, Any]) -> tuple[dict[str, Any], tuple[str, ...]]:
+    """Return the file without its values of `auto`, and the keys that it then leaves to the stages."""
+    raw, auto = dict(raw), []
+    for name, keys in AUTO.items():
+        section = raw.get(name) or {}
+        if not isinstance(section, Mapping):  # which validation refuses
+            continue
+        unset = [key for key in keys if section.get(key, "auto") == "auto"]
+        auto += unset
+        if section:
+            raw[name] = {key: value for key, value in section.items() if key not in unset}
+    return raw, tuple(auto)
 
 
 @cache
@@ -241,8 +259,17 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
                 f"{at}.global_batch: {stage.global_batch} is not a multiple of compute.micro_batch "
                 f"{config.compute.micro_batch}"
             )
-    if config.compute.exact and config.compute.replicate > 1:
-        raise ConfigError(f"{source}: compute.exact: sums over one group of ranks only; set compute.replicate to 1")
+        _check_compute(config, stage, f"{at}.compute" if stage.compute else f"{source}: compute")
+
+
+def _check_compute(config: TrainConfig, stage: StageConfig, at: str) -> None:
+    compute = compute_of(config.compute, stage)
+    for key in ("micro_batch", "replicate", "encode_chunk", "checkpointed_blocks"):
+        value, least = getattr(compute, key), LEAST[f"compute.{key}"]
+        if value is not None and value < least:
+            raise ConfigError(f"{at}.{key}: {value}; at least {least}")
+    if compute.exact and compute.replicate > 1:
+        raise ConfigError(f"{at}.exact: sums over one group of ranks only; set compute.replicate to 1")
 
 
 def _check_data(data: DataConfig, at: str) -> None:
@@ -284,7 +311,11 @@ def _check_captions(weights: Mapping[str, float], at: str) -> None:
 
 def render(config: TrainConfig) -> str:
     """The whole configuration as YAML, every default written out. Loading it gives the same configuration."""
-    return yaml.safe_dump(_plain(config), sort_keys=False, width=110)
+    plain, auto = _plain(config), auto_keys(config)
+    del plain["auto"]
+    for name, keys in AUTO.items():
+        plain[name] |= {key: "auto" for key in keys if key in auto}
+    return yaml.safe_dump(plain, sort_keys=False, width=110)
 
 
 def _plain(value: Any) -> Any:
@@ -338,6 +369,7 @@ def template(presets: Sequence[str], *, tiny: bool) -> str:
 def _section(name: str, values: Mapping[str, Any]) -> list[str]:
     cls = _dataclass_of(typing.get_type_hints(TrainConfig)[name])
     lines = ["", f"{name}:"]
+    values = {**dict.fromkeys(AUTO.get(name, ()), "auto"), **values}
     for f in fields(cls):
         lines.append(f"  # {field_docs(cls)[f.name]}")
         given = f.name in values or f.default is not dataclasses.MISSING

@@ -69,7 +69,10 @@ _PARTS = (
         _MINI_FINETUNING, _TINY_FINETUNING,
     ),
 )  # fmt: skip
-_FULL = {"model": {"start": "path/to/stable-diffusion-2-1-base"}}
+_FULL = {
+    "compute": {"compile": True, "frozen_precision": "bf16"},
+    "model": {"start": "path/to/stable-diffusion-2-1-base"},
+}
 _TINY = {
     "data": {"workers": 1},
     "model": {"size": "tiny", "autoencoder": "haar-1", "text_encoder": "untrained"},

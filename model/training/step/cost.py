@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
@@ -22,10 +22,11 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from curation.weights.unfilled import Unfilled
 from model.network.activation_memory import ActivationBytes, count_activations
+from model.network.key_layouts import is_temporal
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.camera_lora import TEMPORAL_ATTENTION
 from model.training.run_file.config import ComputeConfig
-from model.training.step.parallelize import KEPT, checkpoint_blocks
+from model.training.step.parallelize import KEPT, blocks_to_recompute, checkpoint_blocks
 
 SMALL_CHANNELS, SMALL_PLACES = 64, 1024
 """Networks and batches up to this size (batch x frames x height x width) are run on the CPU to count their bytes."""
@@ -68,7 +69,17 @@ def activation_bytes(config: UNetConfig, shape: Shape, compute: ComputeConfig) -
 
     Counts the storages that autograd saves, each once, parameters not. Workspace of kernels comes on top.
     """
-    return _counted(config, shape, compute.precision, compute.checkpointing)
+    return _activations(config, shape, compute)
+
+
+def _activations(config: UNetConfig, shape: Shape, compute: ComputeConfig, lora: bool = False) -> ActivationBytes:
+    """One sample is counted, once: the bytes grow in proportion to the batch."""
+    one = _counted(config, replace(shape, batch=1), compute.precision, compute.checkpointing, lora)
+    kept, largest = one.kept, one.largest_recompute
+    if (blocks := compute.checkpointed_blocks) is not None:
+        kept += sum(one.by_module[blocks:])
+        largest = min(largest, max(one.by_module[:blocks], default=0))
+    return ActivationBytes(shape.batch * kept, shape.batch * largest)
 
 
 @lru_cache
@@ -87,14 +98,15 @@ def _counted(
                 parameter.requires_grad_(re.match(TEMPORAL_ATTENTION, name) is not None)
         if checkpointing == "none":
             return count_activations(forward, network.parameters())
-        blocks = [block for unit in network.fsdp_units() for block in unit]
+        blocks = blocks_to_recompute(network)
         with _KeptOutputs() as products:
-            largest = count_activations(forward, network.parameters(), blocks).largest_recompute
+            whole = count_activations(forward, network.parameters(), blocks)
         checkpoint_blocks(network, "full")
         kept = count_activations(forward, network.parameters()).kept
         if checkpointing == "selective":  # what it keeps beyond `full` is held outside of autograd's sight
-            return ActivationBytes(kept + products.total, max(0, largest - products.total // len(blocks)))
-        return ActivationBytes(kept, largest)
+            largest = max(0, whole.largest_recompute - products.total // len(blocks))
+            return ActivationBytes(kept + products.total, largest, whole.by_module)
+        return replace(whole, kept=kept)
 
 
 class _KeptOutputs(TorchDispatchMode):
@@ -127,13 +139,25 @@ def _without_memory(config: UNetConfig, shape: Shape, dtype: torch.dtype) -> tup
     return network, partial(network.__call__, *inputs, image_only=shape.frames == 1)
 
 
+class NetworkSizes(NamedTuple):
+    """Numbers of parameters, and of blocks."""
+
+    parameters: int
+    used: int  # by the stage: single images leave the temporal layers out
+    largest_unit: int  # of those that are sharded together
+    blocks: int
+
+
 @lru_cache
-def _sizes(config: UNetConfig) -> tuple[int, int]:
-    """Parameters of the network, and of the largest unit that is sharded together."""
+def network_sizes(config: UNetConfig, images_only: bool = False) -> NetworkSizes:
+    """Count a network without building its weights."""
     with torch.device("meta"), Unfilled():
         network = VideoUNet(config)
-    units = [sum(p.numel() for block in unit for p in block.parameters()) for unit in network.fsdp_units()]
-    return sum(p.numel() for p in network.parameters()), max(units)
+    used = {p for name, p in network.named_parameters() if not (images_only and is_temporal(name))}
+    units = network.fsdp_units()
+    largest = max(sum(p.numel() for block in unit for p in block.parameters() if p in used) for unit in units)
+    parameters = sum(p.numel() for p in network.parameters())
+    return NetworkSizes(parameters, sum(p.numel() for p in used), largest, sum(map(len, units)))
 
 
 @dataclass(frozen=True)
@@ -174,18 +198,22 @@ def estimate_memory(
         frozen: bytes of the networks around the trained one.
         lora: only adapters are trained, and the network's own weights are stored in the compute precision.
     """
-    parameters, largest = _sizes(config)
+    sharded = ranks > 1 or compute.precision == "bf16"
+    sizes = network_sizes(config, sharded and shape.frames == 1)
     shards = ranks // compute.replicate
     width = 2 if compute.precision == "bf16" else 4
-    copies = (width / 4 if lora else 1) + trained_share * (3 + ema)  # weights; gradient, two moments, average
-    sharded = ranks > 1 or compute.precision == "bf16"
-    reshard = compute.reshard_after_forward and (shards > 1 or (lora and width == 2))  # as parallelize() does
-    held = 0 if not sharded else 2 * largest if reshard else parameters
-    counted = _counted(config, shape, compute.precision, compute.checkpointing, lora)
+    gradients = 4 * trained_share * sizes.parameters
+    states = (width if lora else 4) * sizes.used + gradients * (3 + ema)  # weights; gradient, two moments, average
+    gathered = 0.0
+    if sharded:
+        reshard = compute.reshard_after_forward and (shards > 1 or (lora and width == 2))  # as parallelize() does
+        gathered = width * (2 * sizes.largest_unit if reshard else sizes.used)
+        gathered += 4 * sizes.largest_unit * trained_share + (gradients if compute.defer_reduce else 0)
+    counted = _activations(config, shape, compute, lora)
     return MemoryEstimate(
         frozen=frozen,
-        states=int(4 * parameters * copies / shards),
-        gathered=int(held * width + (largest * 4 * trained_share if sharded else 0)),
+        states=int(states / shards),
+        gathered=int(gathered),
         activations=counted.kept,
         recompute=counted.largest_recompute,
     )

@@ -18,6 +18,7 @@ import torch
 from torch import Tensor, nn
 
 from model.conditioning.conditioning import Conditioning, drop
+from model.conditioning.latents import KLAutoencoder
 from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
 from model.data.buckets import Bucket
 from model.data.latents import latent_mask, posterior
@@ -46,6 +47,12 @@ def frozen_parts(model: VideoModel, stage: StageConfig) -> list[nn.Module]:
     """The networks that encode a stage's samples. One that other stages read with stays where it is."""
     encoder = model.text_encoder if stage.task == "text_to_video" else model.image_encoder
     return [part for part in (model.autoencoder, encoder) if isinstance(part, nn.Module)]
+
+
+def compile_autoencoder(model: VideoModel) -> None:
+    """Compile the encoding half of a learned autoencoder, in place. Fused, its norms and activations cost little."""
+    if isinstance(model.autoencoder, KLAutoencoder):
+        model.autoencoder.model.encoder.compile(dynamic=False)
 
 
 class Encoder:

@@ -10,6 +10,7 @@ from torch import Tensor, nn
 from torch.distributed.tensor import DTensor
 
 from model.training.step.ema import local, padded
+from model.training.step.exchange import Exchange
 from model.training.step.ordered_reduce import OrderedReduceScatter, add_replicated
 
 
@@ -21,6 +22,7 @@ class Gradients:
         replicated: small parameters beside it, which every rank holds whole.
         reductions: see parallelize.parallelize.
         exact: sums and norm do not depend on the number of ranks, to the last bit.
+        exchange: puts off the network's communication until the last micro-step.
     """
 
     def __init__(
@@ -30,28 +32,38 @@ class Gradients:
         reductions: Sequence[OrderedReduceScatter],
         *,
         exact: bool,
+        exchange: Exchange | None = None,
     ) -> None:
+        self.exchange, self._is_last = exchange, True
         self._sharded, self._replicated = list(sharded), list(replicated)
         self._reductions, self._exact = list(reductions), exact
         self._totals: dict[int, Tensor] = {}
 
     def begin_step(self) -> None:
         """Forget the last update's gradients."""
+        if self.exchange is not None and self.exchange.is_halfway:
+            raise RuntimeError(
+                "a step was abandoned halfway, and this one would add its gradients: build a new trainer"
+            )
         for parameter in (*self._sharded, *self._replicated):
             parameter.grad = None
         for reduction in self._reductions:
             reduction.begin_step()
         self._totals.clear()
 
-    def begin_micro_step(self) -> None:
-        """With ordered sums, FSDP is handed the running sum each time: it must not add it to itself."""
-        if self._reductions:
+    def begin_micro_step(self, *, is_last: bool = True) -> None:
+        """Call this before the forward pass. `is_last`: of its step."""
+        self._is_last = is_last
+        if self.exchange is not None:
+            self.exchange.before_pass(is_last=is_last)
+        if self._reductions:  # FSDP is handed the running sum each time: it must not add it to itself
             for parameter in self._sharded:
                 parameter.grad = None
 
     def end_micro_step(self) -> None:
-        """Add up the replicated parameters' gradients over ranks."""
-        if self._replicated:
+        """Add up the replicated parameters' gradients over ranks: once a step, unless sums are ordered."""
+        is_offline = self.exchange is not None and self.exchange.is_offline
+        if self._replicated and (self._exact or self._is_last) and not is_offline:
             assert dist.group.WORLD is not None
             add_replicated(self._replicated, self._totals, dist.group.WORLD)
 

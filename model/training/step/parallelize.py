@@ -6,7 +6,8 @@ Order matters: checkpointing first (inside the block), then compilation of the b
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -16,7 +17,8 @@ from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.fsdp import FSDPModule, MixedPrecisionPolicy, fully_shard
 from torch.utils.checkpoint import CheckpointPolicy, checkpoint, create_selective_checkpoint_contexts
 
-from model.network.attention import Attention
+from model.network.attention import Attention, VideoTransformer
+from model.network.key_layouts import is_temporal
 from model.network.unet import VideoUNet
 from model.training.run_file.config import ComputeConfig
 from model.training.step.ordered_reduce import OrderedReduceScatter
@@ -35,14 +37,23 @@ KEPT = {
 }
 
 
-def checkpoint_blocks(network: VideoUNet, mode: str) -> None:
-    """Recompute residual blocks and transformers, spatial and temporal, in the backward pass."""
+def checkpoint_blocks(network: VideoUNet, mode: str, count: int | None = None) -> None:
+    """Recompute residual blocks and transformers, spatial and temporal, in the backward pass: all, or `count`."""
     if mode == "none":
         return
     context = partial(create_selective_checkpoint_contexts, _keep_products) if mode == "selective" else None
-    for unit in network.fsdp_units():
-        for block in unit:
-            block.forward = _recomputed(block.forward, context)  # type: ignore[method-assign]
+    for block in blocks_to_recompute(network)[:count]:
+        block.forward = _recomputed(block.forward, context)  # type: ignore[method-assign]
+
+
+def blocks_to_recompute(network: VideoUNet) -> list[nn.Module]:
+    """Return all blocks, the narrowest first: these free the most memory for the arithmetic that they cost again."""
+
+    def channels(block: Any) -> int:
+        norm = block.norm if isinstance(block, VideoTransformer) else block.spatial_res_block.norm2
+        return int(norm.num_channels)
+
+    return sorted((block for unit in network.fsdp_units() for block in unit), key=channels)
 
 
 def _keep_products(context: Any, op: Any, *args: Any, **kwargs: Any) -> CheckpointPolicy:
@@ -86,14 +97,18 @@ def _suit_cpus(network: VideoUNet) -> None:
 
 
 def parallelize(
-    network: VideoUNet, compute: ComputeConfig, mesh: DeviceMesh, *, exact: bool
+    network: VideoUNet, compute: ComputeConfig, mesh: DeviceMesh, *, exact: bool, images_only: bool = False
 ) -> list[OrderedReduceScatter]:
     """Apply all three. Returns the reductions that begin_step() must be called on (only with `exact` on several ranks).
 
     One rank in float32 needs no FSDP; one rank in bfloat16 gets it for its mixed precision.
+
+    Args:
+        images_only: the temporal layers never run, so they are not sharded, and stay on the host.
     """
-    checkpoint_blocks(network, compute.checkpointing)
+    checkpoint_blocks(network, compute.checkpointing, compute.checkpointed_blocks)
     if compute.compile:
+        torch.compiler.reset()  # what earlier stages compiled would count against the limit
         # A stage has one shape, or a few (buckets): each is compiled for itself. Symbolic ones fail in the compiler.
         network.compile_blocks(dynamic=False)
     if mesh.size() == 1 and compute.precision == "fp32":
@@ -107,12 +122,11 @@ def parallelize(
         _suit_cpus(network)
     # Inputs are cast by the network itself, which keeps c_noise and the scalar conditions in float32.
     policy = MixedPrecisionPolicy(param_dtype=low, reduce_dtype=torch.float32, cast_forward_inputs=False)
-    # One rank keeps its gathered weights to save a second cast, unless they merely duplicate frozen bf16 ones.
-    duplicates = network.conv_in.weight.dtype == low
-    reshard = compute.reshard_after_forward and (mesh.size(mesh.ndim - 1) > 1 or duplicates)
+    reshard = reshards(network, compute, mesh)
+    unused = {p for name, p in network.named_parameters() if images_only and is_temporal(name)}
     # True of the network's output, and harmless: nothing changes it in place.
     warnings.filterwarnings("ignore", message="FSDP2-wrapped module .* returned a view tensor")
-    shard = partial(fully_shard, mesh=mesh, mp_policy=policy, reshard_after_forward=reshard)
+    shard = partial(fully_shard, mesh=mesh, mp_policy=policy, reshard_after_forward=reshard, ignored_params=unused)
     for unit in network.fsdp_units():
         shard(list(unit) if len(unit) > 1 else unit[0])
     shard(network)
@@ -127,6 +141,26 @@ def parallelize(
                 module.set_custom_reduce_scatter(reduction)
                 reductions.append(reduction)
     return reductions
+
+
+def reshards(network: VideoUNet, compute: ComputeConfig, mesh: DeviceMesh) -> bool:
+    """Whether gathered weights are freed after each use.
+
+    A rank that shards with no other keeps them to save a second cast, unless they merely duplicate frozen bf16 ones.
+    """
+    duplicates = compute.precision == "bf16" and network.conv_in.weight.dtype == torch.bfloat16
+    return compute.reshard_after_forward and (mesh.size(mesh.ndim - 1) > 1 or duplicates)
+
+
+@contextmanager
+def evaluating(network: VideoUNet) -> Iterator[None]:
+    """Run the network without gradients, and uncompiled: compiling other shapes takes longer than evaluating them."""
+    was_training = network.training
+    network.eval()
+    with torch.no_grad(), torch.compiler.set_stance("force_eager"):
+        yield
+    forget_gathered(network)
+    network.train(was_training)
 
 
 def forget_gathered(network: VideoUNet) -> None:

@@ -47,12 +47,12 @@ class Passes:
         """Leave the gradient of the global batch's mean loss in `gradients`. Takes one of `batches` for each pass."""
         self.gradients.begin_step()
         losses, sigmas, samples, waited_s, flops = [], [], [], 0.0, 0.0
-        for places in self.places:
+        for number, places in enumerate(self.places, start=1):
             asked = time.perf_counter()
             loaded = next(batches)
             waited_s += time.perf_counter() - asked
             batch = self.encoder(loaded)
-            self.gradients.begin_micro_step()
+            self.gradients.begin_micro_step(is_last=number == len(self.places))
             each = self.loss(
                 self.denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning,
                 image_only=batch.image_only, mask=batch.mask,

@@ -1,0 +1,92 @@
+"""What a stage asks of its ranks, as numbers: the memory, the arithmetic and the traffic of any layout."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, replace
+
+from model.conditioning.latents import KLAutoencoder
+from model.network.key_layouts import is_temporal
+from model.network.unet import UNetConfig
+from model.tasks.video_model import VideoModel
+from model.training.run_file.config import ComputeConfig, StageConfig
+from model.training.step.cost import MemoryEstimate, Shape, estimate_memory, network_sizes, step_flops
+from model.training.step.encode import frozen_parts
+
+_LORA_SHARE = 0.01  # of the network's parameters
+
+
+def is_trained(stage: StageConfig, name: str) -> bool:
+    """Whether a stage without adapters trains a parameter of the network. One of single images leaves the temporal
+    layers out: their gradients are zero, by which AdamW would do nothing but decay them."""
+    return re.fullmatch(stage.trainable, name) is not None and not (stage.frames == 1 and is_temporal(name))
+
+
+@dataclass(frozen=True)
+class Workload:
+    """A stage with its model. It holds no weights."""
+
+    stage: StageConfig
+    network: UNetConfig
+    sample: Shape
+    trained_share: float
+    frozen_bytes: int
+    has_learned_autoencoder: bool
+
+    @classmethod
+    def of(cls, stage: StageConfig, model: VideoModel) -> Workload:
+        """Count a stage's parameters."""
+        factor = model.autoencoder.factor
+        tokens = {"text_to_video": 77, "interpolation": 2}.get(stage.task, 1)
+        sizes = {name: p.numel() for name, p in model.unet.named_parameters()}
+        trained = sum(size for name, size in sizes.items() if is_trained(stage, name))
+        frozen = [p for part in frozen_parts(model, stage) for p in part.parameters()]
+        return cls(
+            stage=stage,
+            network=model.unet.config,
+            sample=Shape(1, stage.frames, stage.height // factor, stage.width // factor, tokens),
+            trained_share=_LORA_SHARE if stage.lora is not None else trained / sum(sizes.values()),
+            frozen_bytes=sum(p.numel() * p.element_size() for p in frozen),
+            has_learned_autoencoder=isinstance(model.autoencoder, KLAutoencoder),
+        )
+
+    @property
+    def blocks(self) -> int:
+        """How many blocks of the network can be recomputed."""
+        return network_sizes(self.network).blocks
+
+    @property
+    def sample_flops(self) -> float:
+        """The operations of one sample's forward and backward pass. Counting them takes seconds, once."""
+        return step_flops(self.network, self.sample, self.trained_share)
+
+    def memory(self, compute: ComputeConfig, ranks: int) -> MemoryEstimate:
+        """Return what one rank needs."""
+        return estimate_memory(
+            self.network, replace(self.sample, batch=compute.micro_batch), compute, ranks=ranks,
+            trained_share=self.trained_share, ema=self.stage.ema_decay > 0, frozen=self.frozen_bytes,
+            lora=self.stage.lora is not None,
+        )  # fmt: skip
+
+    def micro_steps(self, compute: ComputeConfig, ranks: int) -> int:
+        """Return how many passes each rank makes in a step."""
+        return -(-self.stage.global_batch // (compute.micro_batch * ranks))
+
+    def bytes_among_shards(self, compute: ComputeConfig, ranks: int) -> float:
+        """Return what a rank sends in a step to gather weights and to reduce gradients, in a ring."""
+        sizes, shards = network_sizes(self.network, self.stage.frames == 1), ranks // compute.replicate
+        steps = self.micro_steps(compute, ranks)
+        weights = sizes.used * (2 if compute.precision == "bf16" else 4)
+        gathers = 2 * steps if compute.reshard_after_forward else 1
+        reductions = 1 if compute.defer_reduce else steps
+        return (shards - 1) / shards * (gathers * weights + reductions * self.gradient_bytes)
+
+    def bytes_among_replicas(self, compute: ComputeConfig, ranks: int) -> float:
+        """Return what a rank sends in a step to add up its shard of the gradients, in a ring."""
+        replicas = compute.replicate
+        return 2 * (replicas - 1) / replicas * self.gradient_bytes / (ranks // replicas)
+
+    @property
+    def gradient_bytes(self) -> float:
+        """The size of all gradients, in float32."""
+        return 4 * self.trained_share * network_sizes(self.network).parameters

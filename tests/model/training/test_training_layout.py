@@ -1,0 +1,136 @@
+"""The layout of a stage follows its hardware, the run file overrides it, and the device has the last word."""
+
+import logging
+from dataclasses import replace
+
+import pytest
+import torch
+from click.testing import CliRunner
+
+from model.commands.train import train
+from model.network.attention import TemporalTransformerBlock
+from model.network.unet import UNetConfig, VideoUNet
+from model.training.run import run
+from model.training.run_file.config import auto_keys
+from model.training.run_file.config_file import ConfigError, parse_config, render
+from model.training.step.cost import Shape
+from model.training.step.hardware import Hardware
+from model.training.step.layout import choose_layout
+from model.training.step.workload import Workload
+from tests.model.training.training_configs import FEW, small_run, written
+
+GIB = 2**30
+
+
+def run_file(compute="", stage=""):
+    stages = f"[{{preset: video-256, global_batch: 96, {stage}}}]"
+    return parse_config(f"{{output: x, data: {{shards: [x]}}, compute: {{{compute}}}, stages: {stages}}}")
+
+
+def layout_on(nodes, memory=GIB, config=None, peak_tflops=1e-3, cores=12):
+    config = config or run_file()
+    workload = Workload(config.stages[0], UNetConfig.tiny(), Shape(1, 2, 8, 8, 2), 1.0, 0, True)
+    return choose_layout(config, workload, Hardware(nodes, int(memory), cores, peak_tflops))
+
+
+@pytest.mark.parametrize(("nodes", "replicate"), [((8,), 1), ((8,) * 4, 4), ((8, 8, 4), 5), ((8, 8, 7), 1)])
+def test_shards_stay_within_a_node_where_that_sends_least(nodes, replicate):
+    layout = layout_on(nodes)
+    assert layout.compute.replicate == replicate
+    assert not layout.compute.reshard_after_forward
+    assert layout.micro_steps == 1
+    assert (layout.compute.checkpointed_blocks, layout.workers) == (0, 11)
+
+
+def test_less_memory_recomputes_only_what_does_not_fit_and_then_lowers_the_micro_batch():
+    roomy = layout_on((8, 8), peak_tflops=1e3)  # so fast that a micro-step needs all of the rank's 6 samples
+    tight = layout_on((8, 8), roomy.memory.total, peak_tflops=1e3)
+    assert roomy.compute.micro_batch == tight.compute.micro_batch == 6
+    assert 0 < tight.compute.checkpointed_blocks < tight.planner.workload.blocks
+    fewer = replace(tight.compute, checkpointed_blocks=tight.compute.checkpointed_blocks - 1)
+    assert tight.memory.total <= 0.8 * roomy.memory.total < tight.planner.memory(fewer).total
+    layouts = [tight]
+    while smaller := layouts[-1].smaller():
+        layouts.append(smaller)
+    totals = [each.memory.total for each in layouts]
+    assert totals == sorted(totals, reverse=True)
+    assert (layouts[-1].compute.micro_batch, layouts[-1].compute.encode_chunk) == (1, 1)
+
+
+def test_keys_of_the_run_and_of_the_stage_are_kept():
+    config = run_file("micro_batch: 1, checkpointing: full", "compute: {replicate: 1}, data: {workers: 3}")
+    layout = layout_on((8, 8), config=config)
+    assert (layout.compute.micro_batch, layout.compute.replicate, layout.workers) == (1, 1, 3)
+    assert layout.compute.checkpointed_blocks is None
+    assert layout.compute.defer_reduce, "so that it still reduces across nodes once a step"
+
+
+def test_on_cpus_the_layout_is_that_of_earlier_releases():
+    layout = layout_on((2, 2), peak_tflops=None)
+    assert layout.compute == replace(run_file().compute, exact=True)
+    assert (layout.workers, layout.prefetch) == (2, 4)
+
+
+def test_auto_survives_rendering_and_yields_to_a_replaced_value():
+    config = run_file("micro_batch: auto, replicate: 1")
+    assert "micro_batch: auto" in render(config)
+    assert parse_config(render(config)) == config
+    assert {"micro_batch", "replicate"} & auto_keys(config) == {"micro_batch"}
+    assert "micro_batch" not in auto_keys(replace(config, compute=replace(config.compute, micro_batch=2)))
+    with pytest.raises(ConfigError, match=r"video-256\.compute\.micro_batch: 0; at least 1"):
+        run_file(stage="compute: {micro_batch: 0}")
+
+
+def test_validate_prints_the_layout_of_other_hardware(tmp_path, shards):
+    path = written(tmp_path, small_run(tmp_path / "run", shards, "preset: image-to-video-320, global_batch: 64"))
+    options = ["--quick", "--ranks", "16", "--memory-gib", "80", "--cores", "6"]
+    output = CliRunner().invoke(train, ["validate", path, *options]).output
+    assert "layout: micro_batch 4 x 1, replicate 2 x 8 shards" in output
+    assert "workers 0" in output
+    assert "more than the 16" in CliRunner().invoke(train, ["validate", path, *options, "--nodes", "17"]).output
+
+
+def inexact(config, **compute):
+    return replace(config, compute=replace(config.compute, exact=False, **compute))
+
+
+def test_a_layout_that_runs_out_of_memory_gives_way_to_a_smaller_one(tmp_path, shards, monkeypatch, caplog):
+    forward, batches = VideoUNet.forward, []
+
+    def on_a_small_card(self, sample, *args, **options):
+        batches.append(len(sample))
+        if len(sample) > 1:
+            raise torch.OutOfMemoryError("CUDA out of memory")
+        return forward(self, sample, *args, **options)
+
+    monkeypatch.setattr(VideoUNet, "forward", on_a_small_card)
+    with caplog.at_level(logging.INFO):
+        assert run(inexact(small_run(tmp_path, shards, f"preset: image-to-video-320, {FEW}"))).exists()
+    assert "rank 0 ran out of memory, so all ranks take a smaller layout" in caplog.text
+    assert "layout: micro_batch 1 x 2" in caplog.text
+    assert batches.count(2) == 1
+
+
+def test_a_failed_compilation_falls_back_with_a_warning(tmp_path, shards, monkeypatch, caplog):
+    def without_compiler(graph, inputs):
+        raise RuntimeError("no C++ compiler")
+
+    compile_blocks = VideoUNet.compile_blocks
+    monkeypatch.setattr(VideoUNet, "compile_blocks", lambda self, **_: compile_blocks(self, backend=without_compiler))
+    assert run(inexact(small_run(tmp_path, shards, f"preset: image-to-video-320, {FEW}"), compile=True)).exists()
+    assert "so it runs uncompiled: RuntimeError: no C++ compiler" in caplog.text
+
+
+def test_a_stage_of_images_neither_shards_nor_runs_the_temporal_layers(tmp_path, shards, monkeypatch):
+    monkeypatch.setattr(TemporalTransformerBlock, "forward", lambda *_: pytest.fail("an untrained layer ran"))
+    forward, kinds = VideoUNet.forward, set()
+
+    def noting(self, *args, **options):
+        kinds.update(type(p).__name__ for name, p in self.named_parameters() if "temporal" in name)
+        return forward(self, *args, **options)
+
+    monkeypatch.setattr(VideoUNet, "forward", noting)
+    config = small_run(tmp_path, shards, f"preset: image-finetune, {FEW}", validate=2)
+    run(replace(inexact(config, precision="bf16"), model=replace(config.model, text_encoder="words")))
+    assert kinds == {"Parameter"}
+    assert list(tmp_path.glob("*/samples/*.mp4"))
