@@ -9,6 +9,7 @@ from typing import Any
 import httpx
 
 from curation.addresses import NEEDS_SERVICE, protocol_at
+from curation.version import __version__
 from pipelines.inputs.sources import absolute
 from pipelines.service.record import is_job_id
 from pipelines.spec import Spec
@@ -17,6 +18,7 @@ from pipelines.spec.changes import Scoring
 DEFAULT_ADDRESS = "http://127.0.0.1:8080"
 _PATIENCE_S = 60.0  # with a service that has gone away while a log is followed: it may be started again
 _RETRY_S = 1.0
+_NO_ROUTE = "there is nothing at "
 
 
 class ServiceError(Exception):
@@ -50,8 +52,11 @@ class Client:
         self._http.headers.update(headers)
 
     def submit(self, spec: Spec) -> str:
-        """Submit a spec, its local inputs made absolute. Returns the job's id."""
-        data = spec.model_dump(mode="json")
+        """Submit a spec, its local inputs made absolute. Returns the job's id.
+
+        Defaults are not sent: an older service would refuse the keys that it does not know.
+        """
+        data = spec.model_dump(mode="json", exclude_unset=True)
         data["input"]["uris"] = [absolute(uri) for uri in spec.input.uris]
         return str(self._ask("POST", "/api/jobs", json=data)["id"])
 
@@ -87,9 +92,13 @@ class Client:
         query = "?retry_failed=true" if retry_failed else ""
         return dict(self._ask("POST", f"/api/jobs/{_segment(job)}/resume{query}", json={"changes": list(changes)}))
 
-    def delete(self, job: str) -> None:
-        """Delete an ended job and its dataset."""
-        self._ask("DELETE", f"/api/jobs/{_segment(job)}")
+    def holders(self, job: str) -> list[dict[str, Any]]:
+        """Who still needs a job's dataset (`holders.Holder`)."""
+        return list(self._ask("GET", f"/api/jobs/{_segment(job)}/holders"))
+
+    def delete(self, job: str, despite: Sequence[str] = ()) -> None:
+        """Delete an ended job and its dataset. If it has `holders`, `despite` must have all their ids."""
+        self._ask("DELETE", f"/api/jobs/{_segment(job)}", params={"despite": list(despite)})
 
     def logs(self, job: str) -> str:
         """What a job has printed."""
@@ -142,9 +151,19 @@ class Client:
             said = str(answer.json()["detail"])
         except (ValueError, KeyError, TypeError):
             raise self._no_service(answer) from None
+        if answer.status_code == 422 or said.startswith(_NO_ROUTE):
+            said += self._other_version()
         error = ServiceError(f"service at {self.address}: {' '.join(said.split())}")
         error.is_starting = answer.status_code == 503
         raise error
+
+    def _other_version(self) -> str:
+        """Words that name both versions if they differ, since the service may not know a key or a route."""
+        try:
+            theirs = self._http.get("/api/health").raise_for_status().json().get("version", "0.8 or older")
+        except (httpx.HTTPError, ValueError, AttributeError):
+            return ""
+        return "" if theirs == __version__ else f" (this client is Clipmill {__version__}, and the service is {theirs})"
 
     def _no_service(self, answer: httpx.Response) -> ServiceError:
         said = f"answers {answer.status_code}, and not as `clipmill serve` does; {NEEDS_SERVICE}"

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from curation.dataset.storage import Storage
+from curation.dataset.store_cache import afresh
 from curation.fetch.input_policy import InputPolicy
 from curation.fetch.store_urls import distinct
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -26,6 +27,7 @@ from pipelines.service._admission import check_chat, check_inputs, check_scorers
 from pipelines.service._logs import LOG, headline, log_so_far
 from pipelines.service._scheduler import Scheduler
 from pipelines.service._store import JobError, JobStore
+from pipelines.service.holders import Holder, check_confirmed, holders_of
 from pipelines.service.record import (
     ENDED,
     Record,
@@ -244,16 +246,34 @@ class Jobs:
             raise JobError(409, f"{job} has not ended ({found.state}); there is nothing to {what}")
         return found.record
 
-    def delete(self, job: str) -> None:
-        """Delete an ended job and its dataset. Raises JobError."""
+    def holders(self, job: str) -> Sequence[Holder]:
+        """Who still needs a job's dataset. Raises JobError(404)."""
+        self.get(job)
+        with afresh():
+            return holders_of(self.storage(job))
+
+    def delete(self, job: str, despite: Collection[str] = (), by: str = "the operator") -> None:
+        """Delete an ended job and its dataset.
+
+        Args:
+            despite: the ids of its `holders`, all of which the user must have confirmed.
+            by: who asks, for the log.
+
+        Raises:
+            JobError: 409 a job that has not ended, or that has another holder.
+        """
         with self._store.lock:
             now_ = self.get(job)
             if now_.state not in ENDED:
                 raise JobError(409, f"{job} has not ended ({now_.state}); cancel it first")
+            holders = self.holders(job)
+            check_confirmed(job, holders, despite)
             self._store.write(now_.record.but(wanted="delete"))
+            # From here on, even a service that is killed finishes the deletion.
+            although = "".join(f"; {holder.about}" for holder in holders)
+            log.info("job %s of %s deleted by %s, with %s%s", job, now_.record.owner, by, now_.output, although)
             self._store.delete(job)
             self._scheduler.not_before.pop(job, None)
-        log.info("job %s deleted", job)
         with suppress(RayUnreachable, UnknownRayJob):
             self._ray.forget(now_.record.ray_id)
 

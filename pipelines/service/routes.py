@@ -11,9 +11,11 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from curation.data_files import read_json, read_yaml
 from curation.url_secrets import public
+from curation.version import __version__
 from pipelines.report.usage import Usage
 from pipelines.service.auth import SAFE_METHODS, principal_of
 from pipelines.service.exports import Export, Exports
+from pipelines.service.holders import Holder
 from pipelines.service.jobs import Job, JobError, Jobs
 from pipelines.service.ownership import check_may_change
 from pipelines.service.pulse import Pulse
@@ -197,6 +199,7 @@ class Health(BaseModel):
     service: Literal["up"] = "up"
     ray: Literal["up", "down"]
     message: str | None = None
+    version: str = Field(default=__version__, description="Of the service's Clipmill.")
 
 
 JobId = Annotated[str, Path(pattern=JOB_ID, description="The job's id.")]
@@ -344,10 +347,19 @@ def api(jobs: Jobs) -> APIRouter:
         )
         return ExportOut.of(exports.plan(job, order) if wanted.dry_run else exports.start(job, order))
 
+    @router.get("/jobs/{job}/holders", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])
+    def list_holders(job: JobId) -> list[Holder]:
+        """Who still needs a job's dataset: training runs, named versions of its shards, and merged datasets."""
+        return list(jobs.holders(job))
+
     @router.delete("/jobs/{job}", status_code=204, responses=_faults(404, 409), tags=["jobs"])
-    def delete(job: JobId) -> None:
-        """Delete an ended job and its whole dataset."""
-        jobs.delete(job)
+    def delete(
+        job: JobId,
+        principal: Submitter,
+        despite: Annotated[tuple[str, ...], Query(description="The id of each of its holders.")] = (),
+    ) -> None:
+        """Delete an ended job and its whole dataset. One that has holders is deleted only `despite` all of them."""
+        jobs.delete(job, despite, principal.name)
 
     return router
 

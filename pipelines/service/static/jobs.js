@@ -122,7 +122,10 @@ function entry(id) {
   button("resume", "Resume", () => ask("POST", `/api/jobs/${id}/resume`));
   button("retry", "Retry failed videos", () => ask("POST", `/api/jobs/${id}/resume?retry_failed=true`));
   button("remove", "Delete", async () => {
-    if (confirm(`Delete ${id} and its whole dataset?`)) await ask("DELETE", `/api/jobs/${id}`);
+    const holders = await ask("GET", `/api/jobs/${id}/holders`);
+    const held = `${id} is still needed:\n\n${holders.map(each => `• ${each.about}\n`).join("")}\nThey will lose this data for good. `;
+    if (!confirm(`${holders.length ? held : ""}Delete ${id} and its whole dataset?`)) return;
+    await ask("DELETE", `/api/jobs/${id}?${new URLSearchParams(holders.map(each => ["despite", each.id]))}`);
   });
   parts.remove.classList.add("bad");
   return parts;

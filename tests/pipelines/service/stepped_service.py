@@ -1,15 +1,21 @@
 """A service over HTTP whose Ray is a stand-in that obeys the test."""
 
+import shutil
 from pathlib import Path
 from typing import Any
 
 from starlette.responses import PlainTextResponse
 from starlette.testclient import TestClient
 
+from curation.dataset.storage import Storage
+from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import InputPolicy
+from pipelines.catalog.decisions.files import decide
+from pipelines.export.shards.write import export
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from tests.pipelines.fake_ray import FakeRay
+from tests.synthetic import make_dataset
 
 LOCAL = "http://127.0.0.1:8080"
 
@@ -33,6 +39,20 @@ class Service:
 
     def state(self, job: str) -> str:
         return str(self.http.get(f"/api/jobs/{job}").json()["state"])
+
+
+def held_job(service: Service) -> Path:
+    """The dataset of the ended job `corpus`, whose shards a training run holds."""
+    service.submit("corpus")
+    service.jobs.cancel("corpus")
+    root = service.folder / "data/corpus"
+    made = make_dataset(service.folder / "made", clips=3)
+    shutil.copytree(made, root, dirs_exist_ok=True, ignore=shutil.ignore_patterns("job.yaml"))
+    decide(str(root), {}, "default")
+    export(str(root), "default")
+    versions = Versions(Storage(str(root)), "default")
+    versions.take(Hold("run-1", versions.newest(), "run", "/runs/first"))
+    return root
 
 
 def refused(answer: Any, status: int, words: str) -> None:

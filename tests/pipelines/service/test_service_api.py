@@ -129,7 +129,7 @@ def test_the_page_has_a_field_for_every_key_of_the_spec(service: Service) -> Non
     text = service.http.get("/jobs").text
     for path in ("input.uris", "output", "clips.min", "scores.text.implementation", "resources.attempts", "gates"):
         assert f'name="{path}"' in text, path
-    assert "<option selected>smart</option>" in text
+    assert '<option value="">default: smart</option>' in text
     assert service.http.get("/", follow_redirects=False).headers["location"] == "/jobs"
     assert "script-src 'self'" in service.http.get("/jobs").headers["content-security-policy"]
 

@@ -50,7 +50,7 @@ OPERATIONS = [
     ("GET", "/api/jobs/{job}"), ("DELETE", "/api/jobs/{job}"), ("GET", "/api/jobs/{job}/progress"),
     ("GET", "/api/jobs/{job}/logs"), ("POST", "/api/jobs/{job}/cancel"), ("POST", "/api/jobs/{job}/resume"),
     ("GET", "/api/jobs/{job}/exports"), ("POST", "/api/jobs/{job}/exports"),
-    ("POST", "/api/jobs/{job}/score"), ("POST", "/api/jobs/{job}/inputs"),
+    ("POST", "/api/jobs/{job}/score"), ("POST", "/api/jobs/{job}/inputs"), ("GET", "/api/jobs/{job}/holders"),
 ]  # fmt: skip
 
 

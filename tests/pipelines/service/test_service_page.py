@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Dialog, Page, expect
 
 from curation.fetch.input_policy import InputPolicy
 from pipelines.commands.curate import resolve, with_profile
@@ -15,6 +15,7 @@ from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.service_thread import serving
+from tests.pipelines.service.stepped_service import Service, held_job
 from tests.synthetic import make_dataset
 
 pytestmark = pytest.mark.timeout(600)
@@ -129,4 +130,29 @@ def test_the_form_makes_the_job_of_submit_for_each_preset_and_profile(
         chosen = from_form("chosen")
         assert (chosen["decision"]["crop"], chosen["on_error"], chosen["shards"]["write"]) == ("off", "drop", False)
         assert chosen["scores"]["versions"]["sharpness"] == 1
+        page.close()
+
+
+def test_delete_names_the_holders_before_it_asks(tmp_path: Path, browser: Browser) -> None:
+    service = Service(tmp_path, FakeRay())
+    root = held_job(service)
+    with serving(service.jobs, None) as url:
+        page = browser.new_page()
+        page.goto(f"{url}/jobs")
+        asked: list[str] = []
+
+        def answer(dialog: Dialog) -> None:
+            asked.append(dialog.message)
+            (dialog.dismiss if len(asked) == 1 else dialog.accept)()
+
+        page.on("dialog", answer)
+        delete = page.get_by_role("button", name="Delete")
+        with page.expect_event("dialog"):
+            delete.click()
+        assert "the training run /runs/first holds version" in asked[0]
+        expect(delete).to_be_enabled()
+        assert list(root.glob("shards/default/*.tar"))
+        delete.click()
+        expect(page.get_by_text("There is no job yet.")).to_be_visible(timeout=20_000)
+        assert not root.exists()
         page.close()

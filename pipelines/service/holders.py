@@ -1,0 +1,67 @@
+"""Who still needs a dataset: training runs, versions that are kept by name, and datasets that were merged from it."""
+
+from collections.abc import Collection, Iterator, Sequence
+
+from pydantic import BaseModel, Field
+
+from curation.dataset.storage import Storage
+from curation.dataset.versions import Versions
+from curation.url_secrets import public
+from pipelines.errors import Refused
+from pipelines.service._store import JobError
+from pipelines.store.dependents import dependents
+
+
+class Holder(BaseModel):
+    """Somebody who would lose data if the dataset were deleted."""
+
+    id: str = Field(description="Give it as `despite` to delete the dataset anyway.")
+    about: str = Field(description="Who it is, and what it holds.")
+
+
+def holders_of(storage: Storage) -> list[Holder]:
+    """Return the holders of a dataset. A record of one that cannot be read counts as a holder too."""
+    return [*_version_holders(storage), *_merged_datasets(storage)]
+
+
+def check_confirmed(job: str, holders: Sequence[Holder], confirmed: Collection[str]) -> None:
+    """Raise JobError(409) unless every holder is confirmed, including one that has come since the user was asked."""
+    if all(holder.id in confirmed for holder in holders):
+        return
+    named = "; ".join(holder.about for holder in holders)
+    query = "&".join(f"despite={holder.id}" for holder in holders)
+    raise JobError(409, f"{job} is held, and was not deleted: {named}. To delete it anyway, add ?{query}")
+
+
+def _version_holders(storage: Storage) -> Iterator[Holder]:
+    for versions in Versions.all_of(storage):
+        for name in versions.hold_names():
+            if about := _describe_hold(versions, name):
+                yield Holder(id=f"{versions.name}/{name}", about=public(about))
+
+
+def _describe_hold(versions: Versions, name: str) -> str | None:
+    """None for a cache, and for a hold that was never completed."""
+    try:
+        hold = versions.hold(name)
+    except OSError:
+        return f"{versions.folder(name)} holds shards, but its record cannot be read"
+    if hold is None or hold.kind == "cache":
+        return None
+    held = f"version {hold.version} of the shards {versions.name}"
+    since = hold.since.partition("T")[0]
+    if hold.kind == "run":
+        return f"the training run {hold.holder} holds {held} since {since}"
+    return f"{hold.holder or 'somebody'} keeps {held} as {name} since {since}"
+
+
+def _merged_datasets(storage: Storage) -> Iterator[Holder]:
+    try:
+        merged = dependents(storage)
+    except (Refused, OSError) as error:
+        yield Holder(id="dependents", about=public(f"a merged dataset may read its clips ({error})"))
+        return
+    for each in merged:
+        if each.media:  # else it has its own copies
+            missing = "" if each.is_found else ", unless it was deleted: it is no longer there"
+            yield Holder(id=each.file, about=public(f"the merged dataset {each.place} reads its clips{missing}"))
