@@ -10,6 +10,7 @@ import importlib as _importlib
 import typing as _typing
 
 if _typing.TYPE_CHECKING:
+    from curation.cluster.connection import ClusterError
     from curation.decisions.rules import RulesError
     from curation.errors import CannotScore
     from curation.scoring.column import Column, Words
@@ -21,7 +22,6 @@ if _typing.TYPE_CHECKING:
     from pipelines.api.removal import Deletion, prune, remove
     from pipelines.catalog.dataset import DatasetError
     from pipelines.errors import JobFailed, Refused
-    from pipelines.job.cluster.connection import ClusterError
     from pipelines.spec import SpecError
 
 __all__ = [
@@ -61,7 +61,7 @@ _MODULES = {
     "pipelines.errors": "JobFailed Refused",
     "pipelines.api.jobs": "curate merge score",
     "pipelines.api.removal": "Deletion prune remove",
-    "pipelines.job.cluster.connection": "ClusterError",
+    "curation.cluster.connection": "ClusterError",
     "pipelines.spec": "SpecError",
     "pipelines.catalog.decisions.files": "DatasetError",
 }

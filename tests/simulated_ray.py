@@ -19,7 +19,7 @@ from unittest.mock import patch
 
 from ray.exceptions import RayError, RayTaskError
 
-from pipelines.job.cluster import view
+from curation.cluster import view
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.execution import _actors, _launcher, on_ray
 from pipelines.job.execution.division import divided, part_of

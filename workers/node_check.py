@@ -16,6 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from curation.cluster.nodes import Finding
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.fetch.location import file_system
 from curation.fetch.member import member_of
@@ -42,26 +43,6 @@ class Needs(NamedTuple):
     code: str
     markers: Sequence[str] = ()
     inputs: Sequence[str] = ()
-
-
-class Finding(NamedTuple):
-    """The result of a node's check. Each problem is a line with the cause and the cure.
-
-    Attributes:
-        anything: why it can do no work at all.
-        storing: why it cannot read or write the dataset. It can still run models.
-        reading: why it cannot read the inputs.
-        clock: its time, in seconds since 1970.
-    """
-
-    anything: str | None = None
-    storing: str | None = None
-    reading: str | None = None
-    clock: float | None = None
-
-    @property
-    def problem(self) -> str | None:
-        return self.anything or self.storing or self.reading
 
 
 def check_node(needs: Needs) -> Finding:

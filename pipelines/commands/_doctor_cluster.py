@@ -8,12 +8,12 @@ from contextlib import ExitStack, suppress
 
 import click
 
+from curation.cluster.connection import NO_RAY, ClusterError, cluster
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_uri
 from curation.url_secrets import without_secrets
 from curation.weights.registry import choose
 from pipelines.commands.curate import refuse
-from pipelines.job.cluster.connection import NO_RAY, ClusterError, cluster
 from workers.node_check import Needs, check_node, code_digest, marked, model_problems
 
 
@@ -41,8 +41,8 @@ def check_cluster(address: str, inputs: Sequence[str], output: str | None, profi
 def _check_nodes(needs: Needs, weights: Sequence[object]) -> bool:
     from ray.exceptions import RayError
 
+    from curation.cluster.view import ask_node, live_nodes
     from pipelines.job.cluster.membership import ANSWER_S, NO_ANSWER, finding_of
-    from pipelines.job.cluster.view import ask_node, live_nodes
 
     nodes, asked_at = sorted(live_nodes(), key=lambda node: node.host), time.time()
     click.echo(f"Checking {len(nodes)} nodes", err=True)

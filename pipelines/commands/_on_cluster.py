@@ -6,8 +6,8 @@ from contextlib import ExitStack, contextmanager
 
 import click
 
+from curation.cluster.connection import NO_RAY, ClusterError, cluster
 from curation.dataset.storage import Storage
-from pipelines.job.cluster.connection import NO_RAY, ClusterError, cluster
 from workers.tasks import using
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from curation.cluster.connection import ClusterError, cluster
 from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.rules import Rules, parse_rules
 from curation.fetch.path_option import LocalPath
@@ -22,7 +23,6 @@ from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.words.formatting import clock, count
 from pipelines.commands.decide import ablate_command, as_table, plainly
 from pipelines.commands.film_bar import FilmBar
-from pipelines.job.cluster.connection import ClusterError, cluster
 from pipelines.job.resources.share import NOTHING, Claim, Need
 from pipelines.selection.clips import open_clips
 

@@ -10,8 +10,8 @@ from contextlib import suppress
 import click
 
 from curation.addresses import why_not_head
+from curation.cluster.connection import NO_RAY, START_ATTEMPTS, TIMED_OUT, knock, make_token, token_path
 from pipelines.commands.curate import refuse
-from pipelines.job.cluster.connection import NO_RAY, START_ATTEMPTS, TIMED_OUT, knock, make_token, token_path
 from pipelines.job.cluster.node import PORTS, Node, is_free
 
 _PORT_RANGE = f"{PORTS[0]} to {PORTS[-1]}"

@@ -247,10 +247,10 @@ def running(kept: str = "") -> "Iterator[Display]":
 
     `kept`: what follows the message of a job that failed.
     """
+    from curation.cluster.connection import NO_RAY, ClusterError
     from curation.dataset.column_reader import SchemaError
     from pipelines.catalog.dataset import DatasetError
     from pipelines.errors import JobFailed, Refused
-    from pipelines.job.cluster.connection import NO_RAY, ClusterError
     from pipelines.job.status.progress import Display
 
     signal.signal(signal.SIGTERM, _interrupt)

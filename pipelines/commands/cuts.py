@@ -10,10 +10,10 @@ from concurrent.futures import ProcessPoolExecutor, wait
 
 import click
 
+from curation.cluster.connection import local_cpus
 from curation.fetch.path_option import LocalPath
 from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
-from pipelines.job.cluster.connection import local_cpus
 
 _LOOK_S = 0.25  # how often the processes are asked how far they are
 

@@ -15,9 +15,9 @@ from typing import Any, NoReturn
 import click
 
 from curation import machine
+from curation.cluster.connection import KEPT, is_chosen
 from curation.url_secrets import without_secrets
 from curation.version import __version__
-from pipelines.job.cluster.connection import KEPT, is_chosen
 
 _COMMANDS_BY_TASK: dict[str, dict[str, tuple[str, str]]] = {
     # heading: {name: (module:attribute, one line of help)}

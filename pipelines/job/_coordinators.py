@@ -19,14 +19,14 @@ import pyarrow as pa
 import ray
 from ray.exceptions import RayError, RayTaskError
 
+from curation.cluster.health_record import HealthRecord, Scope, Verdict
+from curation.cluster.view import live_nodes, pinned_to, this_node
 from curation.dataset.schema import SOURCES
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed
 from pipelines.inputs.survey import Pending
 from pipelines.job._source_flow import Row, SourceFlow, count
-from pipelines.job.cluster.health_record import HealthRecord, Scope, Verdict
 from pipelines.job.cluster.membership import Grant, Membership
-from pipelines.job.cluster.view import live_nodes, pinned_to, this_node
 from pipelines.job.execution.division import joint_claim, part_of
 from pipelines.job.execution.executor import stream
 from pipelines.job.execution.outage import Outage, while_scores_succeed

@@ -99,7 +99,7 @@ def curate(spec: Spec, address: str | None = None, show: Show = lambda progress:
     Raises:
         Refused: something is wrong before work starts.
         JobFailed: the dataset could not be written to any more.
-        pipelines.job.cluster.connection.ClusterError: Ray cannot be started or reached.
+        curation.cluster.connection.ClusterError: Ray cannot be started or reached.
     """
     with traceless(spec), job_locked(spec.output):
         return _curate(with_scorers(with_stored_concepts(with_own_preset(spec))), address, show, add)

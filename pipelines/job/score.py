@@ -56,7 +56,7 @@ def score(
     Raises:
         Refused: something is wrong before work starts.
         JobFailed: the dataset could not be written to any more.
-        pipelines.job.cluster.connection.ClusterError: Ray cannot be started or reached.
+        curation.cluster.connection.ClusterError: Ray cannot be started or reached.
     """
     asked, spec = spec, with_former_models(with_scorers(spec, only=scorers))
     check_weights(spec, fetch=True)

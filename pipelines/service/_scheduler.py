@@ -5,8 +5,8 @@ import time
 from collections.abc import Collection
 from contextlib import suppress
 
+from curation.cluster.connection import KEPT
 from curation.fetch.input_policy import VARIABLE, InputPolicy
-from pipelines.job.cluster.connection import KEPT
 from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.service._admission import check_scorers
 from pipelines.service._logs import last_message, save_log

@@ -23,11 +23,11 @@ from unittest.mock import patch
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from curation.cluster.connection import cluster
 from curation.dataset.schema import SOURCES
 from pipelines.inputs import sources as inputs
 from pipelines.inputs.survey import survey
 from pipelines.job._inputs import pending_work
-from pipelines.job.cluster.connection import cluster
 from pipelines.job.curate import _curate_sources, prepare
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.status.live import Progress, describe, told

@@ -66,7 +66,7 @@ def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     os.environ |= {"EVENT_AGENT_REPORT_INTERVAL_SECONDS": "5"}
     import ray
 
-    from pipelines.job.cluster.connection import end, start
+    from curation.cluster.connection import end, start
 
     ray._private.ray_constants.RAY_DASHBOARD_STARTUP_TIMEOUT_S = 300  # not 60, which a busy machine can exceed
     for attempt in range(5):  # with a port of its own each time: a dashboard that came up late keeps the one before
@@ -97,7 +97,7 @@ def _on_ray(item: pytest.Item | None) -> bool:
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
     """End Ray behind its last test, not with the process: the other tests need the memory and the time."""
     if _on_ray(item) and not _on_ray(nextitem):
-        from pipelines.job.cluster.connection import end
+        from curation.cluster.connection import end
 
         end()
 

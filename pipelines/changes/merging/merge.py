@@ -112,7 +112,7 @@ def merge(
     Raises:
         Refused: a part is missing, unfinished or unreadable, or does not fit the others.
         JobFailed: the merged dataset cannot be written.
-        pipelines.job.cluster.connection.ClusterError: Ray cannot be reached.
+        curation.cluster.connection.ClusterError: Ray cannot be reached.
     """
     progress = Progress()
     with reading(output):

@@ -1,5 +1,5 @@
-"""Start, join and reach Ray."""
+"""A job among the nodes and the other jobs of a cluster."""
 
 from curation.moved import former
 
-__getattr__ = former(__name__, "pipelines.job.cluster.connection")
+__getattr__ = former(__name__, "curation.cluster.connection")

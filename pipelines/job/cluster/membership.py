@@ -15,11 +15,11 @@ from typing import NamedTuple, Self
 
 from ray.exceptions import RayError, RayTaskError
 
+from curation.cluster.health_record import TASKS, Fault, HealthRecord, Scope
+from curation.cluster.view import ask_node, live_nodes, this_node
 from curation.dataset.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.job.cluster.claims import Claims
-from pipelines.job.cluster.health_record import TASKS, Fault, HealthRecord, Scope
-from pipelines.job.cluster.view import ask_node, live_nodes, this_node
 from pipelines.job.resources.nodes import RayNode, largest, total
 from pipelines.job.resources.share import Claim, Need, Share, shares
 from workers.node_check import Finding, Needs, check_node, code_digest, container_of, input_problem, marked

@@ -88,7 +88,7 @@ class RayJobs:
     def _prepare(self) -> None:
         """Say how Ray authenticates before it is imported, and not before it answers: the token of a cluster that is
         being started is made meanwhile. Raises RayUnreachable."""
-        from pipelines.job.cluster.connection import set_authentication
+        from curation.cluster.connection import set_authentication
 
         if "ray" in sys.modules:
             return

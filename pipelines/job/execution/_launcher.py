@@ -10,7 +10,7 @@ from typing import Any
 import ray
 from ray.exceptions import RayError
 
-from pipelines.job.cluster.view import pinned_to
+from curation.cluster.view import pinned_to
 from pipelines.job.execution._actors import Actor, ActorPool, HeldGpu, now
 from workers.card import CardHolder, Reserved
 from workers.on_ray import BatchWorker, Worker

@@ -9,8 +9,8 @@ from functools import partial
 
 from ray.exceptions import RayError
 
+from curation.cluster import view
 from curation.url_secrets import without_secrets
-from pipelines.job.cluster import view
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._reconciler import Reconciler
 from pipelines.job.execution.health import Health

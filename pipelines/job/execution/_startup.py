@@ -8,8 +8,8 @@ from typing import Any
 
 from ray.exceptions import RayError
 
-from pipelines.job.cluster import view
-from pipelines.job.cluster.health_record import Fault
+from curation.cluster import view
+from curation.cluster.health_record import Fault
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._launcher import Launcher
 from pipelines.job.execution.health import Health

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from pipelines.job.cluster.health_record import ALL_STAGES, LOSS_COUNTS_S, UNSTABLE_AT, Fault, HealthRecord, Scope
+from curation.cluster.health_record import ALL_STAGES, LOSS_COUNTS_S, UNSTABLE_AT, Fault, HealthRecord, Scope
 from pipelines.job.resources.nodes import RayNode
 from workers.node_check import Finding
 

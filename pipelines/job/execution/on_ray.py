@@ -19,7 +19,7 @@ import pyarrow as pa
 import ray
 from ray.exceptions import RayError, RayTaskError
 
-from pipelines.job.cluster import view
+from curation.cluster import view
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.execution._actors import Actor, ActorPool, Cost, now
 from pipelines.job.execution._choice import able_actors, best_of, has_room

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 import pyarrow as pa
 
 from curation import gpu as _gpu
+from curation.cluster import connection
 from curation.dataset.segment_copies import keeping_copies
 from curation.dataset.storage import TEMPORARY_PREFIX
 from curation.decisions.rules import Rule
@@ -20,7 +21,6 @@ from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
-from pipelines.job.cluster import connection
 from pipelines.job.execution.division import LEAST_GPUS, coordinators_for, coordinators_for_gpus, divided, narrowest
 from pipelines.job.execution.executor import Event, Executor, Stage, stream
 from pipelines.job.execution.local import LocalExecutor

@@ -11,6 +11,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from curation.cluster.nodes import RayNode as RayNode
+
 MOST_CPUS, MOST_GPUS = "clipmill_most_cpus", "clipmill_most_gpus"
 
 
@@ -40,24 +42,6 @@ class Node:
     memory: float = math.inf
     taken_cpus: float = 0.0
     unfit: frozenset[str] = frozenset()
-
-
-class RayNode(NamedTuple):
-    """A live node as Ray describes it. One that `is_draining` is about to be shut down."""
-
-    id: str
-    host: str
-    resources: Mapping[str, float]
-    free_cpus: float = 0.0
-    is_draining: bool = False
-
-    @property
-    def cpus(self) -> float:
-        return self.resources.get("CPU", 0.0)
-
-    @property
-    def gpus(self) -> float:
-        return self.resources.get("GPU", 0.0)
 
 
 def total(nodes: Iterable[Mapping[str, float]]) -> Counter[str]:

@@ -123,7 +123,7 @@ class Display:
 
 
 def _stderr() -> TextIO:
-    """A standard error of our own: `pipelines.job.cluster.connection` turns the shared one off while Ray starts."""
+    """A standard error of our own: `curation.cluster.connection` turns the shared one off while Ray starts."""
     try:
         return os.fdopen(os.dup(sys.stderr.fileno()), "w", buffering=1)
     except OSError:  # not a file: a test's

@@ -14,9 +14,9 @@ import psutil
 import pytest
 from click.testing import CliRunner
 
+from curation.cluster import connection
+from curation.cluster.connection import ClusterError
 from pipelines.commands.main import main
-from pipelines.job.cluster import connection
-from pipelines.job.cluster.connection import ClusterError
 from tests.pipelines.hosts import PROJECT
 from tests.pipelines.service.service_rig import free_port
 

@@ -35,7 +35,7 @@ def brightness(frames):
 """
 _ON_WORKER = """
 import ray, socket, time
-from pipelines.job.cluster.connection import cluster
+from curation.cluster.connection import cluster
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy as On
 
 class Actor:

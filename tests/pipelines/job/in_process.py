@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from pipelines.job.cluster import connection
+from curation.cluster import connection
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.resources.demands import asked_pools

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import ray
 
-from pipelines.job.cluster.connection import ClusterError, cluster
+from curation.cluster.connection import ClusterError, cluster
 from tests.pipelines.full_disk import full_disk
 
 # In a process of its own: Ray is one for a process, and the other tests have one.
@@ -18,7 +18,7 @@ import os, signal
 os.environ["RAY_AUTH_MODE"] = "disabled"
 import ray
 from ray._private import worker
-from pipelines.job.cluster.connection import end, start
+from curation.cluster.connection import end, start
 
 start(1, include_dashboard=False, object_store_memory=80 << 20)
 (server,) = worker._global_node.all_processes["gcs_server"]
@@ -65,7 +65,7 @@ def test_a_cluster_that_is_not_there_is_said_at_once(nobody: str) -> None:
 _SIGNALS = """
 import os, signal, time
 os.environ["RAY_AUTH_MODE"] = "disabled"
-from pipelines.job.cluster.connection import cluster
+from curation.cluster.connection import cluster
 
 def interrupt(number, frame):
     raise KeyboardInterrupt

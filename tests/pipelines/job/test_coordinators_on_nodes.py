@@ -10,9 +10,9 @@ import pytest
 import ray
 
 import clipmill
+from curation.cluster.health_record import Fault, HealthRecord, Scope
 from pipelines.job import _coordinators
 from pipelines.job.cluster import membership
-from pipelines.job.cluster.health_record import Fault, HealthRecord, Scope
 from pipelines.job.curate import curate
 from pipelines.job.status.live import Progress
 from tests.benchmarks.cluster import nodes

@@ -65,7 +65,7 @@ def test_a_stage_that_does_not_fit_stays_on_the_cpu():
 def test_a_gpu_that_is_present_is_used_or_the_job_says_why_not(problem, device, tmp_path, monkeypatch):
     install_gpus(monkeypatch, 24)
     monkeypatch.setattr("curation.gpu.problem", lambda: problem)
-    monkeypatch.setattr("pipelines.job.cluster.connection.is_chosen", lambda _: False)
+    monkeypatch.setattr("curation.cluster.connection.is_chosen", lambda _: False)
     spec, progress = job("a", tmp_path, scores={"text": "craft"}), Progress()
     executor = Workplace(spec, None, Dataset(tmp_path), progress)._executor(
         on_sources(spec, spec.scoring_tasks(), ""), 1, 1

@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from pipelines.job.cluster.health_record import Fault, HealthRecord, Scope
+from curation.cluster.health_record import Fault, HealthRecord, Scope
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.resources.nodes import RayNode
 from tests.benchmarks.gpu_costs import Node

@@ -78,7 +78,7 @@ _ONE_BAD_NODE = """
 import os, sys, time, clipmill, ray, workers.tasks
 from ray.cluster_utils import Cluster
 from curation.ray_usage import no_usage_requests
-from pipelines.job.cluster.connection import cluster
+from curation.cluster.connection import cluster
 from pipelines.job.cluster.membership import Membership
 from workers.tasks import each, using
 

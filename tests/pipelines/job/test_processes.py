@@ -41,7 +41,7 @@ def test_sources_that_kill_or_hang_their_process_cost_only_themselves(
 ) -> None:
     monkeypatch.setattr(_work, "SourceActor", FragileActor)
     monkeypatch.setattr(_work, "WriterActor", FragileWriter)
-    monkeypatch.setattr("pipelines.job.cluster.connection.cluster", None)  # no Ray is needed
+    monkeypatch.setattr("curation.cluster.connection.cluster", None)  # no Ray is needed
     dataset = curate(job(films, tmp_path / "out"))
     assert [(row["status"], row["reason"]) for row in dataset.sources().to_pylist()] == [
         ("failed", "crashed"),
@@ -69,7 +69,7 @@ def test_a_large_video_starts_its_helpers_at_once(
 
 
 def test_a_few_clips_are_scored_without_ray(films: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pipelines.job.cluster.connection.cluster", None)
+    monkeypatch.setattr("curation.cluster.connection.cluster", None)
     spec = job(films / "b-good.mp4", tmp_path / "out")
     dataset = curate(spec.model_copy(update={"scores": spec.scores.model_copy(update={"motion": "off"})}))
     assert dataset.clips()["motion_coarse"].null_count == dataset.clips().num_rows > 0
@@ -95,7 +95,7 @@ def test_stages_with_gpus_are_left_to_ray_which_knows_whether_there_are_any(
     def start(*_: object) -> None:
         raise RayStarts
 
-    monkeypatch.setattr("pipelines.job.cluster.connection.cluster", start)
+    monkeypatch.setattr("curation.cluster.connection.cluster", start)
     spec = job(films, tmp_path / "out")
     text = parse_spec({"input": {"uris": ["x"]}, "scores": {"text": {"implementation": "ppocr", "gpus": 1}}}, "test")
     with pytest.raises(RayStarts):

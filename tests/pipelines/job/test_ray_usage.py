@@ -24,7 +24,7 @@ def intercept(event, arguments):
 sys.addaudithook(intercept)
 sys.intercepting = True
 """
-JOB = "import time; from pipelines.job.cluster.connection import cluster\nwith cluster(cpus=1): time.sleep(200)"
+JOB = "import time; from curation.cluster.connection import cluster\nwith cluster(cpus=1): time.sleep(200)"
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import ray
 
-from pipelines.job.cluster.connection import ClusterError
+from curation.cluster.connection import ClusterError
 from pipelines.job.curate import curate
 from pipelines.job.execution import workplace
 from pipelines.job.status import live

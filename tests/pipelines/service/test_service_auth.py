@@ -200,7 +200,7 @@ def test_an_open_address_without_tokens_is_refused(tmp_path: Path, monkeypatch: 
 
 
 def test_the_token_of_a_ray_of_ours_is_ours_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from pipelines.job.cluster.connection import make_token
+    from curation.cluster.connection import make_token
 
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(tmp_path / "ray" / "auth_token"))
     path = make_token()

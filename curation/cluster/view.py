@@ -7,7 +7,7 @@ import ray
 from ray._private import state  # it alone tells each node's free resources, and which nodes are draining
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from pipelines.job.resources.nodes import RayNode
+from curation.cluster.nodes import RayNode
 
 
 def live_nodes() -> list[RayNode]:

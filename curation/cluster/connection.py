@@ -1,4 +1,4 @@
-"""The Ray that a job runs on: one started for it on this machine, or a cluster that is there already."""
+"""The Ray that a job or a training run uses: one started for it on this machine, or a cluster that is there already."""
 
 import logging
 import os
@@ -88,7 +88,7 @@ def cluster(address: str | None = None, cpus: int | None = None, attempts: int =
     try:
         with _quiet():
             if address:
-                knock(address)
+                knock(_resolved(address))
                 ray.init(address=address, job_config=_job_config(), logging_level=logging.ERROR, log_to_driver=False)
             else:
                 start(cpus or local_cpus(), attempts, include_dashboard=False)
@@ -116,6 +116,29 @@ def knock(address: str) -> None:
     host, _, port = address.rpartition("://")[2].rpartition(":")
     if host and port.isdecimal():
         socket.create_connection((host.strip("[]"), int(port)), timeout=10.0).close()
+
+
+def _resolved(address: str) -> str:
+    """Return where Ray would connect. For `auto`, that may be a cluster that it remembers and that has ended."""
+    from ray._private.services import get_ray_address_from_environment
+
+    return str(get_ray_address_from_environment(address, None)) if address == "auto" else address
+
+
+def is_running_here() -> bool:
+    """Return whether this machine is a node of a cluster that still runs.
+
+    Ray's own function for this would import Ray, which must first be told how to authenticate.
+    """
+    try:
+        knock(Path(_temporary_folder(), "ray", "ray_current_cluster").read_text().strip())
+    except OSError:
+        return False
+    return True
+
+
+def _temporary_folder() -> str:
+    return os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
 
 
 @contextmanager
@@ -208,7 +231,7 @@ def start(cpus: int, attempts: int = START_ATTEMPTS, **options: Any) -> None:
 
 def _check_temporary() -> None:
     """Raises OSError when Ray's folder for temporary files, which needs little room, has none."""
-    folder = os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
+    folder = _temporary_folder()
     try:
         os.makedirs(folder, exist_ok=True)
         with tempfile.TemporaryFile(dir=folder) as file:

@@ -11,8 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from pipelines.job.resources.nodes import RayNode
-from workers.node_check import Finding
+from curation.cluster.nodes import Finding, RayNode
 
 ALL_STAGES = ""
 TASKS = "Ray tasks"  # no stage has a space in its name
