@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from fsspec.config import conf
 
+from curation.fetch.location import file_system
 from tests.object_store import free_ports, wait_for_port
 
 ACCOUNT = "clipmilltest"
@@ -23,7 +24,6 @@ _GCS_SETTINGS = {
     "FSSPEC_GCS_TOKEN": "anon",
     "GCSFS_NO_TELEMETRY": "1",
     "NO_GCE_CHECK": "true",
-    "GCSFS_EXPERIMENTAL_ZB_HNS_SUPPORT": "false",  # that client speaks gRPC, which the emulator does not
 }
 
 
@@ -55,10 +55,8 @@ def gcs_bucket(gcs_emulator: str, monkeypatch: pytest.MonkeyPatch) -> str:
         monkeypatch.setenv(name, value)
     monkeypatch.setitem(conf, "gcs", {"token": "anon"})  # fsspec has read its variables already
     monkeypatch.setattr("curation.dataset.lease._SETTLE_S", 0.05)  # the emulator ignores conditional writes
-    from gcsfs import GCSFileSystem
-
     bucket = f"test-{uuid.uuid4().hex[:8]}"
-    GCSFileSystem(token="anon").mkdir(bucket)
+    file_system(f"gcs://{bucket}")[0].mkdir(bucket)
     return f"gcs://{bucket}"
 
 

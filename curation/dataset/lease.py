@@ -15,7 +15,7 @@ import secrets
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -36,30 +36,41 @@ class Held(Exception):
 
 
 @contextmanager
-def leased(storage: Storage) -> Iterator[None]:
+def leased(storage: Storage, *, run: str = "", is_current: Callable[[], bool] | None = None) -> Iterator[None]:
     """Hold the lease of a folder on an object store while the block runs.
+
+    Args:
+        run: names a run whose attempts follow each other. A holder of the same run is replaced at once.
+        is_current: for a holder that guards its own writes. The lease is renewed while this is true, also over the late
+            renewal of a replaced holder, and losing it does not end the process.
 
     Raises:
         Held: somebody else holds it.
         OSError: the store does not answer.
     """
-    mine = _acquire(storage)
+    mine = _acquire(storage, run)
     over = threading.Event()
-    thread = threading.Thread(target=_renew, args=(storage, mine, over), daemon=True)
+    thread = threading.Thread(target=_renew, args=(storage, mine, over, is_current), daemon=True)
     thread.start()
     try:
         yield
     finally:
         over.set()
         thread.join()
-        if _read(storage).get("id") == mine["id"]:
-            storage.remove(NAME)
+        try:
+            if _read(storage).get("id") == mine["id"]:
+                storage.remove(NAME)
+        except OSError as error:  # it must not hide how the block has ended
+            log.warning("%s: the lease could not be released (%s); it ends in %g s", storage.root, error, SILENT_S)
 
 
-def _acquire(storage: Storage) -> dict[str, Any]:
+def _acquire(storage: Storage, run: str) -> dict[str, Any]:
     mine = {"id": secrets.token_hex(8), "host": socket.gethostname(), "pid": os.getpid(), "renewed": 0}
-    mine |= {"born": _born(os.getpid()), "namespace": _namespace()}
+    mine |= {"born": _born(os.getpid()), "namespace": _namespace(), "run": run}
     found = _read(storage)  # a store that knows no condition would replace it
+    if run and found.get("run") == run:
+        storage.write(NAME, _bytes(mine))
+        return mine
     if not found:
         with suppress(FileExistsError):
             storage.create(NAME, _bytes(mine))
@@ -110,11 +121,15 @@ def _watch(storage: Storage, owner: dict[str, Any]) -> None:
             raise Held(_said_of(found))
 
 
-def _renew(storage: Storage, mine: dict[str, Any], over: threading.Event) -> None:
+def _renew(
+    storage: Storage, mine: dict[str, Any], over: threading.Event, is_current: Callable[[], bool] | None
+) -> None:
     while not over.wait(RENEW_S):
         try:
-            found = _read(storage)
-            if found.get("id") != mine["id"]:
+            if is_current is not None:
+                if not is_current():
+                    return
+            elif (found := _read(storage)).get("id") != mine["id"]:
                 log.critical("%s: process %s on %s has taken over", storage.root, found.get("pid"), found.get("host"))
                 os._exit(_LOST)
             mine["renewed"] += 1

@@ -10,6 +10,7 @@ A local change is on the disk when its call returns, so a power cut leaves what 
 
 import errno
 import os
+import shutil
 import tempfile
 import time
 import uuid
@@ -32,7 +33,7 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment_copies import keep_copy, read_copy
 from curation.dataset.store_cache import Entry, Listings
 from curation.fetch.location import file_system, local_uri
-from curation.fetch.store_errors import describe_failure
+from curation.fetch.store_errors import describe_failure, is_refusal
 
 TEMPORARY_PREFIX = ".tmp-"
 """Names that a killed writer may leave behind; no reader looks at them and `remove_leftovers` deletes them."""
@@ -48,6 +49,8 @@ _LARGE_FOLDERS = ("clips", "media")
 _SMALL_TREE_FILES = 300  # listing more takes longer than listing the few folders that are needed
 _large_trees: set[str] = set()
 _ALREADY_THERE = ("PreconditionFailed", "412", "ConditionalRequestConflict")
+_CANNOT_RENAME = (errno.ENOTSUP, errno.ENOSYS)
+_CANNOT_LINK = (*_CANNOT_RENAME, errno.EPERM, errno.EXDEV, errno.EMLINK)
 
 _STAMP = ("size", "mtime", "created", "LastModified", "ETag", "updated", "etag", "last_modified")
 """What file systems call a file's size, time and content hash; each of them has some."""
@@ -218,14 +221,62 @@ class Storage:
             keep_copy(self.url(name), data)
 
     def _write_local(self, name: str, data: bytes | memoryview) -> None:
-        with self.new_file(name) as file:
-            file.write(data)
+        try:
+            with self.new_file(name) as file:
+                file.write(data)
+        except OSError as error:
+            if error.errno not in _CANNOT_RENAME:
+                raise
+            with self.streaming(name) as file:  # a mounted bucket, on which a file appears when it is closed
+                file.write(data)
+
+    @contextmanager
+    def streaming(self, name: str, mode: str = "wb") -> Iterator[IO[bytes]]:
+        """Write a file in place, without a local copy. A failure may leave half of it, so commit it by another file."""
+        self.make_folder(os.path.dirname(name))
+        with self._changing(name):
+            with open(self.path(name), mode) if self.is_local else self.fs.open(self.path(name), mode) as file:
+                yield file
+            if self.is_local:
+                sync(self.path(name))
+                self.sync(os.path.dirname(name))
 
     def create(self, name: str, data: bytes) -> None:
-        """The same on an object store, where there is no such file yet. Raises FileExistsError, or another OSError."""
+        """`write`, where there is no such file yet. Raises FileExistsError, or another OSError."""
+        if not self.is_local:
+            with self._creating(name):
+                self.fs.pipe_file(self.path(name), data, mode="create")
+            return
+        self.make_folder(os.path.dirname(name))
+        temporary = self.local(name).with_name(TEMPORARY_PREFIX + uuid.uuid4().hex)
+        try:
+            temporary.write_bytes(data)
+            self.create_from(name, temporary)
+        finally:
+            temporary.unlink(missing_ok=True)
+
+    def create_from(self, name: str, source: Path) -> None:
+        """`create` with the content of a local file, which must not change afterwards: it may be hard-linked."""
+        if not self.is_local:
+            with self._creating(name):
+                self.fs.put_file(str(source), self.path(name), mode="create")
+            return
+        self.make_folder(os.path.dirname(name))
+        sync(str(source))
+        try:
+            os.link(source, self.path(name))
+            self.sync(os.path.dirname(name))
+        except OSError as error:
+            if error.errno not in _CANNOT_LINK:
+                raise
+            with source.open("rb") as content, self.streaming(name, "xb") as file:
+                shutil.copyfileobj(content, file)
+
+    @contextmanager
+    def _creating(self, name: str) -> Iterator[None]:
         with self._changing(name):
             try:
-                self.fs.pipe_file(self.path(name), data, mode="create")
+                yield
             except OSError as error:
                 # s3fs recognises only AWS's wording of a 412, and not the 409 of two writes at the same moment.
                 reply = getattr(error.__cause__, "response", None)
@@ -414,7 +465,8 @@ class Storage:
             store_cache.forget_listings()  # a listed file may have gone, and the caller may look again
             raise
         except Exception as error:
-            raise OSError(f"{self.url(name)}: {describe_failure(error)}") from error
+            kind = PermissionError if is_refusal(error) else OSError
+            raise kind(f"{self.url(name)}: {describe_failure(error)}") from error
 
 
 def _by_folder(objects: dict[str, Entry]) -> dict[str, dict[str, Entry]]:

@@ -114,6 +114,8 @@ def _configure_gcs() -> None:
     from aiohttp import ClientTimeout
 
     os.environ.setdefault("GCSFS_NO_TELEMETRY", "1")  # it would ask the metadata address about this machine
+    # That client asks for each bucket's layout over gRPC, which crashes in a forked process such as a decoding one.
+    os.environ.setdefault("GCSFS_EXPERIMENTAL_ZB_HNS_SUPPORT", "false")
     # That cache starts anew at every seek, so loading a checkpoint would take several requests for each tensor.
     os.environ.setdefault("USE_EXPERIMENTAL_ADAPTIVE_PREFETCHING", "false")
     # The options of a file system's schemes are one: those of the later scheme count.

@@ -2,11 +2,11 @@
 
 import re
 from collections.abc import Iterable
-
-import fsspec
+from functools import partial
 
 from model.data.held import list_held
-from model.data.shards import ShardError
+from model.data.retrying_storage import RetryingStorage
+from model.data.shards import listing
 
 
 def held_out_folders(shards: Iterable[str]) -> list[str]:
@@ -15,10 +15,13 @@ def held_out_folders(shards: Iterable[str]) -> list[str]:
     for url in shards:
         export = re.sub(r"(/train/[^/]*\.tar|/\*\.tar|/train)?/*$", "", url, count=1)
         folder = f"{export}/validation"
-        try:
-            fs, path = fsspec.core.url_to_fs(folder)
-            if list_held(folder) or fs.glob(f"{path}/*.tar"):
+        with listing(url):
+            if list_held(folder) or _has_tars(RetryingStorage(folder)):
                 found.append(f"{folder}/*.tar")
-        except Exception as error:  # of whichever store it is, as in `find_shards`
-            raise ShardError(f"{url}: cannot be listed: {type(error).__name__}: {error}") from error
     return found
+
+
+def _has_tars(folder: RetryingStorage) -> bool:
+    if folder.is_local and folder.exists():  # a glob takes a folder that cannot be read for an empty one
+        return any(name.endswith(".tar") for name in folder.names(""))
+    return bool(folder.request(partial(folder.fs.glob, folder.path("*.tar"))))

@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
+from curation.dataset.shard_listing import VersionError
+
 log = logging.getLogger("clipmill.train")
 _Result = TypeVar("_Result")
 
@@ -24,7 +26,7 @@ _PERMANENT_CODES = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS, errno.
 
 def is_passing(error: BaseException) -> bool:
     """Return whether the same read or write may work later, without anybody's help."""
-    if not isinstance(error, OSError) or isinstance(error, _PERMANENT_KINDS):
+    if not isinstance(error, OSError) or isinstance(error, (*_PERMANENT_KINDS, VersionError)):
         return False
     return error.errno not in _PERMANENT_CODES
 

@@ -7,7 +7,8 @@ made in memory: from the index that `clipmill export` left beside the tar (`0000
 tar, by reading it once. Reading a sample is then one range read, on a local disk or through fsspec.
 
 Every read checks the tar header in front of the member, and the CRC where the index has one: a shard that was replaced,
-truncated or damaged since it was indexed is an error that names the shard, never a wrong sample.
+truncated or damaged since it was indexed is an error that names the shard, never a wrong sample. A read that
+fails says nothing about the shard: it is tried again, and stays an OSError.
 """
 
 from __future__ import annotations
@@ -16,14 +17,15 @@ import io
 import json
 import os
 import re
+import stat
 import tarfile
 import zlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any
 
 import fsspec
@@ -37,9 +39,10 @@ from curation.dataset.shard_summary import CAPTION_COLUMNS as CAPTION_COLUMNS
 from curation.dataset.shard_summary import FACTS, facts_of_export, roles
 from curation.dataset.storage import DESKTOP_FILES
 from curation.fetch.braces import expand_braces
-from curation.fetch.location import file_system
 from model.data.decode import measured_facts
+from model.data.faults import is_passing, retry
 from model.data.held import held_shard, list_held
+from model.data.retrying_storage import RetryingFile, RetryingStorage
 from model.data.strict_tar import strict_tar
 
 MEDIA = {
@@ -52,6 +55,7 @@ _MEMBER = re.compile(r"^((?:.*/|)[^.]+)[.]([^/]*)$")  # webdataset's rule: folde
 _COMPRESSED = {b"\x1f\x8b": "gzip", b"BZh": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
 FULL_INDEX, EXPORT_INDEX = ".samples.parquet", ".index.parquet"
 _REQUESTS_AT_ONCE = 16
+_SCANNED_BYTES = 16 << 20  # in one request
 _LOST = "restore the shard, or move the run to the newest export with `clipmill train update`"
 _in_pool: set[str] = set()  # the ids of held shards that were last found there
 # Column of SCHEMA: key in a sample's json.
@@ -99,27 +103,51 @@ def find_shards(urls: Iterable[str]) -> list[str]:
     """
     found: list[str] = []
     for url in (each for given in urls for each in expand_braces(given)):
-        try:
-            fs, path = file_system(url)
-            is_local = isinstance(fs, LocalFileSystem)
-            path = os.path.abspath(path) if is_local else path
-            if held := _find_held(path if is_local else fs.unstrip_protocol(path)):
-                found += held
-                continue
-            if _is_glob(path):
-                paths = _glob(fs, path)
-            elif fs.isdir(path):
-                paths = _glob(fs, path.rstrip("/") + "/*.tar") or _glob(fs, path.rstrip("/") + "/train/*.tar")
-            else:
-                paths = [path] if fs.exists(path) else []
-        except Exception as error:  # of whichever store it is: no credentials, no such protocol, its package missing
-            raise ShardError(f"{url}: cannot be listed: {type(error).__name__}: {error}") from error
-        if not paths:
+        with listing(url):
+            urls_found = _find(RetryingStorage(url))
+        if not urls_found:
             raise ShardError(
                 f"{url}: no shard there. Name a .tar, a folder of .tar files or a glob: what `clipmill export` writes"
             )
-        found += paths if is_local else map(fs.unstrip_protocol, paths)
+        found += urls_found
     return sorted(set(found))
+
+
+@contextmanager
+def listing(url: str) -> Iterator[None]:
+    """Raise ShardError for what a person must mend: no credentials, no such protocol, its package missing."""
+    try:
+        yield
+    except Exception as error:
+        if is_passing(error):
+            raise
+        raise ShardError(f"{url}: cannot be listed: {type(error).__name__}: {error}") from error
+
+
+def _find(storage: RetryingStorage) -> list[str]:
+    fs = storage.fs
+    path = os.path.abspath(storage.base) if storage.is_local else storage.base
+    if held := _find_held(path if storage.is_local else storage.url()):
+        return held
+
+    def tars() -> list[str]:
+        if _is_glob(path):
+            return _glob(fs, path)
+        if _is_folder(fs, path):
+            return _glob(fs, path.rstrip("/") + "/*.tar") or _glob(fs, path.rstrip("/") + "/train/*.tar")
+        return [path] if storage.exists() else []
+
+    paths = storage.request(tars)
+    return paths if storage.is_local else list(map(fs.unstrip_protocol, paths))
+
+
+def _is_folder(fs: fsspec.AbstractFileSystem, path: str) -> bool:
+    if not isinstance(fs, LocalFileSystem):
+        return bool(fs.isdir(path))
+    try:
+        return stat.S_ISDIR(os.stat(path).st_mode)  # `isdir` would answer "no" to an I/O error
+    except (FileNotFoundError, NotADirectoryError):
+        return False
 
 
 def _find_held(url: str) -> list[str]:
@@ -138,8 +166,9 @@ def _is_glob(path: str) -> bool:
 def _glob(fs: fsspec.AbstractFileSystem, pattern: str) -> list[str]:
     """fsspec asks for the details of every local file, which takes seconds with 100,000 shards."""
     folder = pattern.removesuffix("/*.tar")
-    if isinstance(fs, LocalFileSystem) and not _is_glob(folder) and os.path.isdir(folder):
-        paths = [f"{folder}/{name}" for name in os.listdir(folder) if name.endswith(".tar")]
+    if isinstance(fs, LocalFileSystem) and not _is_glob(folder):
+        names = os.listdir(folder) if _is_folder(fs, folder) else []
+        paths = [f"{folder}/{name}" for name in names if name.endswith(".tar")]
     else:
         paths = fs.glob(pattern)
     return [path for path in paths if not os.path.basename(path).startswith(DESKTOP_FILES)]
@@ -161,12 +190,13 @@ def open_shard(url: str) -> Shard:
     size = _size(url)
     for suffix, known in ((FULL_INDEX, _full_index), (EXPORT_INDEX, _export_index)):
         index = url.removesuffix(".tar") + suffix
-        fs, path = fsspec.core.url_to_fs(index)
-        if not fs.exists(path):
+        storage = RetryingStorage(index)
+        if not storage.exists():
             continue
+        data = storage.read("")
         try:
-            table = pq.ParquetFile(arrow_file(fs.cat_file(path))).read(use_threads=False)
-        except pa.ArrowInvalid as error:
+            table = pq.ParquetFile(arrow_file(data)).read(use_threads=False)
+        except (pa.ArrowInvalid, OSError) as error:  # Arrow reports damaged pages as an OSError
             raise ShardError(f"{index}: not a readable index ({error}); delete it to have it made again") from error
         try:
             recorded, make = known(url, table)
@@ -245,7 +275,7 @@ def scan_tar(url: str) -> pa.Table:
     """
     samples: dict[str, dict[str, Any]] = {}
     try:
-        with fsspec.open(url, "rb") as file, strict_tar(file) as tar:
+        with io.BufferedReader(RetryingFile(RetryingStorage(url)), _SCANNED_BYTES) as file, strict_tar(file) as tar:
             for member in tar:
                 if not member.isfile():
                     continue
@@ -332,8 +362,7 @@ def video_in(meta: Mapping[str, Any]) -> str:
 
 def _compression(url: str) -> str | None:
     """What a file that is no tar was compressed with."""
-    with fsspec.open(url, "rb") as file:
-        start = file.read(8)
+    start = _read_patiently(url, 0, 8)
     return next((name for magic, name in _COMPRESSED.items() if start.startswith(magic)), None)
 
 
@@ -359,13 +388,13 @@ def read_member(url: str, name: str, offset: int, size: int, crc32: int | None) 
         return _read_member(url, name, offset, size, crc32)
     exported, pooled = held.tars()
     if held.id in _in_pool:
-        with suppress(ShardError, OSError):
+        with suppress(ShardError):
             return _read_member(pooled, name, offset, size, crc32)
         _in_pool.discard(held.id)
         _opened.cache_clear()  # the export has it again, in a new file
     try:
         return _read_member(exported, name, offset, size, crc32)
-    except (ShardError, OSError) as error:  # a store refuses a range beyond the end of a shorter shard
+    except ShardError as error:
         _in_pool.add(held.id)
         with suppress(ShardError):
             return _read_member(pooled, name, offset, size, crc32)
@@ -374,7 +403,7 @@ def read_member(url: str, name: str, offset: int, size: int, crc32: int | None) 
 
 def _read_member(url: str, name: str, offset: int, size: int, crc32: int | None) -> bytes:
     try:
-        data = _read(url, offset - BLOCK, size + BLOCK)
+        data = _read_patiently(url, offset - BLOCK, size + BLOCK)
     except FileNotFoundError as error:
         raise ShardError(f"{url}: the shard is gone since it was indexed") from error
     if len(data) != size + BLOCK:
@@ -396,20 +425,25 @@ def _read_member(url: str, name: str, offset: int, size: int, crc32: int | None)
 
 
 def _size(url: str) -> int:
-    fs, path = fsspec.core.url_to_fs(url)
     try:
-        return int(fs.size(path))
+        return RetryingStorage(url).size("")
     except FileNotFoundError as error:
         raise ShardError(f"{url}: the shard is missing") from error
 
 
+def _read_patiently(url: str, start: int, length: int) -> bytes:
+    return retry(partial(_read, url, start, length), f"reading {url}")
+
+
 def _read(url: str, start: int, length: int) -> bytes:
-    if "://" not in url:
+    if "://" in url:
+        return RetryingStorage(url).read_range("", start, length)
+    try:
         file = _opened(url, os.getpid())
         return os.pread(file.fileno(), length, start)
-    fs, path = fsspec.core.url_to_fs(url)
-    data: bytes = fs.cat_file(path, start=start, end=start + length)
-    return data
+    except OSError:
+        _opened.cache_clear()  # a handle may stay stale after its file server is back
+        raise
 
 
 @lru_cache(maxsize=64)

@@ -24,6 +24,7 @@ from curation.dataset.shard_listing import INDEX, SPLITS, TAR, Entry, Listing, i
 from curation.dataset.shard_summary import BLOCK_SHARDS
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
+from model.data.faults import is_passing
 from model.data.shards import DataError
 
 log = logging.getLogger("clipmill.train")
@@ -78,6 +79,8 @@ def subset_index(versions: Versions, source: str, name: str) -> Hold:
         versions.write_summaries(hold.name)
         return versions.record(hold, subset)
     except OSError as error:
+        if is_passing(error):
+            raise
         raise DataError(
             f"the index of decision {name} cannot be written ({error}). Somebody who may write to the dataset can run "
             f"`clipmill train validate` on this run, {own_shards}"
@@ -86,11 +89,14 @@ def subset_index(versions: Versions, source: str, name: str) -> Hold:
 
 def _open_decision(storage: Storage, name: str) -> _Decision:
     path = f"decisions/{name}.parquet"
+    data = b""
     try:
         data = storage.read(path)
         file = pq.ParquetFile(arrow_file(data))
         record = read_yaml(file.schema_arrow.metadata[b"clipmill_decision"])
     except (OSError, ValueError, KeyError, TypeError) as error:
+        if is_passing(error) and not data:
+            raise
         raise DataError(f"data.only: {storage.url(path)} is no decision ({error}); see `clipmill decide`") from error
     return _Decision(file, record, hashlib.sha256(data).hexdigest()[:8])
 

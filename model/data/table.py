@@ -14,12 +14,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from itertools import groupby
 from pathlib import Path
 from typing import Any
 
-import fsspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -27,8 +26,10 @@ import pyarrow.parquet as pq
 from curation.dataset import shard_summary
 from curation.dataset.shard_summary import BLOCK_SHARDS, FROM_SHARDS, Block, Quantiles
 from curation.dataset.storage import Storage
+from model.data.faults import is_passing, retry
 from model.data.held import list_held
 from model.data.origins import removed_clips
+from model.data.retrying_storage import RetryingFile, RetryingStorage
 from model.data.shards import DataError, ShardError, find_shards, folder_of, open_shard
 
 log = logging.getLogger("clipmill.train")
@@ -205,8 +206,10 @@ class SampleTable:
             DataError: it cannot be read, or lists a key that no shard has and that was not removed.
         """
         try:
-            keys = set(Path(path).read_text(encoding="utf-8").split())
+            keys = set(retry(Path(path).read_bytes, f"reading {path}").decode().split())
         except (OSError, UnicodeDecodeError) as error:
+            if is_passing(error):
+                raise
             raise DataError(f"data.only: {path} cannot be read ({error})") from error
         held, there = {}, set[str]()
         for number, index in enumerate(self.indexes(range(len(self.urls)))):
@@ -266,19 +269,18 @@ def write_summaries(urls: Sequence[str]) -> Iterator[tuple[str, int]]:
 def _open_summary(folder: str, numbers: Mapping[str, int]) -> _Summary | None:
     """`numbers`: of the folder's shards that are used, by name. One whose size has changed is left to its index."""
     url = f"{folder}/{shard_summary.NAME}"
-    fs, path = fsspec.core.url_to_fs(url)
-    fs.invalidate_cache()  # a removal may have replaced it
-    if not fs.exists(path):
+    storage = RetryingStorage(folder)
+    if not storage.exists(shard_summary.NAME):
         return None
     with _summary_file(url) as file:
         shards = shard_summary.read_shards(file)
-        if held := list_held(folder):
-            sizes = {name: shard.size for name, shard in held.items()}
-        elif "://" in folder:
-            listed = fs.ls(path.rpartition("/")[0], detail=True)
-            sizes = {each["name"].rpartition("/")[2]: each["size"] for each in listed}
-        else:
-            sizes = {name: os.stat(f"{folder}/{name}").st_size for name in numbers}
+    if held := list_held(folder):
+        sizes = {name: shard.size for name, shard in held.items()}
+    elif storage.is_local:
+        sizes = storage.request(lambda: {name: os.stat(storage.path(name)).st_size for name in numbers})
+    else:
+        listed = storage.request(partial(storage.fs.ls, storage.base, detail=True))
+        sizes = {each["name"].rpartition("/")[2]: each["size"] for each in listed}
     recorded = zip(shards["name"].to_numpy(), shards["size"].to_numpy().tolist(), strict=True)
     used = np.array([numbers.get(name, -1) if sizes.get(name) == size else -1 for name, size in recorded], np.int64)
     return _Summary(url, shards, used) if (used >= 0).any() else None
@@ -286,10 +288,12 @@ def _open_summary(folder: str, numbers: Mapping[str, int]) -> _Summary | None:
 
 @contextmanager
 def _summary_file(url: str) -> Iterator[pq.ParquetFile]:
-    """Raises ShardError, also for what goes wrong while it is read."""
-    fs, path = fsspec.core.url_to_fs(url)
+    """Raises ShardError, also for damage that is found while it is read; and OSError if reading keeps failing."""
+    file = None
     try:
-        with fs.open(path, "rb", cache_type="none") if "://" in url else pa.OSFile(path) as file:
-            yield pq.ParquetFile(file)
+        file = RetryingFile(RetryingStorage(url))
+        yield pq.ParquetFile(file)
     except (OSError, ValueError, KeyError) as error:
+        if is_passing(error) and (file is None or file.has_failed):  # Arrow reports damage as an OSError too
+            raise
         raise ShardError(f"{url}: not a readable summary ({error}); delete it to use the shards' indexes") from error

@@ -9,7 +9,9 @@ from __future__ import annotations
 import json
 import os
 import pickle
+import shutil
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -106,6 +108,7 @@ def write_weights(
         path.parent.mkdir(parents=True, exist_ok=True)
         save_file(dense, part, metadata={"format": "pt", "clipmill_version": __version__, **(metadata or {})})
         _order_metadata(part)
+        follow_umask(part)
         part.replace(path)
     except (OSError, SafetensorError) as error:
         part.unlink(missing_ok=True)
@@ -113,6 +116,17 @@ def write_weights(
         raise CheckpointError(
             f"{path}: cannot write {size / 2**20:.0f} MiB ({error}); free space or choose another place"
         ) from error
+
+
+def follow_umask(path: Path) -> None:
+    """Give a file the permissions that a new one gets in its folder. safetensors lets only the owner read its files."""
+    probe = path.with_name(f".{path.name}.mode")  # the umask cannot be read without changing it for all threads
+    with suppress(OSError):  # some mounts have no permissions
+        probe.touch()
+        try:
+            shutil.copymode(probe, path)
+        finally:
+            probe.unlink()
 
 
 def _order_metadata(path: Path) -> None:

@@ -15,7 +15,7 @@ mask_embedding/           learned mask of frame interpolation
 import json
 import os
 import shutil
-import tempfile
+import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -34,7 +34,15 @@ from model.conditioning.text import OpenClipTextEncoder, TextEncoder, Transforme
 from model.diffusion.preconditioning import LearnedInputScale
 from model.network.checkpoints import load_unet, save_unet
 from model.network.unet_config import UNetConfig
-from model.network.weight_files import CheckpointError, compare_keys, fit, listing, read_weights, write_weights
+from model.network.weight_files import (
+    CheckpointError,
+    compare_keys,
+    fit,
+    follow_umask,
+    listing,
+    read_weights,
+    write_weights,
+)
 from model.tasks._published import how_to_download
 from model.tasks.description import FILE, ModelDescription, ModelDirectoryError, published_image_to_video
 from model.tasks.interpolation_mask import MaskEmbedding
@@ -83,11 +91,9 @@ def write_directory(model: ModelParts, directory: Path) -> None:
     if directory.exists() and any(directory.iterdir()):
         raise FileExistsError(f"{directory} exists and is not empty")
     directory.parent.mkdir(parents=True, exist_ok=True)
-    partial = Path(tempfile.mkdtemp(prefix=f".{directory.name}.", dir=directory.parent))
+    partial = directory.with_name(f".{directory.name}.{uuid.uuid4().hex[:8]}")
     try:
-        with _quiet():
-            _write(model, partial)
-        partial.chmod(0o755)
+        write_files(model, partial)
         if directory.exists():
             directory.rmdir()
         partial.rename(directory)
@@ -97,6 +103,15 @@ def write_directory(model: ModelParts, directory: Path) -> None:
         ) from error
     finally:
         shutil.rmtree(partial, ignore_errors=True)
+
+
+def write_files(model: ModelParts, directory: Path) -> None:
+    """Write the files of a model into a new directory, in place."""
+    directory.mkdir()
+    with _quiet():
+        _write(model, directory)
+    for path in directory.rglob("*.safetensors"):
+        follow_umask(path)
 
 
 def _write(model: ModelParts, directory: Path) -> None:

@@ -2,20 +2,26 @@
 
 A store can neither rename nor append, and the libraries that write models, videos and logs want a local folder. They
 get a temporary one, which is then uploaded. Ranks share nothing but the store.
+
+Reads and writes are tried again after a passing fault, and only the current attempt of the run can write (attempt.py).
 """
 
 from __future__ import annotations
 
 import logging
+import os
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
+from model.data.retrying_storage import RetryingStorage
 from model.tasks.video_model import VideoModel
+from model.training.attempt import confirm_current, guarded
 from model.training.run_file.config_file import ConfigError
 
 log = logging.getLogger("clipmill.train")
@@ -23,7 +29,7 @@ log = logging.getLogger("clipmill.train")
 
 @dataclass(frozen=True)
 class StorePath:
-    """A file or folder on an object store, with the methods of `Path` that a run needs. All raise OSError only."""
+    """A file or folder on an object store, with the methods of `Path` that a run needs."""
 
     url: str
 
@@ -42,40 +48,36 @@ class StorePath:
         return StorePath(self.url.rpartition("/")[0])
 
     def exists(self) -> bool:
-        return Storage(self.url).exists()
+        return is_there(self)
 
     def mkdir(self, *, parents: bool, exist_ok: bool) -> None:
         """A store has no folders."""
 
     def read_text(self) -> str:
-        return Storage(self.url).read("").decode()
+        return read_file(self).decode()
 
     def write_text(self, text: str) -> None:
-        Storage(self.url).write("", text.encode())
+        write_file(self, text.encode())
 
     def unlink(self) -> None:
-        Storage(self.url).remove("")
-
-    def remove_tree(self) -> None:
-        storage = Storage(self.url)
-        storage.each(storage.remove, file_sizes(self))
+        remove_files(self.parent, [self.name])
 
     def upload(self, folder: Path) -> None:
-        """Copy the files of a local folder here."""
+        """Copy the files of a local folder here, without waiting for a store that is down."""
         storage = Storage(self.url)
         for name in file_sizes(folder):
+            confirm_current()
             with storage._faults(name):
                 storage._upload(str(folder / name), storage.path(name))
 
     def download(self, folder: Path) -> None:
         """Copy the files from here into a local folder."""
-        storage = Storage(self.url)
+        storage = RetryingStorage(self.url)
         for name in file_sizes(self):
             if ".." in name.split("/"):  # a legal key, which would land outside the folder
                 continue
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            with storage._faults(name):
-                storage.fs.get_file(storage.path(name), str(folder / name))
+            storage.download(name, str(folder / name))
 
 
 Folder = Path | StorePath
@@ -92,19 +94,69 @@ def output_folder(output: str) -> Folder:
     return StorePath(output.rstrip("/"))
 
 
+def is_there(path: Folder) -> bool:
+    """Return whether a file or folder exists."""
+    return RetryingStorage(str(path)).exists()
+
+
+def read_file(path: Folder) -> bytes:
+    """Return the content of a file. Raises FileNotFoundError, or another OSError."""
+    return RetryingStorage(str(path)).read("")
+
+
+def write_file(path: Folder, data: bytes) -> None:
+    """Write or replace a file, atomically."""
+    guarded(partial(Storage(str(path.parent)).write, path.name, data), f"writing {path}")
+
+
+def create_file(path: Folder, data: bytes) -> None:
+    """Write a file that nobody else has written, not even since this attempt was last known to be the current one."""
+    try:
+        guarded(partial(Storage(str(path.parent)).create, path.name, data), f"writing {path}")
+    except FileExistsError:
+        if read_file(path) != data:  # else the store has kept what it reported as failed
+            confirm_current()
+            raise
+
+
+def remove_files(folder: Folder, names: Iterable[str]) -> None:
+    """Delete files that were listed before this call, so that a late caller does not find its successor's."""
+    guarded(partial(Storage(str(folder)).remove_all, list(names)), f"deleting in {folder}")
+
+
+def remove_empty_folders(folder: Folder) -> None:
+    """Delete a local folder and those in it, as far as they have no files."""
+    if isinstance(folder, Path):
+        for inside, _, _ in os.walk(folder, topdown=False):
+            with suppress(OSError):
+                os.rmdir(inside)
+
+
 def file_sizes(folder: Folder) -> dict[str, int]:
     """Bytes of every file below a folder, by its relative name."""
+    storage = RetryingStorage(str(folder))
     if isinstance(folder, Path):
-        return {str(path.relative_to(folder)): path.stat().st_size for path in folder.rglob("*") if path.is_file()}
-    storage = Storage(folder.url)
+        return storage.request(partial(_local_sizes, folder))
     storage.fs.invalidate_cache()  # other ranks write there too
-    with storage._faults(""):
-        found = storage.fs.find(storage.base, detail=True)
+    found = storage.request(partial(storage.fs.find, storage.base, detail=True))
     return {
         path.removeprefix(f"{storage.base}/"): int(entry["size"])
         for path, entry in found.items()
         if entry["type"] == "file" and not path.endswith("/")
     }
+
+
+def _local_sizes(folder: Path) -> dict[str, int]:
+    """Unlike a glob, this does not take a folder that cannot be read for an empty one."""
+    sizes: dict[str, int] = {}
+    with suppress(FileNotFoundError, NotADirectoryError):
+        for path in folder.iterdir():
+            if path.is_dir():
+                sizes |= {f"{path.name}/{name}": size for name, size in _local_sizes(path).items()}
+            else:
+                with suppress(FileNotFoundError):  # a running attempt has deleted it
+                    sizes[path.name] = path.stat().st_size
+    return sizes
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import gc
 import logging
 import os
@@ -10,23 +9,31 @@ import signal
 import threading
 import weakref
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
-from pathlib import Path
+from functools import partial
 from typing import Any
 
 import torch
 import torch.distributed as dist
 
-from curation.dataset.lease import Held, leased
-from curation.dataset.storage import Storage
+from model.data.faults import is_passing
 from model.data.shards import DataError
 from model.data.table import SampleTable
 from model.network.activation_memory import available_memory
 from model.tasks.video_model import VideoModel
-from model.training._output import Folder, StorePath, load_result, output_folder
-from model.training.checkpoints.checkpoint import CheckpointProblem, compare_settings, read_manifest, steps_in
+from model.training._first_rank import on_first_rank
+from model.training._output import Folder, is_there, load_result, output_folder, remove_files, write_file
+from model.training.attempt import own_output
 from model.training.checkpoints.export import LORA, MODEL, export_stage
+from model.training.checkpoints.manifest import (
+    CheckpointProblem,
+    DamagedCheckpoint,
+    compare_settings,
+    newest_manifest,
+    read_manifest,
+    steps_in,
+)
 from model.training.checkpoints.starting_point import learned_c_in, starting_point, token_width
 from model.training.launch.ranks import Ranks, process_group
 from model.training.reports.held_out import HeldOutLoss
@@ -64,7 +71,7 @@ def run(config: TrainConfig, *, cpu: bool = False) -> Folder:
     result = output_folder(config.output)
     with (
         process_group(threads=config.compute.threads, cpu=cpu) as ranks,
-        _alone(output_folder(config.output), ranks),
+        own_output(config.output, ranks.control, "choose another `output`"),
         _stop_on_signal() as asked,
     ):
         _quiet(ranks)
@@ -74,7 +81,7 @@ def run(config: TrainConfig, *, cpu: bool = False) -> Folder:
         started = False
         for number, stage in enumerate(config.stages, start=1):
             result = _result(config, number)
-            if not is_done(config, number):
+            if not on_first_rank(partial(is_done, config, number), ranks.control):
                 has_result = False
                 while not has_result:
                     previous = None if start is None else load_result(start)
@@ -99,7 +106,10 @@ def update_data(config: TrainConfig) -> list[str]:
     """
     if not _has_begun(config):
         raise ConfigError(f"{config.output} holds no run yet; a new one takes the newest versions by itself")
-    with process_group(threads=1, cpu=True) as ranks, _alone(output_folder(config.output), ranks, "stop it first"):
+    with (
+        process_group(threads=1, cpu=True) as ranks,
+        own_output(config.output, ranks.control, "stop it first", takes_over=False),
+    ):
         lines = RunData(config.output).update(config)
         for number in range(1, len(config.stages) + 1):
             forget_clips(stage_folder(config, number))
@@ -107,23 +117,24 @@ def update_data(config: TrainConfig) -> list[str]:
 
 
 def _has_begun(config: TrainConfig) -> bool:
-    return (output_folder(config.output) / "config.yaml").exists() or stage_folder(config, 1).exists()
+    return is_there(output_folder(config.output) / "config.yaml") or is_there(stage_folder(config, 1))
 
 
 def _hold_data(config: TrainConfig, ranks: Ranks) -> None:
-    """Let the first rank hold the run's versions. Raises DataError on every rank."""
-    refusal: list[Any] = [None]
-    if ranks.first:
+    """Let the first rank hold the run's versions. Raises DataError, or a passing OSError, on every rank."""
+
+    def hold() -> None:
         try:
             data = RunData(config.output)
             if not _has_begun(config):  # an attempt that was refused binds the run to nothing
                 data.release()
             data.hold(config)
-        except (DataError, OSError) as error:
-            refusal[0] = str(error)
-    dist.broadcast_object_list(refusal, src=0, group=ranks.control)
-    if refusal[0]:
-        raise DataError(refusal[0])
+        except OSError as error:
+            if is_passing(error):
+                raise
+            raise DataError(str(error)) from error
+
+    on_first_rank(hold, ranks.control)
 
 
 def _pinned_data(config: TrainConfig, stage: StageConfig) -> tuple[DataConfig, list[str]]:
@@ -154,7 +165,7 @@ def _train_stage(
     if first:
         _check_later(config, number, trainer.model, ranks, free)
     if ranks.first:
-        (folder / _UNFINISHED).write_text("This stage has not written its result yet.\n")
+        write_file(folder / _UNFINISHED, b"This stage has not written its result yet.\n")
     has_result = True
     try:
         trainer.run(Validation(trainer) if config.saving.validate_every else None, _held_out_loss(trainer), watch)
@@ -164,7 +175,7 @@ def _train_stage(
     else:
         export_stage(trainer, _result(config, number))
         if ranks.first:
-            (folder / _UNFINISHED).unlink()
+            remove_files(folder, [_UNFINISHED])
     dist.barrier(ranks.control)
     network = weakref.ref(trainer.model.unet)
     del trainer
@@ -201,13 +212,16 @@ def is_done(config: TrainConfig, number: int) -> bool:
         DataError: the shards are not there to be compared.
     """
     stage, folder = config.stages[number - 1], stage_folder(config, number)
-    if not _result(config, number).exists():
+    if not is_there(_result(config, number)):
         return False
     steps = steps_in(folder / "checkpoints")
-    finished = not (folder / _UNFINISHED).exists()
+    finished = not is_there(folder / _UNFINISHED)
     if not steps:
         return finished  # the checkpoints were deleted: the result is all there is to know
-    manifest = read_manifest(folder / "checkpoints", steps[-1])
+    try:
+        manifest = read_manifest(folder / "checkpoints", steps[-1])
+    except DamagedCheckpoint:
+        return False  # resuming names it
     data, held_out = _pinned_data(config, stage)
     shards = StageShards.open(data, replace(stage, data=None), held_out)
     compare_settings(
@@ -265,8 +279,8 @@ def prepare(
     log.info("%s: layout: %s", stage.name, layout)
     log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, layout.memory, free / 2**30, ranks.device)
     if ranks.first:
+        write_file(folder.parent / "config.yaml", render(config).encode())
         folder.mkdir(parents=True, exist_ok=True)
-        (folder.parent / "config.yaml").write_text(render(config))
     dist.barrier(ranks.control)
     trainer = StageTrainer(layout.applied_to(config), stage, folder, model, data, ranks, stop_asked=stop_asked)
     if (instead := rehearse(trainer.passes, layout, ranks)) is None:
@@ -340,10 +354,8 @@ def _settings_begun_with(config: TrainConfig, stage: StageConfig) -> Mapping[str
     if stage not in config.stages:
         return None
     folder = stage_folder(config, config.stages.index(stage) + 1) / "checkpoints"
-    for step in reversed(steps_in(folder)):
-        with suppress(CheckpointProblem):  # which is raised again if this checkpoint is needed
-            return read_manifest(folder, step).settings
-    return None
+    manifest = newest_manifest(folder)
+    return manifest.settings if manifest else None
 
 
 def check_trainable(stage: StageConfig, model: VideoModel) -> None:
@@ -385,43 +397,6 @@ def stage_folder(config: TrainConfig, number: int) -> Folder:
 def _result(config: TrainConfig, number: int) -> Folder:
     """Where a stage leaves its model, or its LoRA."""
     return stage_folder(config, number) / (LORA if config.stages[number - 1].lora is not None else MODEL)
-
-
-@contextmanager
-def _alone(output: Folder, ranks: Ranks, way_out: str = "choose another `output`") -> Iterator[None]:
-    """Keep a second run out of the output while the block runs. The first rank holds the lock; it dies with it.
-
-    Raises:
-        ConfigError: another run holds it, or the folder cannot be made; on every rank.
-    """
-    with ExitStack() as held:
-        refusal: list[Any] = [None]
-        if ranks.first and isinstance(output, StorePath):
-            try:
-                held.enter_context(leased(Storage(output.url)))
-            except Held as error:
-                refusal[0] = f"{output}: {error}; {way_out}"
-            except OSError as error:
-                refusal[0] = f"output: {output} cannot be written to: {error}"
-        elif ranks.first and isinstance(output, Path):
-            try:
-                output.mkdir(parents=True, exist_ok=True)
-                file = held.enter_context(open(output / ".lock", "a"))
-            except OSError as error:
-                refusal[0] = f"output: {output} cannot be written to: {error.strerror}"
-            else:
-                try:
-                    fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                except BlockingIOError:
-                    refusal[0] = f"{output}: another `clipmill train` is running there; {way_out}"
-                except OSError as error:  # a cluster's file system may be mounted without locks
-                    log.warning(
-                        "%s cannot be locked (%s): make sure that no other run writes to it", output, error.strerror
-                    )
-        dist.broadcast_object_list(refusal, src=0, group=ranks.control)
-        if refusal[0]:
-            raise ConfigError(refusal[0])
-        yield
 
 
 @contextmanager

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -25,15 +24,13 @@ from model.data.shards import DataError
 from model.diffusion.loss import DiffusionLoss
 from model.tasks.camera_lora import add_lora
 from model.tasks.video_model import VideoModel
-from model.training._output import Folder, log_folder, upload_logs
-from model.training.checkpoints._store_checkpoints import StoreCheckpointer
+from model.training._output import Folder, log_folder, upload_logs, write_file
 from model.training.checkpoints.checkpoint import (
     Checkpointer,
     CheckpointProblem,
+    Manifest,
     compare_settings,
     losses_by_step,
-    read_manifest,
-    steps_in,
 )
 from model.training.launch.ranks import Ranks
 from model.training.launch.stalls import StallWatch
@@ -148,10 +145,10 @@ class StageTrainer:
         self.encoder = Encoder(
             model, stage, data.streams, ranks.device, chunk=compute.encode_chunk, precision=compute.frozen_precision
         )
-        checkpointer = Checkpointer if isinstance(folder, Path) else StoreCheckpointer
-        self.checkpoints = checkpointer(
-            folder / "checkpoints", keep=config.saving.keep, asynchronous=config.saving.asynchronous, reading=reading
-        )
+        self.checkpoints = Checkpointer(
+            folder / "checkpoints", keep=config.saving.keep, asynchronous=config.saving.asynchronous, reading=reading,
+            control=ranks.control,
+        )  # fmt: skip
         self.peak = peak_tflops(ranks.device, config.saving.peak_tflops)
         places = micro_batches(stage.global_batch, compute.micro_batch, ranks.rank, ranks.world)
         flops_of = partial(step_flops, model.unet.config, trained_share=self.trained_share) if self.peak else None
@@ -387,7 +384,7 @@ class StageTrainer:
         ]  # fmt: skip
         path = self.folder / f"non-finite-step-{self.step + 1:08d}.json"
         if self.ranks.first:
-            path.write_text(json.dumps(report, indent=1) + "\n")
+            write_file(path, (json.dumps(report, indent=1) + "\n").encode())
         listed = ", ".join(f"{r['sample']} (sigma {r['sigma']:.3g})" for r in report[:5])
         more = f" and {len(report) - 5} more" if len(report) > 5 else ""
         raise NonFiniteLoss(
@@ -429,19 +426,16 @@ class StageTrainer:
         return found
 
     def resume(self, step: int | None = None) -> None:
-        """Go on from a checkpoint (default: the newest), if there is one.
+        """Resume from a checkpoint (default: the newest that is sound), if there is one.
 
         Raises:
             CheckpointProblem: it is damaged, or of another configuration.
         """
-        # One rank looks: on a network file system the others may not see the newest yet.
-        found: list[Any] = [steps_in(self.checkpoints.folder)]
-        dist.broadcast_object_list(found, src=0, group=self.ranks.control)
-        steps: list[int] = found[0]
-        if not steps:
-            return
-        step = steps[-1] if step is None else step
-        manifest = read_manifest(self.checkpoints.folder, step)
+        self.checkpoints.resume(self._load_checkpoint, step)
+
+    def _load_checkpoint(self, manifest: Manifest) -> None:
+        step = manifest.step
+        self.optimizer.state.clear()  # a damaged checkpoint may have left moments that this one lacks
         known = run_settings(
             self.config, self.stage, self.data.shards.settings_to_compare(manifest.settings, self.folder)
         )

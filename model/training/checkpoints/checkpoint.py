@@ -1,7 +1,4 @@
-"""Checkpoints that are complete or absent: DCP in the background, a temporary folder, one rename, the newest k kept.
-
-    step-00000100.tmp/   being written; thrown away when a run starts
-    step-00000100/       complete: weights, optimizer and averages as DCP shards, and manifest.json
+"""Save checkpoints in the background, and resume from the newest one that is sound.
 
 Tensors are saved under their full names with their place in the whole, so a checkpoint can be read by any number of
 ranks. There is no state of data or random numbers to save: both are functions of the step (data/).
@@ -9,19 +6,16 @@ ranks. There is no state of data or random numbers to save: both are functions o
 
 from __future__ import annotations
 
-import errno
-import json
 import logging
-import os
 import shutil
 import threading
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 import torch.distributed as dist
@@ -31,134 +25,62 @@ from torch.distributed.checkpoint.api import CheckpointException
 from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.tensor import DTensor
 
-from model.training._output import Folder, file_sizes
+from model.data.faults import is_passing
+from model.training._first_rank import on_first_rank
+from model.training._output import Folder
+from model.training.attempt import Replaced
+from model.training.checkpoints._tensor_files import TensorReader, TensorWriter
+from model.training.checkpoints.manifest import MANIFEST as MANIFEST
+from model.training.checkpoints.manifest import RETUNED as RETUNED
+from model.training.checkpoints.manifest import CheckpointProblem as CheckpointProblem
+from model.training.checkpoints.manifest import (
+    DamagedCheckpoint,
+    PassingCheckpointProblem,
+    remove_incomplete,
+    set_aside,
+)
+from model.training.checkpoints.manifest import Manifest as Manifest
+from model.training.checkpoints.manifest import best_step as best_step
+from model.training.checkpoints.manifest import compare_settings as compare_settings
+from model.training.checkpoints.manifest import losses_by_step as losses_by_step
+from model.training.checkpoints.manifest import path_of as path_of
+from model.training.checkpoints.manifest import read_manifest as read_manifest
+from model.training.checkpoints.manifest import steps_in as steps_in
 from model.training.step.ema import local
 
 log = logging.getLogger("clipmill.train")
-MANIFEST = "manifest.json"
-RETUNED = {"learning_rate", "warmup_steps", "max_grad_norm", "weight_decay", "beta1", "beta2"}
-RETUNED |= {"schedule", "final_learning_rate"}
-"""Settings that may change on the way: a rate lowered after a loss that was not finite, or for the last steps."""
-_BEFORE_THEY_WERE_SETTINGS = {"uncaptioned": "skip", "data.mix": [1.0], "schedule": "constant", "optimizer": "adamw"}
 
 
-class CheckpointProblem(Exception):
-    """A checkpoint that cannot be written or used: the message names the folder and the way out."""
-
-
-@dataclass(frozen=True)
-class Manifest:
-    """What a checkpoint says about itself."""
+class _Save(NamedTuple):
+    """A save that is under way. Its result is the seconds that it took."""
 
     step: int
-    settings: dict[str, Any]  # what must be the same to go on from it
-    ema_updates: int
-    files: dict[str, int]  # sizes
-    held_out: dict[str, Any] | None = None  # its `loss`, if that was measured, and the fingerprint of the `clips`
-
-
-def path_of(folder: Folder, step: int) -> Any:
-    """Where the checkpoint of a step lies: a path of the same kind as `folder`."""
-    return folder / f"step-{step:08d}"
-
-
-def steps_in(folder: Folder) -> list[int]:
-    """Complete checkpoints, oldest first."""
-    if isinstance(folder, Path):
-        names = [path.parent.name for path in folder.glob(f"step-*/{MANIFEST}")]
-    else:
-        names = [name.removesuffix(f"/{MANIFEST}") for name in file_sizes(folder) if name.endswith(MANIFEST)]
-    return sorted(int(name[5:]) for name in names if name.startswith("step-") and name[5:].isdigit())
-
-
-def read_manifest(folder: Folder, step: int) -> Manifest:
-    """The manifest of a checkpoint, after checking that its files are whole.
-
-    Raises:
-        CheckpointProblem: a file is missing or has another size, or the manifest is none.
-    """
-    path = path_of(folder, step)
-    try:
-        manifest = Manifest(**json.loads((path / MANIFEST).read_text()))
-    except (ValueError, TypeError) as error:
-        raise CheckpointProblem(
-            f"{path / MANIFEST} cannot be read ({error}): the checkpoint was damaged. "
-            f"Remove {path} to resume from the one before"
-        ) from error
-    sizes = file_sizes(path)
-    for name, size in manifest.files.items():
-        found = sizes.get(name)
-        if found != size:
-            state = "is missing" if found is None else f"has {found} bytes of {size}"
-            raise CheckpointProblem(
-                f"{path / name} {state}: the checkpoint was damaged. Remove {path} to resume from the one before"
-            )
-    return manifest
-
-
-def losses_by_step(folder: Folder, clips: str | None = None) -> dict[int, float]:
-    """By step, the losses of the checkpoints that were measured on these clips; by default, on those of the newest."""
-    measured = {}
-    for step in steps_in(folder):
-        with suppress(OSError, ValueError):  # `read_manifest` reports the damage to whoever uses the checkpoint
-            if found := json.loads((path_of(folder, step) / MANIFEST).read_text()).get("held_out"):
-                measured[step] = found
-    clips = clips or (measured[max(measured)]["clips"] if measured else None)
-    return {step: found["loss"] for step, found in measured.items() if found["clips"] == clips}
-
-
-def best_step(folder: Folder) -> int | None:
-    """The checkpoint with the lowest held-out loss, if any has one."""
-    losses = losses_by_step(folder)
-    return min(losses, key=losses.__getitem__, default=None)
-
-
-def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) -> None:
-    """Refuse to go on from a checkpoint of another run. Compared is what both tell: an older one tells less.
-
-    Raises:
-        CheckpointProblem: names what differs, beyond what may be tuned on the way (RETUNED).
-    """
-    then = _BEFORE_THEY_WERE_SETTINGS | manifest.settings
-    now = json.loads(json.dumps(now))
-    differ = [k for k in sorted(then.keys() & now.keys()) if then[k] != now[k]]
-    listed = "; ".join(f"{k}: {_short(then[k])} then, {_short(now[k])} now" for k in differ)
-    if set(differ) <= RETUNED:
-        if differ:
-            log.warning("%s: %s", where, listed)
-    else:
-        update = (
-            ". To resume on the data as it is now, run `clipmill train update RUN.yaml`" if "data" in differ else ""
-        )
-        raise CheckpointProblem(
-            f"{where} was written by another configuration ({listed}). "
-            f"Restore the configuration, or choose another `output`{update}"
-        )
-
-
-def _short(value: Any) -> str:
-    text = json.dumps(value)
-    return text if len(text) < 60 else text[:57] + "..."
+    thread: threading.Thread
+    done: Future[float]
 
 
 class Checkpointer:
-    """Saves and loads one stage. All ranks call every method together."""
+    """Saves and loads one stage. All ranks call every method together, and all raise the same errors.
 
-    def __init__(self, folder: Folder, *, keep: int, asynchronous: bool, reading: bool = False) -> None:
-        self.folder: Any = folder  # a Path here, a StorePath in StoreCheckpointer
-        self.keep, self.asynchronous = keep, asynchronous
+    Attributes:
+        saved_step: of the checkpoint that was last loaded, or that `poll` or `wait` has last found complete.
+        save_s: the seconds that the last save took on this rank, from copying the state to deleting old checkpoints.
+    """
+
+    def __init__(
+        self, folder: Folder, *, keep: int, asynchronous: bool, reading: bool = False, control: Any = None
+    ) -> None:
+        """`reading`: a run may be going on in the folder. `control`: the gloo group of the training's own thread."""
+        self.folder, self.keep, self.asynchronous = folder, keep, asynchronous
+        self.saved_step: int | None = None
+        self.save_s: float | None = None
+        self._is_reading, self._control = reading, control
         # A process group of its own, so that writing in the background does not meet the training's messages.
         self._group = dist.new_group(backend="gloo")
-        self._running: tuple[int, threading.Thread, Future[None]] | None = None
-        if dist.get_rank() == 0 and not reading:  # a reader must not throw away what a run is writing
-            folder.mkdir(parents=True, exist_ok=True)
-            self._remove_incomplete()
-        dist.barrier(self._group)
+        self._running: _Save | None = None
+        self._readers: dict[int, TensorReader] = {}
 
-    def _remove_incomplete(self) -> None:
-        for leftover in self.folder.glob("step-*"):
-            if leftover.suffix == ".tmp" or not (leftover / MANIFEST).is_file():
-                shutil.rmtree(leftover, ignore_errors=True)
+    # ---- saving ------------------------------------------------------------------------------------------------------
 
     def save(
         self,
@@ -174,23 +96,43 @@ class Checkpointer:
             CheckpointProblem: this write failed, or the earlier one; what was there before is untouched.
         """
         self.wait()
-        with suppress(OSError):  # a store that does not answer fails the write below, on all ranks together
-            if step in steps_in(self.folder):
-                return
+        if step == self.saved_step:
+            return
+        began = time.monotonic()
         copied = {name: _copy(value) for name, value in state.items()}
-        done: Future[None] = Future()
+        done: Future[float] = Future()
         manifest = Manifest(step, dict(settings), ema_updates, {}, held_out)
-        thread = threading.Thread(target=self._write, args=(done, copied, manifest), name=f"checkpoint-{step}")
-        self._running = (step, thread, done)
+        thread = threading.Thread(target=self._write, args=(done, copied, manifest, began), name=f"checkpoint-{step}")
+        self._running = _Save(step, thread, done)
         thread.start()
         if not self.asynchronous:
             self.wait()
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether a save has begun of which neither `poll` nor `wait` has reported the end."""
+        return self._running is not None
+
+    def poll(self) -> bool:
+        """Return True if a save has succeeded since the last call. It does not wait for one that is under way.
+
+        Raises:
+            CheckpointProblem: a save has failed. It is raised once, and the next save may succeed.
+        """
+        if self._running is None:
+            return False
+        is_done = torch.tensor([self._running.done.done()], dtype=torch.int32)
+        dist.all_reduce(is_done, op=dist.ReduceOp.MIN, group=self._control)
+        if is_done.item():
+            self.wait()
+        return bool(is_done.item())
 
     def wait(self) -> None:
         """Until nothing is being written.
 
         Raises:
             CheckpointProblem: the last write failed, on any rank.
+            Replaced: a later attempt has taken over.
         """
         if self._running is None:
             return
@@ -198,108 +140,125 @@ class Checkpointer:
         thread.join()
         self._running = None
         failure = done.exception()
-        if failure is not None:
-            raise CheckpointProblem(
-                f"checkpoint of step {step} could not be written to {self.folder}: {_root_cause(failure)}. "
-                + self._advice()
-            ) from failure
+        if failure is None:
+            self.saved_step, self.save_s = step, done.result()
+            return
+        cause = _cause_among_ranks(failure)
+        if isinstance(cause, Replaced):
+            raise cause
+        kind = PassingCheckpointProblem if _may_pass(failure) else CheckpointProblem
+        raise kind(
+            f"checkpoint of step {step} could not be written to {self.folder}: {_first_line(cause)}. {self._advice()}"
+        ) from cause
 
     def settle(self) -> None:
         """Let a write that is under way finish, before the process group goes; a failure is only reported."""
         try:
             self.wait()
-        except CheckpointProblem as error:
+        except (CheckpointProblem, Replaced) as error:
             log.error("%s", error)
 
     def _advice(self) -> str:
-        steps = steps_in(self.folder)
-        newest = f"step {steps[-1]}" if steps else "none"
-        return (
-            f"Nothing else was touched; the newest complete one is {newest}. "
-            f"Free space and run again ({shutil.disk_usage(self.folder).free / 2**30:.2f} GiB free)"
-        )
+        newest = "none" if self.saved_step is None else f"step {self.saved_step}"
+        way_out = "Check the store and the credentials, and run again"
+        if isinstance(self.folder, Path):
+            way_out = "Check the disk and run again"
+            with suppress(OSError):
+                way_out += f" ({shutil.disk_usage(self.folder).free / 2**30:.2f} GiB free)"
+        return f"Nothing else was touched; the newest complete one is {newest}. {way_out}"
 
-    def _write(self, done: Future[None], state: dict[str, Tensor], manifest: Manifest) -> None:
+    def _write(self, done: Future[float], state: dict[str, Tensor], manifest: Manifest, began: float) -> None:
         """In the background; whatever happens, `done` says so."""
-        failure: BaseException | None = None
         try:
             self._write_files(state, manifest)
         except BaseException as error:  # the boundary of the thread: wait() raises it again. DCP's is no Exception
-            failure = error
-        try:
-            # All ranks learn whether it worked, so that all go on or all stop.
-            failed = torch.tensor([failure is not None], dtype=torch.int32)
-            dist.all_reduce(failed, op=dist.ReduceOp.MAX, group=self._group)
-            if failed.item() and dist.get_rank() == 0:
-                self._remove_incomplete()
-            if failed.item() and failure is None:
-                failure = CheckpointProblem("another rank could not write")
-        except BaseException as error:  # another rank is gone
-            failure = failure or error
-        if failure is None:
-            done.set_result(None)
+            if dist.get_rank() == 0 and not _may_pass(error):
+                with suppress(Exception):  # the next save tries again
+                    remove_incomplete(self.folder)
+            done.set_exception(error)
         else:
-            done.set_exception(failure)
-
-    def _partial(self, step: int) -> Path:
-        return path_of(self.folder, step).with_suffix(".tmp")
-
-    def _outdated(self) -> list[int]:
-        """All but the newest checkpoints and the best."""
-        best = best_step(self.folder)
-        return [step for step in steps_in(self.folder)[: -self.keep] if step != best]
+            done.set_result(time.monotonic() - began)
 
     def _write_files(self, state: dict[str, Tensor], manifest: Manifest) -> None:
-        partial = self._partial(manifest.step)
-        self._check_space(sum(local(t).numel() * t.element_size() for t in state.values()))
-        # The state is on the CPU already. Copying ahead would use this new thread's current GPU: 0, on every rank.
-        writer = dcp.FileSystemWriter(partial, per_thread_copy_ahead=0)
-        dcp.save(state, storage_writer=writer, process_group=self._group)
-        if dist.get_rank() != 0:
-            return
-        manifest = replace(manifest, files=file_sizes(partial))
-        with open(partial / MANIFEST, "w") as file:
-            json.dump(asdict(manifest), file, indent=1)
-            file.flush()
-            os.fsync(file.fileno())
-        partial.rename(path_of(self.folder, manifest.step))
-        _sync_folder(self.folder)
-        for old in self._outdated():
-            # Renamed first, so that a kill in the middle leaves no half of a checkpoint under its name.
-            leaving = self._partial(old)
-            path_of(self.folder, old).rename(leaving)
-            shutil.rmtree(leaving)
+        """DCP raises the failure of any rank on all of them."""
+        dcp.save(state, storage_writer=TensorWriter(self.folder, manifest, self.keep), process_group=self._group)
 
-    def _check_space(self, needed: int) -> None:
-        """Refuse on all ranks together what cannot fit, before anything is written."""
-        free = shutil.disk_usage(self.folder).free
-        short = torch.tensor([needed > free], dtype=torch.int32)
-        dist.all_reduce(short, op=dist.ReduceOp.MAX, group=self._group)
-        if short.item():
-            needs = f"{needed / 2**30:.2f} GiB per rank are needed, {free / 2**30:.2f} GiB are free"
-            raise OSError(errno.ENOSPC, needs)
+    # ---- loading -----------------------------------------------------------------------------------------------------
 
-    def load(self, step: int, state: dict[str, Tensor]) -> None:
-        """Fill the state's tensors in place, on any number of ranks.
+    def resume(self, load: Callable[[Manifest], None], step: int | None = None) -> None:
+        """Call `load` for the newest checkpoint, if there is one, and for the one before while it finds damage.
+
+        Damaged checkpoints are set aside only once a sound one is loaded. If all look damaged, the mount may be at
+        fault, and starting anew could throw away weeks of training.
+
+        Args:
+            load: calls `names` and `load`.
+            step: try only this checkpoint. A reader also tries only one.
 
         Raises:
-            CheckpointProblem: tensors are missing or have another shape.
+            DamagedCheckpoint: no checkpoint that was tried is sound.
         """
-        path = path_of(self.folder, step)
+        steps = on_first_rank(partial(steps_in, self.folder), self._control)
+        candidates = steps[::-1] if step is None else [step]
+        damage: dict[int, str] = {}
+        for candidate in candidates:
+            try:
+                load(self._reader(candidate).manifest)
+                break
+            except DamagedCheckpoint as error:
+                if self._is_reading:
+                    others = ", ".join(str(each) for each in steps if each != candidate) or "none"
+                    raise DamagedCheckpoint(
+                        f"{error}. Choose another checkpoint with --step; others: {others}"
+                    ) from None
+                damage[candidate] = str(error)
+            finally:
+                self._readers.clear()
+        if damage and len(damage) == len(candidates):
+            raise DamagedCheckpoint(
+                f"{'; '.join(damage.values())}. No sound checkpoint is left: restore one, or remove {self.folder} to "
+                "train the stage from its beginning"
+            )
+        for damaged, reason in damage.items():
+            log.warning("%s. That checkpoint is set aside, and the run resumes from an earlier one", reason)
+            on_first_rank(partial(set_aside, self.folder, damaged, reason), self._control)
+
+    def load(self, step: int, state: dict[str, Tensor]) -> None:
+        """Fill the state's tensors in place, on any number of ranks. Each rank checks the checksums of what it reads.
+
+        Raises:
+            DamagedCheckpoint: the tensors may then be partly filled.
+            CheckpointProblem: tensors are missing or have another shape, or cannot be read.
+        """
         try:
             dcp.load(state, storage_reader=self._reader(step), process_group=self._group)
         except (CheckpointException, RuntimeError, ValueError) as error:
-            raise CheckpointProblem(
-                f"{path} cannot be read: {_root_cause(error)}. If it was damaged, remove {path} to resume from the one "
-                "before"
-            ) from error
+            cause = _cause_among_ranks(error)
+            if isinstance(cause, DamagedCheckpoint):
+                raise cause from None
+            kind = PassingCheckpointProblem if _may_pass(error) else CheckpointProblem
+            raise kind(f"{path_of(self.folder, step)} cannot be read: {_first_line(cause)}") from cause
+        finally:
+            self._readers.clear()
+        self.saved_step = step
 
     def names(self, step: int) -> set[str]:
         """The tensors a checkpoint holds."""
         return set(self._reader(step).read_metadata().state_dict_metadata)
 
-    def _reader(self, step: int) -> dcp.StorageReader:
-        return dcp.FileSystemReader(path_of(self.folder, step))
+    def _reader(self, step: int) -> TensorReader:
+        """The first rank decides whether the files are there: the others may not see them yet."""
+
+        def inspect() -> Manifest:
+            manifest = read_manifest(self.folder, step)
+            self._readers[step] = TensorReader(path_of(self.folder, step), manifest)
+            return manifest
+
+        if step not in self._readers:
+            manifest = on_first_rank(inspect, self._control)
+            if step not in self._readers:
+                self._readers[step] = TensorReader(path_of(self.folder, step), manifest, is_inspected=True)
+        return self._readers[step]
 
 
 def _copy(tensor: Tensor) -> Tensor:
@@ -321,19 +280,20 @@ def _on_cpu(shape: tuple[int, ...], names: tuple[str, ...] | None) -> DeviceMesh
     return init_device_mesh("cpu", shape, mesh_dim_names=names)
 
 
-def _root_cause(error: BaseException) -> str:
-    """The sentence that matters of a CheckpointException, which wraps each rank's."""
-    if isinstance(error, CheckpointException) and error.failures:
-        error = next(iter(error.failures.values()))[0]
-    while error.__cause__ is not None:
-        error = error.__cause__
+def _cause_among_ranks(error: BaseException) -> BaseException:
+    """Return the failure that matters most of those that a CheckpointException wraps, the same on every rank."""
+    if not isinstance(error, CheckpointException) or not error.failures:
+        return error
+    failures = [failure for _, (failure, _) in sorted(error.failures.items())]
+    decisive = [each for each in failures if isinstance(each, Replaced | DamagedCheckpoint)]
+    permanent = [each for each in failures if not is_passing(each)]
+    return (decisive or permanent or failures)[0]
+
+
+def _may_pass(error: BaseException) -> bool:
+    """DCP wraps what fails on a rank, so a bare RuntimeError is that of a collective: another rank is gone."""
+    return isinstance(error, RuntimeError) or is_passing(_cause_among_ranks(error))
+
+
+def _first_line(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}".strip().splitlines()[0]  # torch's own go on with a stack
-
-
-def _sync_folder(folder: Path) -> None:
-    """Make the rename survive a power cut."""
-    handle = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import copy
 import json
-import shutil
 import tempfile
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 
 import torch
@@ -14,17 +14,22 @@ from safetensors import SafetensorError
 from torch import nn
 
 from curation.weights.unfilled import Unfilled
+from model.data.faults import is_passing
 from model.network.checkpoints import CheckpointError
 from model.network.unet import VideoUNet
-from model.tasks.camera_lora import add_lora, save_lora
+from model.tasks.camera_lora import CONFIG_FILE, add_lora, save_lora
+from model.tasks.model_directory import write_files
 from model.tasks.video_model import VideoModel
-from model.training._output import Folder, StorePath
-from model.training.checkpoints.checkpoint import CheckpointProblem
+from model.training._first_rank import on_first_rank
+from model.training._output import Folder
+from model.training.checkpoints._publish import publish, scratch_for
+from model.training.checkpoints.manifest import CheckpointProblem, PassingCheckpointProblem
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
 from model.training.step.ema import whole
 
 MODEL, LORA = "model", "lora"
+_LOADED_FIRST = {MODEL: "unet/config.json", LORA: CONFIG_FILE}
 _DATA = "training_data.json"
 
 
@@ -32,7 +37,7 @@ def export_stage(trainer: StageTrainer, destination: Folder) -> Folder:
     """Write the stage's result; all ranks call it together, the first one writes.
 
     Returns:
-        `destination`, which holds a model directory or a LoRA and, on a disk, is complete or absent.
+        `destination`, which holds a model directory or a LoRA. One that is incomplete cannot be loaded.
 
     Raises:
         CheckpointProblem: it could not be written.
@@ -44,39 +49,20 @@ def export_stage(trainer: StageTrainer, destination: Folder) -> Folder:
             for name, p in trainer.model.unet.named_parameters()
             if _wanted(trainer, p)
         }
-        if not trainer.ranks.first:
-            return destination
-        if isinstance(destination, StorePath):
-            _upload(trainer, weights, destination)
-        else:
-            partial, leaving = (destination.with_name(f".{destination.name}.{kind}") for kind in ("partial", "old"))
-            for leftover in (partial, leaving):
-                shutil.rmtree(leftover, ignore_errors=True)
-            try:
-                _save(trainer, weights, partial)
-                if destination.exists():  # renamed first, so that a kill leaves no half of a result under its name
-                    destination.rename(leaving)
-                partial.rename(destination)
-                shutil.rmtree(leaving, ignore_errors=True)
-            except (OSError, SafetensorError, CheckpointError) as error:
-                shutil.rmtree(partial, ignore_errors=True)
-                raise CheckpointProblem(
-                    f"the result of {trainer.stage.name} could not be written to {destination}: {error}. "
-                    "Its checkpoints are untouched: free space and run again"
-                ) from error
+    on_first_rank(partial(_write_result, trainer, weights, destination), trainer.ranks.control)
     return destination
 
 
-def _upload(trainer: StageTrainer, weights: dict[str, torch.Tensor], destination: StorePath) -> None:
+def _write_result(trainer: StageTrainer, weights: dict[str, torch.Tensor], destination: Folder) -> None:
     try:
-        with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
-            _save(trainer, weights, Path(scratch, "result"))
-            destination.remove_tree()  # an interrupted upload must not leave a mix of two results that loads
-            destination.upload(Path(scratch, "result"))
+        with scratch_for(destination) as scratch:
+            _save(trainer, weights, scratch / "result")
+            publish(scratch / "result", destination, last=_LOADED_FIRST[MODEL if trainer.stage.lora is None else LORA])
     except (OSError, SafetensorError, CheckpointError) as error:
-        raise CheckpointProblem(
+        kind = PassingCheckpointProblem if is_passing(error) else CheckpointProblem
+        raise kind(
             f"the result of {trainer.stage.name} could not be written to {destination}: {error}. Its checkpoints are "
-            f"untouched: check the store and the free space in {tempfile.gettempdir()} (TMPDIR), and run again"
+            f"untouched: check the free space there and in {tempfile.gettempdir()} (TMPDIR), and run again"
         ) from error
 
 
@@ -90,7 +76,7 @@ def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path)
         save_lora(network, folder, name="camera")
     else:
         network.load_state_dict(weights, assign=True)
-        _parts(trainer, network).save(folder)
+        write_files(_parts(trainer, network), folder)
     if versions := trainer.versions.get(VERSIONS):
         record = {"versions": versions}
         if earlier := trainer.versions.get(EARLIER_VERSIONS):

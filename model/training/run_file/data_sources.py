@@ -9,10 +9,11 @@ from dataclasses import replace
 from functools import cache
 from typing import NamedTuple
 
-from curation.dataset.storage import Storage
 from curation.dataset.versions import FOLDER, Versions
 from curation.fetch.braces import expand_braces
 from curation.fetch.location import local_path
+from model.data.faults import is_passing
+from model.data.retrying_storage import RetryingStorage
 from model.data.shards import DataError
 from model.data.subset import DECISION_FILE, subset_index, subset_version
 from model.training.run_file.config import DataConfig, ShardSet, StageDataConfig, TrainConfig, data_of
@@ -37,7 +38,7 @@ class DataSource(NamedTuple):
 
     @property
     def versions(self) -> Versions:
-        return Versions(Storage(self.dataset), self.export)
+        return Versions(RetryingStorage(self.dataset), self.export)
 
     def url(self, hold: str) -> str:
         """Return the folder of a hold on this export, or for "" that of the newest export."""
@@ -118,10 +119,12 @@ def _parsed(pattern: str) -> tuple[DataSource | None, str]:
     path = local_path(pattern)
     match = _PATTERN.fullmatch(pattern if path is None else os.path.abspath(path)) or _PATTERN.fullmatch(_real(pattern))
     try:
-        if match is None or not Storage(match["dataset"]).exists("decisions"):
+        if match is None or not RetryingStorage(match["dataset"]).exists("decisions"):
             return None, ""
-    except (OSError, ImportError, ValueError):  # `find_shards` says what is wrong
-        return None, ""
+    except (OSError, ImportError, ValueError) as error:
+        if is_passing(error):  # else the run would read the newest export in place of its version
+            raise
+        return None, ""  # `find_shards` says what is wrong
     return DataSource(match["dataset"], match["export"] or match["of"], match["hold"] or ""), match["rest"]
 
 

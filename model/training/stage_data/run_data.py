@@ -10,14 +10,17 @@ import time
 import uuid
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, NamedTuple
 
 from curation.dataset.shard_listing import VersionError, inside
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold
 from curation.url_secrets import without_secrets
+from model.data.faults import is_passing
+from model.data.retrying_storage import RetryingStorage
 from model.data.shards import DataError
 from model.training._output import Folder
+from model.training.attempt import guarded
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.data_sources import DataSource, redirected, sources_of
 
@@ -46,7 +49,7 @@ class RunData:
     """The versions that the run in `output` reads. All methods raise DataError or OSError."""
 
     def __init__(self, output: Folder | str) -> None:
-        self._output = Storage(str(output))
+        self._output = RetryingStorage(str(output))
         self._id, self.updates = uuid.uuid4().hex, 0
         self.pins: dict[DataSource, Pin] = {}
         self._earlier: list[str] = []
@@ -110,7 +113,7 @@ class RunData:
         """Forget the run's versions, and end its holds."""
         before, self.pins = list(self.pins), {}
         self._release_others(before)
-        self._output.remove(FILE)
+        guarded(partial(self._output.remove, FILE), f"deleting {FILE}")
 
     def settings(self) -> dict[str, Any]:
         """Return what a checkpoint and a model record. Models get published, so it has no paths."""
@@ -158,12 +161,18 @@ class RunData:
     def _take(self, source: DataSource, version: str, origin: str) -> None:
         versions, name = source.versions, self._hold_name(version)
         hold = Hold(name, version, "run", without_secrets(self._output.url()))
-        try:
+
+        def take() -> None:
             if not versions.hold(name):
                 versions.take(hold, origin)
+
+        try:
+            guarded(take, f"holding {source}")
         except VersionError:
             raise
         except OSError as error:
+            if is_passing(error):
+                raise
             if hold.export_version not in versions.named():
                 keep = shlex.join(["clipmill", "export", source.dataset, "--decision", source.export, "--keep", "NAME"])
                 log.warning(
@@ -193,14 +202,15 @@ class RunData:
         for versions in (source.versions for source in sources):
             for name in set(versions.hold_names()) - needed:
                 if name.startswith(self._hold_name("")):
-                    versions.drop(name)
+                    guarded(partial(versions.drop, name), f"releasing {name}")
                     versions.collect()
 
     def _save(self) -> None:
         if self.pins or self.updates:
             exports = [source._asdict() | pin._asdict() for source, pin in self.pins.items()]
             record = {"id": self._id, "updates": self.updates, "exports": exports, "earlier_versions": self._earlier}
-            self._output.write(FILE, (json.dumps(record, indent=1) + "\n").encode())
+            data = (json.dumps(record, indent=1) + "\n").encode()
+            guarded(partial(self._output.write, FILE, data), f"writing {FILE}")
 
 
 class DataWatch:

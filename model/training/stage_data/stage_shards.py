@@ -15,7 +15,7 @@ from model.data.origins import removed_clips
 from model.data.overlap import of_held_out_videos, on_validation_side
 from model.data.shards import find_shards
 from model.data.table import SampleTable
-from model.training._output import Folder
+from model.training._output import Folder, is_there, read_file, remove_files, write_file
 from model.training.run_file.config import DataConfig, ShardSet, StageConfig, TrainConfig, data_of
 from model.training.stage_data.run_data import UPDATES, RunData
 
@@ -107,8 +107,8 @@ class StageShards:
 
     def note_clips(self, folder: Folder) -> None:
         """List the clips in the stage's folder, unless that would read indexes which a summary spares."""
-        if all(each.table.holds_indexes for each in self._all) and not (folder / _CLIPS).exists():
-            (folder / _CLIPS).write_text("".join(f"{line}\n" for line in self._lines()))
+        if all(each.table.holds_indexes for each in self._all) and not is_there(folder / _CLIPS):
+            write_file(folder / _CLIPS, "".join(f"{line}\n" for line in self._lines()).encode())
 
     def _lines(self) -> Iterator[str]:
         for each in self._all:
@@ -119,17 +119,16 @@ class StageShards:
     def _lost_only_removed(self, fingerprint: str, folder: Folder) -> bool:
         """Without the list of the stage's clips, only their number can be compared."""
         removed = removed_clips(url for each in self._all for url in each.table.urls)
-        if not (folder / _CLIPS).exists():
+        if not is_there(folder / _CLIPS):
             before = sum(int(part.split()[0]) for part in fingerprint.split(" and "))
             return 0 < before - sum(len(each.table) for each in self._all) <= len(removed)
-        then, now = set((folder / _CLIPS).read_text().splitlines()), set(self._lines())
+        then, now = set(read_file(folder / _CLIPS).decode().splitlines()), set(self._lines())
         return now < then and all(line.rpartition(" ")[0] in removed for line in then - now)
 
 
 def forget_clips(folder: Folder) -> None:
     """Delete the list of a stage's clips, which it writes again when it resumes."""
-    if (folder / _CLIPS).exists():
-        (folder / _CLIPS).unlink()
+    remove_files(folder, [_CLIPS])
 
 
 def _left_out(samples: np.ndarray) -> str:

@@ -55,16 +55,16 @@ def test_the_companion_files_of_macos_are_no_shards(tmp_path: Path, pattern: str
 
 
 def test_a_store_that_cannot_be_asked_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    class NoCredentials(Exception):
+    class NoCredentialsError(Exception):
         """As botocore's: no OSError."""
 
     def refuse(*_: object) -> None:
-        raise NoCredentials("unable to locate credentials")
+        raise NoCredentialsError("unable to locate credentials")
 
     with pytest.raises(ShardError, match=r"nonsense://bucket/x: cannot be listed: .*[Pp]rotocol"):
         find_shards(["nonsense://bucket/x"])
     monkeypatch.setattr(MemoryFileSystem, "isdir", refuse)
-    with pytest.raises(ShardError, match=r"memory://x: cannot be listed: NoCredentials: unable to locate"):
+    with pytest.raises(ShardError, match=r"memory://x: cannot be listed: .*unable to locate"):
         find_shards(["memory://x"])
 
 

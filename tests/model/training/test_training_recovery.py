@@ -17,8 +17,10 @@ import pytest
 import torch
 from click.testing import CliRunner
 
+from curation.dataset.storage import Storage
 from model.commands.train import train
 from model.data.table import SampleTable
+from model.network.checkpoints import CheckpointError
 from model.tasks import VideoModel
 from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem, path_of, steps_in
 from model.training.run import run
@@ -145,6 +147,7 @@ def test_a_second_run_keeps_off_until_the_first_is_gone(output: Path, shards: Pa
     config = _config(output, shards, steps=3)
     written = output / "01-a" / "checkpoints" / "step-00000003.tmp"
     written.mkdir()
+    (written / "__0_0.distcp").touch()
     with open(output / ".lock", "a") as other:
         fcntl.flock(other, fcntl.LOCK_EX)
         with pytest.raises(ConfigError, match=r"run: another `clipmill train` is running there"):
@@ -167,15 +170,19 @@ def test_a_full_disk_while_the_result_is_written_leaves_the_checkpoints(output: 
 def test_a_kill_while_an_earlier_result_is_replaced_leaves_no_half_of_it(
     output: Path, shards: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def killed(path: Path, **_: Any) -> None:
-        if (path / "unet").is_dir():
-            (path / "unet" / "config.json").unlink()
+    create_from = Storage.create_from
+
+    def killed(storage: Storage, name: str, source: Path) -> None:
+        if name == "unet/config.json":
             raise SystemExit
+        create_from(storage, name, source)
 
     with monkeypatch.context() as patched:
-        patched.setattr("model.training.checkpoints.export.shutil.rmtree", killed)
+        patched.setattr(Storage, "create_from", killed)
         with pytest.raises(SystemExit):
             run(_config(output, shards, steps=3))
+    with pytest.raises(CheckpointError, match=r"config\.json"):
+        VideoModel.load(output / "01-a" / "model")
     assert VideoModel.load(run(_config(output, shards, steps=3)))
 
 
@@ -186,34 +193,9 @@ def test_half_a_checkpoint_is_never_taken_for_one(output: Path, shards: Path) ->
     (newest / "manifest.json").unlink()  # killed while it was thrown away, or while it was copied elsewhere
     shutil.copytree(newest, folder / "step-00000003.tmp")  # killed while it was written
     run(_config(output, shards))
+    assert sorted(folder.iterdir()) == [path_of(folder, 1), newest]
     assert steps_in(folder) == [1, 2]
-    assert not list(folder.glob("*.tmp"))
     assert _logged(output) == [1, 2]
-
-
-@pytest.mark.parametrize("left", ['{"step": 2, "set', "[]", '{"step": 2}'])
-def test_a_damaged_manifest_is_named_with_the_way_out(output: Path, shards: Path, left: str) -> None:
-    shutil.rmtree(output / "01-a" / "model")
-    newest = path_of(output / "01-a" / "checkpoints", 2)
-    (newest / "manifest.json").write_text(left)
-    with pytest.raises(CheckpointProblem, match=r"step-00000002/manifest\.json cannot be read.*Remove .*step-00000002"):
-        run(_config(output, shards))
-
-
-def test_damaged_tensors_of_the_right_size_are_named_with_the_way_out(output: Path, shards: Path) -> None:
-    shutil.rmtree(output / "01-a" / "model")
-    tensors = next(path_of(output / "01-a" / "checkpoints", 2).glob("*.distcp"))
-    tensors.write_bytes(bytes(tensors.stat().st_size))
-    with pytest.raises(CheckpointProblem, match=r"step-00000002 cannot be read: .*remove .*step-00000002"):
-        run(_config(output, shards))
-
-
-def test_tensors_that_were_cut_short_are_named_with_the_way_out(output: Path, shards: Path) -> None:
-    part = next(path_of(output / "01-a" / "checkpoints", 2).glob("*.distcp"))
-    with open(part, "r+b") as file:
-        file.truncate(1000)
-    with pytest.raises(CheckpointProblem, match=r"has 1000 bytes of .*Remove"):
-        run(_config(output, shards))
 
 
 def test_an_earlier_checkpoint_is_exported_when_it_is_asked_for(output: Path, shards: Path, tmp_path: Path) -> None:
@@ -230,7 +212,7 @@ def test_a_full_disk_leaves_the_earlier_checkpoints_and_says_so(
     with _full_disk(), pytest.raises(CheckpointProblem, match=r"step 4 could not be written.*newest .* is step 2"):
         run(config)
     assert steps_in(checkpoints) == [1, 2]
-    assert not list(checkpoints.glob("*.tmp"))
+    assert len(list(checkpoints.iterdir())) == 2
     assert "trying once more" in caplog.text
     assert VideoModel.load(run(config)), "and it recovers"
 

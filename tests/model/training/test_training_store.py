@@ -1,6 +1,7 @@
 """A run whose output is on an object store: a real S3 server."""
 
 import json
+import re
 import subprocess
 import sys
 from dataclasses import replace
@@ -20,6 +21,10 @@ from tests.model.training.training_runs import write_config
 
 pytestmark = pytest.mark.xdist_group("seaweedfs")
 UNET = "unet/diffusion_pytorch_model.safetensors"
+
+
+def _without_random_names(names):
+    return sorted(re.sub(r"_\w{12}\.distcp", "", name) for name in names if "tfevents" not in name)
 
 
 def test_a_chain_resumes_from_the_store_and_ends_as_on_a_disk(s3_bucket, shards, tmp_path, monkeypatch):
@@ -47,8 +52,8 @@ def test_a_chain_resumes_from_the_store_and_ends_as_on_a_disk(s3_bucket, shards,
     run(chain("disk", 3, lora))
     for name in (f"01-a/model/{UNET}", "02-b/lora/adapter_model.safetensors"):
         assert store.read(name) == Path("disk", name).read_bytes()
-    stored, local = ({n for n in file_sizes(f) if "tfevents" not in n} for f in (StorePath(url), Path("disk")))
-    assert stored == local - {".lock"}
+    stored, local = (_without_random_names(file_sizes(f)) for f in (StorePath(url), Path("disk")))
+    assert stored == [name for name in local if name != ".lock"]
     assert store.list("01-a/tensorboard")
     metrics = store.read("01-a/metrics.jsonl")
     assert metrics.startswith(first_line), "step 1 was not taken again"
@@ -80,5 +85,5 @@ def test_two_ray_workers_train_a_bf16_lora_from_and_to_the_store_and_one_process
     subprocess.run([*command[:-1], config(f"{s3_bucket}/run", 2)], check=True)
     subprocess.run([*command[:-1], config(tmp_path / "disk", 2)], check=True)
     store, name = Storage(f"{s3_bucket}/run"), "01-stage/lora/adapter_model.safetensors"
-    assert store.exists("01-stage/checkpoints/step-00000001/__1_0.distcp")
+    assert any(file.startswith("__1_") for file in store.list("01-stage/checkpoints/step-00000001"))
     assert store.read(name) == (tmp_path / "disk" / name).read_bytes()

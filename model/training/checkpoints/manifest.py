@@ -1,0 +1,226 @@
+"""A stage's folder of checkpoints: which are complete, what their manifests say, and which are deleted.
+
+A checkpoint exists from the moment at which its manifest is written until that is removed. No folder is renamed, so a
+disk, a mounted bucket and an object store hold the same files, and a run can be copied between them.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import zlib
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from model.training._output import (
+    Folder,
+    create_file,
+    file_sizes,
+    is_there,
+    read_file,
+    remove_empty_folders,
+    remove_files,
+    write_file,
+)
+
+log = logging.getLogger("clipmill.train")
+MANIFEST = "manifest.json"
+_DAMAGE_NOTE, _DAMAGED_MANIFEST = "damaged.txt", "manifest.damaged"
+_FOLDER = re.compile(r"step-(\d+)(\.tmp)?")  # earlier releases wrote into a temporary folder
+_CHECKSUM = "crc32"
+RETUNED = {"learning_rate", "warmup_steps", "max_grad_norm", "weight_decay", "beta1", "beta2"}
+RETUNED |= {"schedule", "final_learning_rate"}
+"""Settings that may change on the way: a rate lowered after a loss that was not finite, or for the last steps."""
+_BEFORE_THEY_WERE_SETTINGS = {"uncaptioned": "skip", "data.mix": [1.0], "schedule": "constant", "optimizer": "adamw"}
+
+
+class CheckpointProblem(Exception):
+    """A checkpoint that cannot be written or used: the message names the folder and the way out."""
+
+
+class DamagedCheckpoint(CheckpointProblem):
+    """A checkpoint that is not what was written. A read that fails is no evidence of that."""
+
+
+class PassingCheckpointProblem(CheckpointProblem, OSError):
+    """A checkpoint or a result that may be written or read later, when its store or mount is back."""
+
+
+@dataclass(frozen=True)
+class Manifest:
+    """What a checkpoint says about itself."""
+
+    step: int
+    settings: dict[str, Any]  # what must be the same to go on from it
+    ema_updates: int
+    files: dict[str, int]  # sizes
+    held_out: dict[str, Any] | None = None  # its `loss`, if that was measured, and the fingerprint of the `clips`
+    metadata_crc32: int | None = None  # earlier releases have none
+
+
+def path_of(folder: Folder, step: int) -> Any:
+    """Where the checkpoint of a step lies: a path of the same kind as `folder`."""
+    return folder / f"step-{step:08d}"
+
+
+def steps_in(folder: Folder) -> list[int]:
+    """Complete checkpoints, oldest first."""
+    return sorted(entry.step for entry in _entries(folder) if entry.is_complete)
+
+
+def write_manifest(folder: Folder, manifest: Manifest) -> None:
+    """Commit a checkpoint whose other files are written."""
+    fields = json.loads(json.dumps(asdict(manifest)))
+    text = json.dumps(fields | {_CHECKSUM: _checksum(fields)}, indent=1)
+    create_file(path_of(folder, manifest.step) / MANIFEST, text.encode())
+
+
+def parse_manifest(folder: Folder, step: int) -> Manifest:
+    """Return the manifest of a checkpoint, without looking at its files. Raises DamagedCheckpoint."""
+    path = path_of(folder, step) / MANIFEST
+    try:
+        fields = dict(json.loads(read_file(path)))
+        if fields.pop(_CHECKSUM, None) not in (None, _checksum(fields)):
+            raise ValueError("wrong checksum")
+        return Manifest(**fields)
+    except (ValueError, TypeError) as error:
+        raise DamagedCheckpoint(f"{path} is damaged ({error})") from error
+
+
+def _checksum(fields: dict[str, Any]) -> int:
+    return zlib.crc32(json.dumps(fields, sort_keys=True).encode())
+
+
+def read_manifest(folder: Folder, step: int) -> Manifest:
+    """The manifest of a checkpoint, after checking that its files have their sizes. Raises DamagedCheckpoint."""
+    path = path_of(folder, step)
+    manifest = parse_manifest(folder, step)
+    sizes = file_sizes(path)
+    for name, size in manifest.files.items():
+        if name in sizes and sizes[name] != size:
+            raise DamagedCheckpoint(f"{path / name} is damaged: it has {sizes[name]} bytes of {size}")
+        if name not in sizes and not is_there(path / name):  # a listing may be out of date
+            raise DamagedCheckpoint(f"{path / name} is missing")
+    return manifest
+
+
+def newest_manifest(folder: Folder) -> Manifest | None:
+    """Return the newest manifest that is not damaged."""
+    for step in reversed(steps_in(folder)):
+        with suppress(DamagedCheckpoint, FileNotFoundError):  # whoever loads the checkpoint reports it
+            return parse_manifest(folder, step)
+    return None
+
+
+def losses_by_step(folder: Folder, clips: str | None = None) -> dict[int, float]:
+    """By step, the losses of the checkpoints that were measured on these clips; by default, on those of the newest."""
+    measured = {}
+    for step in steps_in(folder):
+        with suppress(DamagedCheckpoint, FileNotFoundError):  # whoever loads the checkpoint reports it
+            if found := parse_manifest(folder, step).held_out:
+                measured[step] = found
+    clips = clips or (measured[max(measured)]["clips"] if measured else None)
+    return {step: found["loss"] for step, found in measured.items() if found["clips"] == clips}
+
+
+def best_step(folder: Folder) -> int | None:
+    """The checkpoint with the lowest held-out loss, if any has one."""
+    losses = losses_by_step(folder)
+    return min(losses, key=losses.__getitem__, default=None)
+
+
+def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) -> None:
+    """Refuse to go on from a checkpoint of another run. Compared is what both tell: an older one tells less.
+
+    Raises:
+        CheckpointProblem: names what differs, beyond what may be tuned on the way (RETUNED).
+    """
+    then = _BEFORE_THEY_WERE_SETTINGS | manifest.settings
+    now = json.loads(json.dumps(now))
+    differ = [k for k in sorted(then.keys() & now.keys()) if then[k] != now[k]]
+    listed = "; ".join(f"{k}: {_short(then[k])} then, {_short(now[k])} now" for k in differ)
+    if set(differ) <= RETUNED:
+        if differ:
+            log.warning("%s: %s", where, listed)
+    else:
+        update = (
+            ". To resume on the data as it is now, run `clipmill train update RUN.yaml`" if "data" in differ else ""
+        )
+        raise CheckpointProblem(
+            f"{where} was written by another configuration ({listed}). "
+            f"Restore the configuration, or choose another `output`{update}"
+        )
+
+
+def _short(value: Any) -> str:
+    text = json.dumps(value)
+    return text if len(text) < 60 else text[:57] + "..."
+
+
+# ---- deleting and setting aside: for the first rank ------------------------------------------------------------------
+
+
+def set_aside(folder: Folder, step: int, reason: str) -> None:
+    """Keep the files of a damaged checkpoint, but let it no longer count as one."""
+    path = path_of(folder, step)
+    write_file(path / _DAMAGE_NOTE, f"{reason}\n".encode())
+    write_file(path / _DAMAGED_MANIFEST, read_file(path / MANIFEST))
+    remove_files(path, [MANIFEST])
+
+
+def remove_incomplete(folder: Folder, *, also: int | None = None) -> None:
+    """Delete what killed or failed writers have left. `also`: a step that is about to be written."""
+    for entry in _entries(folder):
+        if (
+            entry.step == also
+            or entry.is_temporary
+            or not (entry.is_complete or entry.is_set_aside or is_there(entry.path / MANIFEST))
+        ):
+            entry.remove()
+
+
+def remove_outdated(folder: Folder, newest: int, keep: int) -> None:
+    """Delete what is older than the `keep` checkpoints up to step `newest`, except for the best."""
+    entries, best = _entries(folder), best_step(folder)
+    steps = sorted(entry.step for entry in entries if entry.is_complete and entry.step <= newest)
+    oldest_kept = min(steps[-keep:], default=0)
+    for entry in entries:
+        if entry.step < oldest_kept and entry.step != best:
+            entry.remove()
+
+
+@dataclass(frozen=True)
+class _Entry:
+    """The folder of one step, as it was listed."""
+
+    path: Folder
+    step: int
+    is_temporary: bool
+    files: list[str]
+
+    @property
+    def is_complete(self) -> bool:
+        return MANIFEST in self.files and not self.is_temporary
+
+    @property
+    def is_set_aside(self) -> bool:
+        return _DAMAGE_NOTE in self.files
+
+    def remove(self) -> None:
+        if MANIFEST in self.files:  # first, so that a kill leaves no half of a checkpoint
+            remove_files(self.path, [MANIFEST])
+        remove_files(self.path, [name for name in self.files if name != MANIFEST])
+        remove_empty_folders(self.path)
+
+
+def _entries(folder: Folder) -> list[_Entry]:
+    entries: dict[str, _Entry] = {}
+    for file in file_sizes(folder):
+        name, _, inside = file.partition("/")
+        if inside and (match := _FOLDER.fullmatch(name)):
+            entry = entries.setdefault(name, _Entry(folder / name, int(match[1]), bool(match[2]), []))
+            entry.files.append(inside)
+    return list(entries.values())
