@@ -16,7 +16,7 @@ import json
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, fields, replace
 from datetime import UTC, datetime
 from typing import Literal
 
@@ -47,6 +47,7 @@ from curation.dataset.store_cache import afresh
 
 FOLDER = "versions"
 HOLD_FILE = "hold.json"
+_HOLD_FORMAT = 1  # of hold.json, also where it names none. New keys do not raise it.
 URLS_FILE = "shards.txt"
 """Lists the tars of a named version where there are no hard links."""
 REMOVAL = ".removal.json"
@@ -103,10 +104,14 @@ class Versions:
         """Return the hold of this name, if there is one."""
         path = f"{self.folder(name)}/{HOLD_FILE}"
         try:
-            return Hold(**json.loads(self.storage.read(path)) | {"name": name})
+            stored = json.loads(self.storage.read(path))
+            if stored.get("format", _HOLD_FORMAT) > _HOLD_FORMAT:
+                raise VersionError(f"{self.storage.url(path)} was written by a newer Clipmill; upgrade this one")
+            known = {field.name: stored[field.name] for field in fields(Hold) if field.name in stored}
+            return Hold(**known | {"name": name})
         except FileNotFoundError:
             return None
-        except (ValueError, TypeError):
+        except (ValueError, TypeError, AttributeError):
             raise VersionError(f"{self.storage.url(path)} is damaged; restore it, or delete its folder") from None
 
     def holds(self, *, caches: bool = False) -> list[Hold]:
@@ -199,7 +204,8 @@ class Versions:
         """Write hold.json, which completes the hold."""
         clips = sum(index["clips"] for index in listing.values())
         hold = replace(hold, clips=clips, shards=version_of(entry["id"] for entry in entries(listing)))
-        self.storage.write(f"{self.folder(hold.name)}/{HOLD_FILE}", (json.dumps(asdict(hold)) + "\n").encode())
+        stored = {"format": _HOLD_FORMAT} | asdict(hold)
+        self.storage.write(f"{self.folder(hold.name)}/{HOLD_FILE}", (json.dumps(stored) + "\n").encode())
         return hold
 
     def _check_unchanged(self, hold: Hold, source: str, listing: Listing) -> None:
@@ -211,10 +217,15 @@ class Versions:
 
     def preserve(self, stem: str, its_id: str) -> None:
         """Put the shard at this path into the pool, unless it is there."""
-        if not self.storage.exists(f"{self.pool}/{its_id}{INDEX}"):
+        pooled = f"{self.pool}/{its_id}"
+        if not (self.storage.exists(pooled + INDEX) and self.storage.exists(pooled + TAR)):
             with suppress(FileNotFoundError):  # there is nothing to lose
-                for extension in (TAR, INDEX):
-                    _copy(self.storage, stem + extension, f"{self.pool}/{its_id}{extension}")
+                self.copy_shard(stem, pooled)
+
+    def copy_shard(self, stem: str, new_stem: str) -> None:
+        """Copy or link a shard, its index last. Raises FileNotFoundError."""
+        for extension in (TAR, INDEX):
+            _copy(self.storage, stem + extension, new_stem + extension)
 
     def publish(self, hold: str) -> Iterator[Entry]:
         """Give a hold tars whose paths stay, for readers that cannot follow a shard. Yields each shard when done."""
@@ -231,7 +242,7 @@ class Versions:
                 urls.append(storage.url(pooled + TAR) + "\n")
                 yield entry
             self._unlink(folder, keep=links)
-            if len(links) < 2 * len(urls):
+            if len(links) < 2 * len(urls) or storage.exists(f"{folder}/{URLS_FILE}"):
                 storage.write(f"{folder}/{URLS_FILE}", "".join(urls).encode())
 
     def _unlink(self, folder: str, keep: set[str]) -> None:

@@ -12,16 +12,17 @@ from pipelines.commands.film_bar import FilmBar
 from pipelines.export.shards.named_versions import keep_version, list_versions, release_version
 
 
-def run(dataset: Dataset, name: str, keep: str | None, release: str | None) -> None:
+def run(dataset: Dataset, name: str, keep: str | None, release: str | None, verify: bool) -> None:
     """Keep or release a version of the export `name`, if that is asked for, and list the versions."""
     context = click.get_current_context()
     typed = {key for key in context.params if context.get_parameter_source(key) is ParameterSource.COMMANDLINE}
-    if len(typed - {"dataset", "name"}) > 1:
+    allowed = {"dataset", "name"} if keep is None else {"dataset", "name", "verify"}
+    if len(typed - allowed) > 1:
         raise click.UsageError("--versions, --keep and --release do not export, and take no option but --decision")
     check_is_dataset(dataset)
     versions = Versions(dataset.storage, check_name(name))
     if keep is not None:
-        _keep(versions, keep)
+        _keep(versions, keep, verify=verify or "verify" not in typed)
         return
     if release is not None:
         release_version(versions, release)
@@ -30,10 +31,10 @@ def run(dataset: Dataset, name: str, keep: str | None, release: str | None) -> N
         _print_versions(each)
 
 
-def _keep(versions: Versions, name: str) -> None:
+def _keep(versions: Versions, name: str, *, verify: bool) -> None:
     storage, listing = versions.storage, versions.listing()
     with FilmBar(sum(entry["nsamples"] for entry in entries(listing)), "clips") as bar:
-        hold = keep_version(versions, name, bar.seen)
+        hold = keep_version(versions, name, bar.seen, verify=verify)
     click.echo(f"version {hold.version} is kept as {name}, with {count(hold.clips)} clips:")
     for split in listing:
         folder = inside(versions.folder(name), split)

@@ -261,7 +261,7 @@ def _is_outdated(dataset: Dataset, name: str) -> bool:
 @click.option("--versions", is_flag=True, help="Only list the versions of the shards, their sizes and who holds them.")
 @click.option("--keep", metavar="NAME", help="Only keep the existing shards as a version with this name.")
 @click.option("--release", metavar="NAME", help="Only end this hold, and delete the shards that nobody else holds.")
-@click.option("--verify", is_flag=True, help="Check existing shards and rewrite damaged ones.")
+@click.option("--verify/--no-verify", help="Check existing shards and rewrite damaged ones. --keep checks by default.")
 @trainer_folder.options
 @plainly
 def export_command(
@@ -285,7 +285,7 @@ def export_command(
         raise click.BadParameter(str(error), param_hint="--shard-size") from None
     where = Dataset(dataset)
     if versions or keep is not None or release is not None:
-        _versions.run(where, name, keep, release)
+        _versions.run(where, name, keep, release, verify)
         return
     context = click.get_current_context()
     to_trainer = trainer_folder.is_wanted(context, only_for_shards(context.command))

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from curation.dataset import shard_summary
+from curation.dataset.held_copies import HeldCopies
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.shard_listing import (
     INDEX,
@@ -66,6 +67,13 @@ def _cleared_shards(versions: Versions, doomed: set[str], show: Show) -> dict[st
     cleared: dict[str, _Cleared | None] = {}
     if not held:
         return cleared
+    copies, listed = HeldCopies(versions), {}
+    pooled = set(storage.list(versions.pool))
+    for hold in versions.holds():
+        for entry in entries(versions.listing(hold.name)):
+            listed[entry["id"]] = entry
+            if hold.kind == "name" and not pooled.issuperset([entry["id"] + TAR, entry["id"] + INDEX]):
+                copies.repair(entry, verify=False)  # its only copy can be in the hold's folder
     for folder in (*(inside(versions.export, split) for split in ("", *SPLITS)), versions.pool):
         for stem, clip_ids in contents(storage, folder):
             if doomed.isdisjoint(clip_ids):
@@ -73,7 +81,10 @@ def _cleared_shards(versions: Versions, doomed: set[str], show: Show) -> dict[st
             its_id = stem.rpartition("/")[2] if folder == versions.pool else stored_id(storage, stem)
             if its_id in held and its_id not in cleared:
                 show(f"rewriting {stem}{TAR} for its holders")
-                cleared[its_id] = _clear(versions, stem, doomed)
+                intact = copies.repair(listed[its_id], verify=True)
+                if intact is None:
+                    show(f"{stem}{TAR} is damaged; its holders keep what can be read of it")
+                cleared[its_id] = _clear(versions, intact or stem, doomed)
     return cleared
 
 

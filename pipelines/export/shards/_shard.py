@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.held_copies import HeldCopies, matches_index
 from curation.dataset.shard_listing import shard_id, stored_id
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
@@ -87,6 +88,10 @@ def write_shard(
     if done is None:
         preserve_if_needed(dataset.storage, stem, held, clips_move=not append)
         done = _write(dataset, stem, samples, digest.hexdigest(), limits, errors, written)
+        if done["id"] in held:  # it was damaged, and so are its hard links in versions/
+            _, export, shard = stem.split("/", 2)
+            copies = HeldCopies(Versions(dataset.storage, export))
+            copies.repair(done | {"shard": shard}, verify=True, verified=[stem])
     return done, errors
 
 
@@ -122,25 +127,7 @@ def _complete(
     is_as_planned = metadata.get(b"clipmill_plan", b"").decode() in digests
     if not (is_as_planned or (entry["id"] in held and has_same_samples(storage, f"{stem}.tar", table, samples))):
         return None
-    return entry if not verify or _intact(dataset, f"{stem}.tar", table.to_pylist()) else None
-
-
-def _intact(dataset: Dataset, name: str, rows: list[dict[str, Any]]) -> bool:
-    """Whether a shard's members are those that its index holds the checksums of."""
-    with dataset.storage.fs.open(dataset.storage.path(name), "rb") as file:
-        for row in rows:
-            for kind in ("mp4", "json", "txt"):
-                file.seek(row[f"{kind}_offset"] - BLOCK)
-                header, content = file.read(BLOCK), file.read(row[f"{kind}_size"])
-                if zlib.crc32(content) != row[f"{kind}_crc32"]:
-                    return False
-                try:
-                    member = tarfile.TarInfo.frombuf(header, "utf-8", "surrogateescape")
-                except tarfile.HeaderError:
-                    return False
-                if (member.name, member.size) != (f"{row['clip_id']}.{kind}", len(content)):
-                    return False
-    return True
+    return entry if not verify or matches_index(storage, f"{stem}.tar", table) else None
 
 
 def _write(

@@ -1,12 +1,14 @@
-"""What people do with the versions of an export: keep one by name, list them, and release one."""
+"""What people do with the versions of an export: keep one by name, verify or list them, and release one."""
 
 import os
 import re
+import shlex
 from collections import Counter
 from collections.abc import Callable
 from typing import NamedTuple
 
-from curation.dataset.shard_listing import entries
+from curation.dataset.held_copies import HeldCopies
+from curation.dataset.shard_listing import TAR, entries
 from curation.dataset.versions import Hold, Versions
 from curation.decisions.rules import DECISION_NAME
 from pipelines.catalog.dataset import DatasetError
@@ -23,22 +25,71 @@ class VersionUse(NamedTuple):
     holds: list[Hold]
 
 
-def keep_version(versions: Versions, name: str, show: Callable[[int], None] = lambda clips: None) -> Hold:
-    """Keep the newest export under a name. The same call finishes an interrupted one. Raises DatasetError."""
+def keep_version(
+    versions: Versions, name: str, show: Callable[[int], None] = lambda clips: None, *, verify: bool = True
+) -> Hold:
+    """Keep the newest export under a name. The same call finishes an interrupted one, and restores lost copies.
+
+    Args:
+        show: is told how many clips are done.
+        verify: read the shards against their checksums. Without it, only their sizes are checked.
+
+    Raises:
+        DatasetError: the name is taken or not allowed, or a shard is missing or damaged.
+    """
     if not re.fullmatch(DECISION_NAME, name) or name.startswith(("run-", "subset-")):
         allowed = "letters, digits, and - _ . after the first letter, and do not begin with run- or subset-"
         raise DatasetError(f"{name!r} cannot name a version: use {allowed}")
     newest = versions.newest()
     if newest is None:
         raise DatasetError(f"{versions.storage.url(versions.export)} is no complete export; export it first")
-    hold = versions.hold(name) or versions.take(Hold(name, newest, "name", os.environ.get("USER", "")))
-    clips = 0
+    hold = versions.hold(name)
+    copies, clips = HeldCopies(versions), 0
+    for entry in entries(versions.listing(name if hold else "")):
+        if copies.repair(entry, verify=verify) is None:
+            if hold and hold.version != newest:
+                raise DatasetError(_lost_message(versions, name, [entry["shard"]]))
+            tar = versions.storage.url(f"{versions.export}/{entry['shard']}{TAR}")
+            command = shlex.join(["clipmill", "export", versions.storage.root, "--decision", versions.name, "--verify"])
+            raise DatasetError(f"{tar} or its index is missing or damaged; repair it with `{command}`, then keep it")
+        clips += entry["nsamples"]
+        show(clips // 2)  # publishing is the other half
+    hold = hold or versions.take(Hold(name, newest, "name", os.environ.get("USER", "")))
     for entry in versions.publish(name):
         clips += entry["nsamples"]
-        show(clips)
+        show(clips // 2)
     if hold.version != newest:
         raise DatasetError(f"{name} already keeps version {hold.version}; choose another name, or release it first")
     return hold
+
+
+def verify_versions(versions: Versions) -> list[str]:
+    """Repair the held versions, once the newest export is verified. Returns a warning for each that has lost shards."""
+    copies = HeldCopies(versions)
+    verified = {f"{versions.export}/{entry['shard']}" for entry in entries(versions.listing())}
+    is_intact: dict[tuple[str, str], bool] = {}
+    warnings = []
+    for hold in versions.holds():
+        lost = []
+        for entry in entries(versions.listing(hold.name)):
+            key = entry["shard"], entry["id"]
+            if key not in is_intact:
+                is_intact[key] = copies.repair(entry, verify=True, verified=verified) is not None
+            if not is_intact[key]:
+                lost.append(entry["shard"])
+        if lost:
+            warnings.append(_lost_message(versions, hold.name, lost))
+        if hold.kind == "name":
+            list(versions.publish(hold.name))
+    return warnings
+
+
+def _lost_message(versions: Versions, hold: str, shards: list[str]) -> str:
+    others = f" and {len(shards) - 1} more shards" if shards[1:] else ""
+    return (
+        f"{versions.storage.url(versions.folder(hold))} has lost {shards[0]}{TAR}{others}: no intact copy is left; "
+        f"restore {versions.storage.url(versions.pool)} from a backup, or release {hold}"
+    )
 
 
 def release_version(versions: Versions, name: str) -> None:

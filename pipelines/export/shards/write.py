@@ -72,6 +72,7 @@ from pipelines.export.shards._survey import Survey
 from pipelines.export.shards.card import NAMES as CARDS
 from pipelines.export.shards.card import write_card_of
 from pipelines.export.shards.layout import GROUPS, MARKER, ShardLimits, appends
+from pipelines.export.shards.named_versions import verify_versions
 from pipelines.export.shards.summary import write_summary
 from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
 from workers.tasks import each
@@ -125,7 +126,8 @@ def export(
     these, that of the existing export stays. If some readers cannot decode the clips, the result has `warnings`.
     `header_crop`: crop the right and the bottom of H.264 clips without re-encoding; None keeps the existing choice.
     `quality`: `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
-    `verify`: read shards that are there against their checksums, and write those again that are damaged.
+    `verify`: read shards that are there against their checksums, and write those again that are damaged. Held
+    versions are repaired from intact copies.
     `show` is told after every shard and re-encoded clip. What it raises ends the export; the same call resumes it.
 
     Raises:
@@ -239,6 +241,8 @@ def export(
     write_listing(storage, top, indexes)
     codecs = sum((plan.codecs for plan in plans.splits.values()), Counter[str]())
     said = [*codec_warnings(codecs, str(where), name), *plans.warnings]
+    if verify:
+        said += verify_versions(versions)
     warned = {"warnings": said} if said else {}
     if not splits:
         return indexes[""] | warned

@@ -1,6 +1,7 @@
 """A held version stays as it is, shares its shards, and loses only removed clips. No clip is encoded twice."""
 
 import json
+import os
 import shutil
 from functools import partial
 from itertools import count
@@ -25,6 +26,7 @@ from pipelines.export.shards.write import export
 from pipelines.job.plan import Node, make_plan, measured
 from pipelines.report.disk_use import disk_use
 from pipelines.spec import parse_spec
+from tests.pipelines.export.damage import HARMS, harm
 from tests.pipelines.job.kill_points import files_with, killed
 from tests.synthetic import make_dataset
 
@@ -137,6 +139,133 @@ def test_a_damaged_hold_stops_an_export_until_it_is_released(root):
     (root / "versions/default/run-1/hold.json").write_text("{")
     assert "hold.json is damaged" in command(root).output
     assert command(root, "--release", "run-1").exit_code == command(root).exit_code == 0
+
+
+def test_a_hold_of_0_8_opens_and_one_of_a_newer_format_is_not_called_damaged(root):
+    held(root)
+    versions, path = Versions(Storage(root), "default"), root / "versions/default/run-1/hold.json"
+    hold, stored = versions.hold("run-1"), json.loads(path.read_text())
+    assert stored.pop("format") == 1
+    for content in (stored, stored | {"format": 1, "expires": "never"}):
+        path.write_text(json.dumps(content))
+        assert versions.hold("run-1") == hold
+    path.write_text(json.dumps(stored | {"format": 2}))
+    assert "written by a newer Clipmill" in command(root).output
+
+
+@pytest.fixture(params=["hard links", "copies"])
+def links(request, monkeypatch):
+    def refuse(*paths):
+        raise PermissionError("this file system has no hard links")
+
+    if request.param == "copies":
+        monkeypatch.setattr(os, "link", refuse)
+
+
+def published(folder):
+    """What another trainer reads of a named version."""
+    listed = folder / "shards.txt"
+    urls = listed.read_text().split() if listed.exists() else list(map(str, folder.glob("*.tar")))
+    samples = webdataset.WebDataset(urls, shardshuffle=False) if urls else []
+    return {each["__key__"]: [each["mp4"], each["json"], each["txt"]] for each in samples}
+
+
+def every_harm(files, in_ci):
+    """Each export takes a second, so one case stands for all in a quick run."""
+    cases = [(kind, file) for kind in HARMS for file in files]
+    return [pytest.param(*case, marks=() if case == in_ci else pytest.mark.long) for case in cases]
+
+
+@pytest.mark.parametrize(("kind", "file"), every_harm(["000000.tar", "000000.index.parquet"], ("bytes", "000000.tar")))
+def test_an_export_with_a_bad_file_is_not_kept_until_it_is_repaired(root, kind, file):
+    before = read(root / "shards/default")
+    harm(root / "shards/default" / file, kind)
+    refused = command(root, "--keep", "v1")
+    assert refused.exit_code == 2
+    assert "000000.tar or its index is missing or damaged" in refused.output
+    assert not (root / "versions/default/v1").exists()
+    assert command(root, "--keep", "v0", "--no-verify").exit_code == (0 if (kind, file[-3:]) == ("bytes", "tar") else 2)
+    assert command(root, "--verify", "--shard-clips", "5").exit_code == command(root, "--keep", "v1").exit_code == 0
+    assert published(root / "versions/default/v1") == read(root / "shards/default")
+    assert all(published(folder) == before for folder in root.glob("versions/default/v0"))
+
+
+@pytest.mark.parametrize(
+    ("kind", "pattern"),
+    [
+        *every_harm(["shards/default/*.tar", "versions/*/.shards/*.tar"], ("bytes", "shards/default/*.tar")),
+        pytest.param("missing", "versions/*/.shards/*.parquet", marks=pytest.mark.long),
+    ],
+)
+def test_verify_repairs_every_copy_of_a_kept_shard(root, links, kind, pattern):
+    exported(root, layout="append")
+    before = read(root / "shards/default")
+    command(root, "--keep", "v1")
+    harm(min(root.glob(pattern)), kind)
+    assert "has lost" not in command(root, "--verify", "--shard-clips", "5").output
+    assert published(root / "versions/default/v1") == before
+    command(root, "--keep", "v2")
+    shutil.rmtree(root / "shards")
+    assert published(root / "versions/default/v2") == read(root / "versions/default/v1") == before
+
+
+def test_keep_does_not_publish_a_damaged_copy_that_an_earlier_repair_has_left(root, links):
+    before = read(root / "shards/default")
+    command(root, "--keep", "v1")
+    tar = root / "shards/default/000000.tar"
+    intact = tar.read_bytes()
+    tar.unlink()
+    tar.write_bytes(intact)
+    for pooled in root.glob("versions/default/.shards/*.tar"):
+        if pooled.read_bytes() == intact:
+            harm(pooled, "bytes")
+    assert command(root, "--keep", "v2").exit_code == 0
+    assert published(root / "versions/default/v1") == published(root / "versions/default/v2") == before
+
+
+@pytest.mark.long
+def test_a_shard_without_an_intact_copy_is_reported(root):
+    held(root)
+    command(root, "--keep", "v1")
+    harm(root / "shards/default/000001.tar", "truncated")
+    exported(root, "60%", layout="sorted")
+    warnings = export(str(root), "default", shard_clips=5, verify=True)["warnings"]
+    assert [each.split("/default/")[1].partition(":")[0] for each in warnings[-2:]] == [
+        "run-1 has lost 000001.tar",
+        "v1 has lost 000001.tar",
+    ]
+    assert "v1 has lost 000001.tar" in command(root, "--keep", "v1").output
+
+
+@pytest.mark.parametrize("clips", [1, None], ids=["one clip", "all clips"])
+def test_a_takedown_leaves_no_dead_url(root, links, clips):
+    before = read(root / "shards/default")
+    command(root, "--keep", "v1")
+    doomed = sorted(before)[:clips]
+    purge_versions(Storage(root), doomed, print)
+    assert published(root / "versions/default/v1") == {key: before[key] for key in before.keys() - doomed}
+
+
+def test_a_takedown_rewrites_a_version_from_its_intact_copy(root, links):
+    before = read(root / "shards/default")
+    command(root, "--keep", "v1")
+    tar = root / "shards/default/000000.tar"
+    half = tar.read_bytes()[: tar.stat().st_size // 2]
+    tar.unlink()
+    tar.write_bytes(half)
+    purge_versions(Storage(root), [min(before)], print)
+    del before[min(before)]
+    assert published(root / "versions/default/v1") == before
+
+
+def test_a_takedown_finds_a_clip_whose_only_copy_is_in_a_named_version(root):
+    before = read(root / "shards/default")
+    command(root, "--keep", "v1")
+    shutil.rmtree(root / "shards")
+    shutil.rmtree(root / "versions/default/.shards")
+    purge_versions(Storage(root), [min(before)], print)
+    del before[min(before)]
+    assert published(root / "versions/default/v1") == before
 
 
 def test_a_removal_clears_every_version_and_gives_the_export_a_new_one(root):

@@ -8,6 +8,7 @@ import os
 import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from copy import deepcopy
 from functools import partial
 from itertools import count, pairwise
@@ -33,10 +34,12 @@ from pipelines.changes.removal.remove import remove_videos
 from pipelines.choices.by_clip import manual_choices
 from pipelines.choices.review.marks import settle_mark
 from pipelines.export.shards.named_versions import keep_version, release_version
+from pipelines.export.shards.write import export
 from pipelines.job.curate import curate
 from pipelines.search.examples import answers, set_answers
 from pipelines.trainers.run import Order, export_for
 from tests.examples import examples
+from tests.pipelines.export.damage import HARMS, harm
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import files_with, killed
@@ -516,6 +519,30 @@ class Sequences(RuleBasedStateMachine):
         del self.held[name][hold]
         assert self.held[name] or not list(self.path(name).glob("versions/**/*.tar"))
 
+    @rule(data=st.data(), name=st.sampled_from(["p", "q", "all"]), kind=st.sampled_from(HARMS))
+    def harm_a_shard(self, data, name, kind):
+        if name not in self.usable():
+            return
+        self.export_shards(name)
+        tars = sorted(self.path(name).glob("shards/**/*.tar")) + sorted(self.path(name).glob("versions/**/*.tar"))
+        if tars:
+            self.repair(name, data.draw(st.sampled_from(tars)), kind)
+
+    def repair(self, name, tar, kind):
+        """Whatever `--keep` accepts is whole. After `--verify`, every version is whole, or is named in a warning."""
+        samples, versions = [sample[:4] for sample in in_shards(self.path(name))], self.versions(name)
+        harm(tar, kind)
+        with suppress(clipmill.DatasetError):
+            hold = keep_version(versions, f"kept-{next(self.numbers)}")
+            assert [sample[:4] for sample in in_tars(self.path(name) / versions.folder(hold.name))] == samples
+            self.held[name][hold] = samples
+        warnings = " ".join(export(str(self.path(name)), "default", verify=True).get("warnings", ()))
+        for hold in list(self.held[name]):
+            if f"/{hold.name} has lost" in warnings:
+                release_version(versions, hold.name)
+                del self.held[name][hold]
+        self.export_shards(name)
+
     def check_versions(self, name):
         """A held version loses removed videos, and nothing else changes it."""
         for hold, samples in self.held[name].items():
@@ -600,6 +627,9 @@ def test_held_versions_outlast_a_prune_a_merge_and_a_move_but_not_a_removal(vide
         steps = Sequences(videos, first_datasets(videos, tmp_path / "original"), tmp_path / "copy")
         steps.hold_version("p", by_name=True)
         steps.hold_version("all", by_name=False)
+        for name, kind in zip(("p", "p", "all"), HARMS, strict=True):
+            steps.repair(name, min(steps.path(name).glob("shards/**/*.tar")), kind)
+        assert all(steps.held[name] for name in ("p", "all")), "the export could write each of these shards again"
         steps.say_of_video("p", Frames(1, 0, 20), "choice")
         steps.move("all", merges=True)
         assert prune_clips(steps.path("p"), ["default"], False, lambda plan: True, print).clips
