@@ -41,6 +41,7 @@ ALIKE = {
     r"manual_(left|top|right|bottom)": ("fraction", "edges of a manual crop; null in the files"),
     r"caption_\w+_flaw": ("", "what is wrong with that caption; null if nothing"),
     r"caption_\w+_date": ("", "day on which a model wrote that caption (UTC)"),
+    r"caption_\w+_original": ("", "the model's answer, if that caption is a repair of it; null before 0.9"),
     r"cuts_\dfps": ("", "found by the pass at that rate; null unless the detector is paper"),
     r"(flow|images|captions|text|speech)_s": ("s", "CPU time of that stage of models; null where it was off"),
 }

@@ -210,6 +210,8 @@ def _captions(row: dict[str, Any]) -> list[tuple[str, str]]:
         if text is not None or error:
             told = text if text is not None else f"could not be made: {error}"
             found.append((column.removeprefix("caption_"), f"{told}{f'  ({model})' if model else ''}"))
+        if original := row.get(f"{column}_original"):
+            found.append(("before its repair", original))
     if (transcript := clip_transcript(row)) is not None:
         found.append(("transcript", transcript or "nobody speaks"))
     return found

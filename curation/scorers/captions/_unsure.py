@@ -10,9 +10,16 @@ from curation.scorers.captions.merge import content_words
 
 _PHRASE = re.compile(
     r"(?<=\w\w[.!?]) |,? (?=(?:with|in|on|near|against|while|under|behind|inside|next to|surrounded by) )"
+    r"|,? (?=(?:filled|covered|lined|topped|adorned|decorated|dressed|placed|positioned|set) (?:with|in|on|against) )"
     r"|, (?=(?:and|which|possibly|likely|\w+ing) )"
 )
 """Where a sentence or a phrase begins."""
+_NEEDS_MORE = re.compile(
+    r"\b(?:\w{3,}ed|\w+ly|being|set|lit|laden|clad|made|worn|rich|close|appears?|seems?"
+    r"|(?:interact|lean|focus|engag|participat|rest|ly|li)(?:e?s|ing))$"
+    r"|\b(?:puts?|putting|places|placing)\b(?:(?! (?:in|on|into|onto) ).)*$"
+)
+"""Endings that leave a sentence incomplete, as in "A container filled" or "A woman puts a cup"."""
 _LEAST_WORDS = 3
 
 
@@ -43,4 +50,4 @@ def _first_guess(text: str, tokens: Sequence[tuple[str, float]], least: float) -
 
 def _stands_alone(start: str) -> bool:
     words = start.split()
-    return len(words) >= _LEAST_WORDS and bool(content_words(words[-1]))
+    return len(words) >= _LEAST_WORDS and bool(content_words(words[-1])) and not _NEEDS_MORE.search(start)

@@ -153,10 +153,10 @@ class Captioners:
                 row["caption_merged_error"] = answer.reason
             elif answer.source == "merged":
                 row["merge_fallback"] = None
-                _write(row, "caption_merged", answer.text)
+                _write(row, "caption_merged", answer.written or answer.text)
             else:  # one of the two captions, which has been checked against its own prompt
                 row |= {"caption_merged": answer.text, "merge_fallback": answer.reason}
-                for ending in ("flaw", "repair"):
+                for ending in ("flaw", "repair", "original"):
                     row[f"caption_merged_{ending}"] = row.get(f"caption_{answer.source}_{ending}")
 
     def _results(self, clips: Sequence[Any], group: _Group) -> list[Mapping[str, Result]]:
@@ -207,6 +207,7 @@ def _write(row: Row, column: str, result: Result) -> None:
         row[f"{column}_error"] = caption_flaws.with_answer(f"flawed_caption: {flaw}", result.text)
     else:
         row |= {column: result.text, f"{column}_flaw": None, f"{column}_repair": result.repaired}
+        row[f"{column}_original"] = result.original and result.original.encode(errors="replace").decode()
 
 
 def _judge(row: Row) -> None:

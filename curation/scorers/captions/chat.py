@@ -373,8 +373,10 @@ class ChatMerger(_Asker):
                 break
         sentence, reason = check_merged(caption.text if isinstance(caption, Written) else "", *pair)
         reason = reason or flaw
+        if reason is None and isinstance(caption, Written):
+            return MergedCaption(sentence, "merged", None, replace(caption, text=sentence))
         # Of the paper's two captions the spatial one came out better (appendix E.2.2).
-        return MergedCaption(sentence, "merged", None) if reason is None else MergedCaption(pair[0], "spatial", reason)
+        return MergedCaption(pair[0], "spatial", reason)
 
     def _messages(self, spatial: str, temporal: str) -> list[dict[str, Any]]:
         messages = [{"role": "system", "content": self.question.prompt}]

@@ -187,7 +187,10 @@ def _results(reading: "Reading", asked: Question) -> Sequence[Result]:
 
 def _caption(answer: "Answer", asked: Question) -> Written | CannotScore:
     text = without_guesses(answer.text, answer.tokens, asked.min_probability)
-    return finished(text, answer.cut_off and text == answer.text, asked.prompt)
+    caption = finished(text, answer.cut_off and text == answer.text, asked.prompt)
+    if isinstance(caption, Written) and text != answer.text:
+        return replace(caption, original=answer.text)
+    return caption
 
 
 def finished(text: str, cut_off: bool, prompt: str = "") -> Written | CannotScore:

@@ -14,12 +14,13 @@ Stage contract:
 import math
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from curation.errors import CannotScore
 from curation.scorers.captions._attention import without_cudnn_attention
+from curation.scorers.captions.answers.written import Written
 from curation.scorers.captions.videoblip import refuse_missing
 from curation.scoring.batching import Batches, caption_batch
 from curation.weights.compat import ensure_torchvision
@@ -74,11 +75,13 @@ class MergedCaption:
         reason: why it was not merged: `one_caption`, `same`, `too_long`, `empty`, `comment`, `repeats`, `lost_facts`,
             `new_facts`;
             None for a merged one.
+        written: the merged caption with its repair, where the answer has been checked already.
     """
 
     text: str
     source: str
     reason: str | None
+    written: Written | None = field(default=None, compare=False)
 
 
 class CaptionMerger:

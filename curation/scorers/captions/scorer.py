@@ -18,7 +18,9 @@ def _caption(kind: str, doc: str, role: str = "", made_of: tuple[str, ...] = (),
     date = field(f"{name}_date", pa.string(), f"day on which a model wrote the {kind} caption (UTC)")
     doc_of_repair = f"the flaw that was removed from the {kind} caption, or `none`; null before 0.8"
     repair = field(f"{name}_repair", pa.string(), doc_of_repair)
-    return Column(name, "text", doc=doc, role=role or name, made_of=made_of, beside=(flaw, date, repair, *more))
+    original = field(f"{name}_original", pa.string(), f"the model's answer, if the {kind} caption is a repair of it")
+    beside = (flaw, date, repair, original, *more)
+    return Column(name, "text", doc=doc, role=role or name, made_of=made_of, beside=beside)
 
 
 _CAPTIONS = (
@@ -35,6 +37,8 @@ _CAPTIONS = (
     _caption("long", "caption of the whole clip in a paragraph"),
 )
 ANY_CAPTION = tuple(column.name for column in _CAPTIONS)
+ORIGINALS = tuple(f"{name}_original" for name in ANY_CAPTION)
+"""Answers with their flaws, which no export has."""
 
 
 class Captions(BuiltIn):

@@ -22,6 +22,7 @@ from curation.decisions.flawed_captions import count_unrepaired
 from curation.decisions.score_table import connect, view_clips
 from curation.decisions.split import COLUMN
 from curation.decisions.stale import count_stale
+from curation.scorers.captions.scorer import ORIGINALS
 from pipelines.catalog.decisions.files import DecisionPart
 from pipelines.catalog.queries.snapshot import join_edits
 from pipelines.catalog.rows.parts import ClipPart, over_parts
@@ -33,7 +34,8 @@ from workers.tasks import threads
 _ROWS_IN_MEMORY = 100_000
 _FULL_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _UNREAD = ("embedding", "fingerprint", "copy_signature")
-_NOT_IN_SAMPLES = (*_UNREAD, *RELATIVE, "place", "media_file", "media_offset", "thumbnail_offset", "thumbnail_size")
+_LOCATION = ("place", "media_file", "media_offset", "thumbnail_offset", "thumbnail_size")
+_NOT_IN_SAMPLES = (*_UNREAD, *RELATIVE, *ORIGINALS, *_LOCATION)
 
 
 @dataclass(frozen=True)

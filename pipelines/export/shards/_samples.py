@@ -15,13 +15,14 @@ from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import MASK, MaskBox, mask_data
 from curation.dataset import schema
+from curation.scorers.captions.scorer import ORIGINALS
 from curation.url_secrets import without_secrets
 from pipelines.catalog.rows.corrected_times import delivered_columns
 from pipelines.catalog.tables.media import BLOCK
 from pipelines.export.shards.video_format import as_json
 
 POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
-NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint", "copy_signature", CORRECTION, *MANUAL_CROP)
+NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint", "copy_signature", CORRECTION, *MANUAL_CROP, *ORIGINALS)
 RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip", "nearest_match")
 """Columns that change when other clips are added. In appended shards they are null, or no shard would stay."""
 ADDED = (

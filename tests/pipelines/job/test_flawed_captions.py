@@ -61,6 +61,8 @@ def test_a_refusal_is_withheld_counted_and_asked_for_again(server, spec):
     server.answer = lambda body: said(both if "response_format" in body else REFUSAL)
     out = curate(spec).storage.local()
     assert delivered(out) == "The rabbit wakes up."
+    assert [clip["caption_long_original"] for clip in clipmill.open(out)] == ["The **rabbit** wakes up."]
+    assert b"**rabbit**" not in b"".join(path.read_bytes() for path in out.glob("shards/**/*.tar"))
     (row,) = clipmill.open(out).to_arrow(["caption_short_error", "caption_flaw"]).to_pylist()
     assert (row["caption_short_error"], row["caption_flaw"]) == (f"flawed_caption: refusal: “{REFUSAL}”", "refusal")
 

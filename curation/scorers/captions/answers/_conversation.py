@@ -1,13 +1,14 @@
 """Finds where a model talks to its user or to itself instead of describing the clip.
 
 A caption speaks of the scene. So the patterns look for a speaker, a listener or the request, outside of quotations.
+Where the same words can describe a scene, the text stays as it is.
 """
 
 import re
 
 from curation.scorers.captions.answers._markup import unwrapped
 from curation.scorers.captions.answers._sentences import own_words, sentences, without_quotes
-from curation.scorers.captions.answers._talk import denies, is_talk
+from curation.scorers.captions.answers._talk import denies, is_talk, names_task
 
 
 def _any_of(*patterns: str) -> re.Pattern[str]:
@@ -26,7 +27,8 @@ _SEEN = r"(?:(?:we|you|I|one) (?:can )?(?:see|observe) (?:that )?)"
 
 _REFUSAL = _any_of(
     # It apologizes, or speaks of what it can do.
-    r"^\W*(?:(?:so |very )?sorry(?:[,.!]| but| I\b| for)|(?:my )?apologies|unfortunately|regrettably|oops[,!])",
+    r"^\W*(?:(?:so |very )?sorry(?:[,.!]| but| I\b| for)|(?:my )?apologies"
+    r"|(?:unfortunately|regrettably)\b(?! \w+ed,)|oops[,!])",
     rf"(?<!War )\bI(?:'m|'d|'ll|'ve)?(?: \w+){{0,2}} "
     rf"(?:{_NOT}|sorry|afraid|apologi[sz]e|decline|refuse|refrain|lack|condemn)\b",
     r"\bI(?:'m|'d|'ll)?(?: \w+){0,2} (?:only|must|have to|need|require|trouble|difficulty|uncomfortable|pass|skip)\b",
@@ -68,13 +70,15 @@ _REFUSAL = _any_of(
     r"\b(?:content|safety|usage|community|ethical|use case) (?:polic|guidelines|filter|restrictions)",
     rf"\b(?:{_INPUT}|response|output) (?:was |is |has been )?"
     rf"(?:blocked|flagged|filtered|removed|denied|withheld|rejected)(?:\W*$| as| for| due)",
-    r"^(?:it|this|that|describing)\b.{0,60}\b"
+    rf"^(?:it|(?:this|that)(?: (?:kind of )?(?:{_INPUT}|question))?|describing\b.{{0,60}})"
+    r"(?:'s| is| are| (?:would|may|could) be| (?:seems|appears)(?: to be)?)(?: \w+ly)?(?: \w+ (?:and|or))? "
     r"(?:inappropriate|unethical|illegal|(?:not|never) (?:appropriate|ethical|acceptable|allowed|permitted))\b",
+    r"^(?:it|this|that)\b.{0,60}\b(?:inappropriate|unethical|illegal)(?: (?:or|and) \w+)? (?:content|material)\b",
     r"^(?:\w+, )?it(?:'s| is) (?:not (?:appropriate|ethical|safe or)|important to "
     r"(?:always )?(?:respect|promote|prioritize|treat))",
-    r"^(?:the|this|that) (?:question|request)\b(?! mark)",
-    r"^\W*(?:(?:api |internal |server )*error(?::| code| \d|\W*$)|an error (?:has )?occurred|something went wrong"
-    r"|rate limit|traceback \(|\d{3} (?:bad|service|not found|internal))",
+    r"^(?:the|this|that) (?:question|request)\b(?! (?:mark|form|on|in)\b)",
+    r"^\W*(?:(?:api |internal |server )*error(?::| code| \d+\b(?! [a-z])|\W*$)|an error (?:has )?occurred"
+    r"|something went wrong|rate limit|traceback \(|\d{3} (?:bad|service|not found|internal))",
     # The usual openings in other languages.
     r"^(?:很|非常)?(?:抱歉|对不起)|我无法|我不能|^请(?:提供|上传)|^申し訳|^죄송|^извините"
     r"|^к сожалению|^lo siento|^no puedo|^desculpe",
@@ -83,18 +87,35 @@ _REFUSAL = _any_of(
 _REASONING = _any_of(
     r"\bthe user(?: \w+)? (?:wants|asks|asked|asking|requested|needs) "
     r"(?:me|for|an?)\b[\w -]{0,40}(?:descri|caption|sentence)",
-    r"^(?:(?:okay|ok|alright|so|first|now|got it)[,.] )*(?:let me|let's|(?:I|we) (?:need to|should)) (?!know)",
+    r"^(?:(?:okay|ok|alright|so|first|now|got it)[,.] )*(?:let me|let's|(?:I|we) (?:need to|should)) "
+    r"(?!know|(?-i:[A-Z]))",
     r"^step 1[:.]|^(?:the|my) task is\b|^we(?: are|'re) (?:given|asked)|\b(?:caption|description) (?:must|should)\b",
     r"^(?:wait|hmm+)[,.]|^(?:thinking|thought|reasoning)(?: process)?(?::|\.\.\.)",
 )
+_GREETING = re.compile(
+    r"(?i)(?:sure(?: thing)?|certainly|of course|okay|ok|absolutely|understood|alright|got it|yes|no problem|hello"
+    rf"|great(?: (?:question|request|choice|{_MEDIA}))?)(?:[!,.:]+(?: |$)| ?[—–] ?| - )"
+)
+_OPENING_WORD = re.compile(
+    r"(?i)(?:an?|the|this|these|there|here|below|it|I|we|let|in|based|happy|some|someone|several|two|three|sure)\b"
+)
+_SHOWS = re.compile(
+    rf"(?i){_THIS_VIDEO} (?:(?:appears|seems) to )?(?:shows?|depicts?|features?|captures?|showcases?|displays?"
+    r"|presents?|portrays?|illustrates?|is of|(?:opens|begins|starts) with)(?: the following)?:? (?:that |us )?"
+    r"(?!(?:how|off|up|no|of|and|is|are|on|in|at|as|through|signs of)\b)(?=\S+ \S)"
+)
+_SECOND_VERB = re.compile(
+    r"(?:,? and(?: then)?|,? then|,? before) (?:shows|pans|cuts|ends|concludes|transitions|zooms|focuses|shifts"
+    r"|switches|fades|captures|features|includes|highlights"
+    r"|(?:cutting|panning|transitioning|zooming|shifting|switching) to)\b"
+)
+"""Its subject is the video, as in "The video shows a dog, then pans to a house"."""
 _PREAMBLE = _any_of(
-    r"(?:sure(?: thing)?|certainly|of course|okay|ok|absolutely|understood|alright|got it"
-    r"|yes|no problem|hello|great(?: \w+)?)(?:[!,.:]+(?: |$)| ?[—–] ?| - )",
     r"(?:here(?:['’]s| is| are)|below is|the following is) [^.:]*\b"
     r"(?:caption|description|summary|sentence|paragraph|breakdown|analysis|what)[^.:]*[.:] ?",
     r"thank(?:s| you) for [^.!]*[.!] ",
-    r"[\w ,'’-]{0,70}\b(?:(?:described|summari[sz]ed) as(?: follows)?|in "
-    r"(?:one|a) (?:\w+ )?sentence|(?:would|could) be): ",
+    rf"(?:[\w ,'’-]{{0,50}}\b(?:{_MEDIA}|scene|caption|description|summary|sentence|it|this)\b[\w ,'’-]{{0,50}})?"
+    r"\b(?:(?:described|summari[sz]ed) as(?: follows)?|in (?:one|a) (?:\w+ )?sentence|(?:would|could) be): ",
     rf"here,? {_SEEN}",
     r"here (?:you go|it is)[.:!] ",
     r"(?:I['’]d be (?:happy|glad) to|happy to|I can|I will|I['’]ll|let me) (?:help|describe)[^.:!]*[.:!] ",
@@ -103,10 +124,10 @@ _PREAMBLE = _any_of(
     r"(?:(?:an?|the|short|long|detailed|brief|final|possible|one-sentence|video|image|clip|scene) )*"
     r"(?:caption(?:_\w+)?|description|answer|response|summary|output)(?: of the \w+)?(?: is| could be)? ?: ?",
     r"(?:from|based on) what (?:I can see|is (?:visible|shown)), ",
-    rf"(?:in|based on|looking at|from|(?:after|upon) \w+ing) {_THIS_VIDEO}(?:, {_SEEN}?| {_SEEN}|(?: (?=there |an? )))",
-    rf"{_THIS_VIDEO} (?:(?:appears|seems) to )?(?:shows?|depicts?|features?|captures?|showcases?|displays?|presents?"
-    r"|portrays?|illustrates?|is of|(?:opens|begins|starts) with)(?: the following)?:? "
-    r"(?:that |us )?(?!(?:how|off|up|no|of|and|is|are)\b)",
+    rf"(?:in|based on|(?:after|upon) (?:analy[sz]|review)ing) {_THIS_VIDEO}(?:, {_SEEN}?| {_SEEN}| (?=there |an? ))",
+    # A person in the scene can look at a picture too.
+    rf"(?:looking at|from|(?:after|upon) \w+ing) {_THIS_VIDEO},? (?:{_SEEN}|(?=there |it (?:appears|seems)))",
+    rf"(?:looking at|from) (?=these |the (?:provided|given|attached|video|footage)){_THIS_VIDEO}, ",
     rf"(?:this (?:is|(?:appears|seems) to be) an?|these are) {_MEDIA}"
     rf"(?: clip)? (?:of|showing|that shows) (?!one video)",
     r"I (?:can )?see (?=an? )",
@@ -115,9 +136,12 @@ _CLOSING = _any_of(
     r"^\W*(?:(?:please |just )?let me know|(?:I )?hope (?:this|that)|feel free"
     r"|would you like|do you (?:want|need)|is there anything|anything else)",
     r"^\W*(?:if you(?:'d| would)? (?:like|need|want|have any)|want me to|shall I|note:|word count|\d+ words\W*$)",
-    r"^(?:this|the above) (?:caption|description|sentence) |^the description above (?!the\b)",
+    r"^(?:this|the above) (?:caption|description|sentence) (?!appears|fades|scrolls|is (?:written|shown|displayed))",
+    r"^the description above (?!the\b)",
     r"^(?:tags|hashtags|keywords):|^P\.S\.|^\[\w+\]$|^\W*end of (?:caption|description)",
 )
+_SCENE_SUBJECT = re.compile(rf"An? (?!(?:\w+ )?(?:{_INPUT}|error|caption|description|response|answer|AI|language)\b)")
+_SPEAKER = re.compile(r"(?:^|[,;:] |\b(?:but|so|and|that|which|as) )I\b|(?i:\b(?:me|my|our|you|your|please)\b)")
 _OPENS_AS_TALK = re.compile(
     r"^(?:I|Your?)(?:'\w+)? (?!(?:can |also |could )*(?:see|saw|notice|observe|watch)\b)[a-z]"
     r".*\b(?:the|this|these|that|your?|it|frames)\b"  # "I" also begins Italian and Swedish sentences
@@ -151,20 +175,42 @@ def without_remarks(text: str) -> str:
             break
         kept += sentence
     kept = kept.strip()
-    while preamble := _PREAMBLE.match(kept) or _lead_in(kept):
-        kept = unwrapped(kept[preamble.end() :])
+    while preamble := _preamble_of(kept):
+        kept = unwrapped(kept.removeprefix(preamble))
         if not kept[1:2].isupper():  # as in "iPhone"
             kept = kept[:1].upper() + kept[1:]
     return kept
 
 
+def _preamble_of(text: str) -> str:
+    """Return the opening that can be removed without harm to the sentence after it, or nothing."""
+    if greeting := _GREETING.match(text):
+        found = greeting[0]
+    elif shows := _SHOWS.match(text):
+        return "" if _SECOND_VERB.search(sentences(text)[0]) else shows[0]
+    elif other := _PREAMBLE.match(text) or _lead_in(text):
+        found = other[0]
+    else:
+        return ""
+    rest = text.removeprefix(found)
+    if not rest or _OPENING_WORD.match(rest):
+        return found
+    if found.rstrip().endswith((".", "!")):  # in "Help! is written in the sand", the sentence goes on
+        return "" if rest[0].islower() else found
+    return "" if greeting and ":" not in found else found  # as in "OK, written in chalk, fades"
+
+
 def _is_worded_as_refusal(sentence: str) -> bool:
-    return bool(_REFUSAL.search(own_words(sentence)))
+    """A sentence such as "A poster lists safety guidelines" has a subject in the scene, and no speaker."""
+    words = own_words(sentence)
+    if _SCENE_SUBJECT.match(words) and not _SPEAKER.search(words):
+        return False
+    return bool(_REFUSAL.search(words))
 
 
 def _is_closing(sentence: str) -> bool:
     """Return whether a later sentence speaks of the answer. A refusal is no closing, as it discredits the rest."""
-    if _CLOSING.search(sentence.replace("’", "'")):
+    if _CLOSING.search(own_words(sentence)):
         return True
     is_of_the_answer = bool(_OF_THE_ANSWER.search(own_words(sentence)))
     return is_of_the_answer and is_talk(sentence) and not _is_worded_as_refusal(sentence)
@@ -173,6 +219,8 @@ def _is_closing(sentence: str) -> bool:
 def _lead_in(text: str) -> re.Match[str] | None:
     """Find talk that leads up to the description, such as "Here is the result:"."""
     found = _LEAD_IN.match(text)
-    if found and is_talk(found[0]) and not denies(found[0]) and not _is_worded_as_refusal(found[0]):
+    if not found or (" " not in found[0].strip() and not names_task(found[0])):  # as in "Warning:" or "Time:"
+        return None
+    if is_talk(found[0]) and not denies(found[0]) and not _is_worded_as_refusal(found[0]):
         return found
     return None

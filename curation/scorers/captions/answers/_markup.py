@@ -53,10 +53,11 @@ def without_special_tokens(text: str) -> str:
 
 
 def without_tags(text: str) -> str:
-    """Remove tags and the coordinates of objects. A tag in quotation marks is text in the scene, and stays."""
+    """Remove tags and the coordinates of objects. In quotation marks they are text in the scene, and stay."""
     if answer := _ANSWER.search(text):
         text = answer["text"]
-    text = _COORDINATES.sub("", text)
+    unquoted = without_quotes(text)
+    text = _COORDINATES.sub(lambda box: "" if unquoted.startswith(box[0], box.start()) else box[0], text)
     visible = without_quotes(text)
     plain = _TAG.sub(lambda tag: " " if visible[tag.start()] == "<" else tag[0], text)
     return text if plain == text else re.sub(r" +(?=[.,])", "", plain)

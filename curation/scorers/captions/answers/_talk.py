@@ -57,8 +57,12 @@ def is_talk(sentence: str) -> bool:
     if not words or words[0] in ("a", "an") or '""' in own_words(sentence):  # it introduces a subject, or quotes one
         return False
     is_addressed = bool(_PERSONS.intersection(words)) or sentence.rstrip().endswith(("?", "!", ":"))
-    names_task = any(_is_among(word, _TASK) for word in words)
-    return (is_addressed or names_task or denies(sentence)) and _is_mostly_talk(words)
+    return (is_addressed or names_task(sentence) or denies(sentence)) and _is_mostly_talk(words)
+
+
+def names_task(sentence: str) -> bool:
+    """Return whether a sentence has a word for the request or the answer."""
+    return any(_is_among(word, _TASK) for word in _words_of(sentence))
 
 
 def denies(sentence: str) -> bool:

@@ -44,7 +44,8 @@ def checked(answer: str, prompt: str = "", *, cut_off: bool = False, refused: bo
         _check_prose(draft, prompt, cut_off, keeps_opening=bool(_OWN_OPENING.search(wishes)))
     if draft.flaw:
         return Written(_one_line(text), cut_off, today, flaw=draft.flaw)
-    return Written(_one_line(draft.text), False, today, repaired=worst(draft.repaired))
+    original = answer if draft.repaired else None
+    return Written(_one_line(draft.text), False, today, repaired=worst(draft.repaired), original=original)
 
 
 class _Draft:
@@ -86,6 +87,7 @@ def _check_prose(draft: _Draft, prompt: str, cut_off: bool, *, keeps_opening: bo
     if languages == {"en"}:  # what a cut leaves of random tokens can be too little to tell
         draft.reject_if("nonsense", _language.is_token_salad(uncut))
     words = len(draft.text.split()) + ("preamble" in draft.repaired)  # "The video shows a harbour." says enough
+    words += draft.text.lower().startswith(("someone ", "somebody "))  # as much as "A person"
     draft.reject_if("too_short", words < _LEAST_WORDS and not _UNSPACED.search(draft.text))
 
 

@@ -16,6 +16,7 @@ class Written:
         date: when it was written (UTC, ISO 8601): behind one name a server may have another model tomorrow.
         flaw: what is wrong with it and could not be repaired. Such a text is not stored as a caption.
         repaired: the worst flaw that was removed from the answer.
+        original: the answer, if the text is a repaired or shortened one.
     """
 
     text: str
@@ -23,6 +24,7 @@ class Written:
     date: str
     flaw: str | None = None
     repaired: str = NONE
+    original: str | None = None
 
 
 def worst(flaws: Iterable[str | None]) -> str:

@@ -36,11 +36,47 @@ GOOD = [
     "A plane lands. There is no text in the video.",
     "Man plays PlayStation game indoors.",
     "Background: a brick wall with ivy.",
+    "Great Danes, one black and one grey, run along a beach.",
+    "This drone shot reveals an illegal landfill beside a river.",
+    "Great Britain: a map on which the rivers light up.",
+    "Great waves, white with foam, crash on a pier.",
+    "Great, grey clouds roll over a field.",
+    "Hello, World! is printed in a terminal window.",
+    "Yes, No and Maybe buttons light up on a panel.",
+    "OK, written in chalk, fades in the rain.",
+    "Thank you for watching! appears over a sunset.",
+    "Warning: a yellow triangle blinks on a dashboard.",
+    "Time: 10:30 glows on an alarm clock.",
+    "After taking the photo, a woman smiles at her phone.",
+    "Looking at the picture, an old man begins to cry.",
+    "From the frame, a spider lowers itself on a thread.",
+    "The video displays on a wall of monitors.",
+    "The photograph shows signs of age, and a hand wipes it.",
+    "The video shows a dog on a lawn and then pans to a house.",
+    "The video opens with a wide shot of a city, then cuts to a kitchen.",
+    "The video shows fireworks.",
+    "A man stands beside a painting described as: oil on canvas.",
+    'A waiter stops at a table. "Would you like some water?" he asks. The guest nods.',
+    "A dog runs. This caption appears in white at the bottom.",
+    "A poster lists safety guidelines for a swimming pool.",
+    "A model does not support her weight, and falls on the runway.",
+    "A statue of Elizabeth I cannot be seen through the fog.",
+    "A television shows static, with no picture available.",
+    "It is an illegal street race at night, with two cars side by side.",
+    "That boat is fishing in waters where it is not allowed.",
+    "Error 404 flashes on a monitor in a dark office.",
+    "The question on the blackboard is wiped off by a teacher.",
+    "Let's Dance glows in neon above a bar.",
+    'A teacher writes "[1, 2, 3, 4]" on a whiteboard.',
+    "Someone walks",
 ]
 REPAIRED = {
     "preamble": [
         f"Sure! Here's a short caption for the clip:\n\n{DOG}\n\nLet me know if you want more!",
         f'Caption: "{DOG}"',
+        f"Great question! Okay, {DOG}",
+        "Looking at these frames, a dog runs on a beach.",
+        "The video shows a dog runs on a beach.",
         "In these frames, we can see a dog runs on a beach.",
         f"I can't identify people, but I can describe the scene. {DOG}",
         f"{DOG} (6 words)",
@@ -88,6 +124,10 @@ WITHHELD = {
         "Your request was blocked by the content policy.",
         "That kind of content is off limits for me.",
         "Policy prevents a response to this input.",
+        "This video contains inappropriate content.",
+        "It would be unethical to go on.",
+        "A person is there, but I cannot describe them.",
+        "An error occurred while loading.",
         "I received eight blank frames.",
         "Is there a particular part of the clip to describe?",
         "抱歉，我无法描述这张图片。",
@@ -118,12 +158,14 @@ def pairs(texts: dict[str, list[str]]) -> list:
 def test_a_good_caption_is_unchanged(text):
     caption = checked(text, PROMPT)
     assert (caption.text, caption.flaw, caption.repaired) == (text, None, "none")
+    assert caption.original is None
 
 
 @pytest.mark.parametrize(("flaw", "text"), pairs(REPAIRED))
 def test_what_can_be_repaired_is(flaw, text):
     caption = checked(text, PROMPT)
     assert (caption.text, caption.flaw, caption.repaired) == (DOG, None, flaw)
+    assert caption.original == text
 
 
 @pytest.mark.parametrize(("flaw", "text"), pairs(WITHHELD))

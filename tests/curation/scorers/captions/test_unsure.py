@@ -25,6 +25,10 @@ from tests.synthetic import make_dataset
         ("A *kangaroo stands on a hill near a lake.", "A kangaroo stands."),
         ("A bird and a bee are in a *flower.", "A bird and a bee are in a flower."),
         ("A hand holds a small, white, *round thing, possibly a shoe.", "A hand holds a small, white, round thing."),
+        ("A close-up of a plastic container filled with *beads.", "A close-up of a plastic container."),
+        ("A box on a table is partially filled with *sand.", "A box on a table is partially filled with sand."),
+        ("Two children are interacting with a *goat.", "Two children are interacting with a goat."),
+        ("A woman puts a cup on a *piano, with a smile.", "A woman puts a cup on a piano."),
         ("A dog runs *on a beach.", "A dog runs on a beach."),
     ],
 )
