@@ -93,3 +93,18 @@ def test_replicas_of_shards_train_alike(tmp_path: Path, several_shards: Path, on
     for ours, theirs in zip(found, _numbers(one_rank), strict=False):
         assert ours["loss"] == pytest.approx(theirs["loss"], rel=1e-3)
         assert ours["grad_norm"] == pytest.approx(theirs["grad_norm"], rel=2e-2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("replicate", [1, 2])
+def test_one_exchange_a_step_trains_alike(
+    tmp_path: Path, several_shards: Path, one_rank: Path, replicate: int
+) -> None:
+    """Weights stay gathered and gradients stay local until the last of a rank's two micro-steps."""
+    keys = f", exact: false, micro_batch: 1, replicate: {replicate}"
+    config = _config(tmp_path, several_shards, every=100, steps=3, compute=keys, later="")
+    assert finish(start(config, 2, tmp_path / "log")) == [0] * 2, _logs(tmp_path)
+    assert replicate == 2 or "reshard_after_forward false, defer_reduce true" in (tmp_path / "log.0.log").read_text()
+    for ours, theirs in zip(_numbers(tmp_path / "run"), _numbers(one_rank)[:3], strict=True):
+        assert ours["loss"] == pytest.approx(theirs["loss"], rel=1e-4)
+        assert ours["grad_norm"] == pytest.approx(theirs["grad_norm"], rel=1e-3)
