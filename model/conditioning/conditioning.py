@@ -5,6 +5,8 @@ from dataclasses import dataclass, fields, replace
 import torch
 from torch import Tensor
 
+from model.network._device import to_device
+
 
 class ConditioningError(ValueError):
     """The conditioning cannot be used: a wrong shape, or values that are not finite."""
@@ -82,7 +84,7 @@ def drop(conditioning: Conditioning, *, context: Tensor, concat: Tensor | None =
     def masked(value: Tensor | None, mask: Tensor | None) -> Tensor | None:
         if value is None or mask is None:
             return value
-        return value.masked_fill(mask.to(value.device).reshape(-1, *[1] * (value.ndim - 1)), 0)
+        return value.masked_fill(to_device(mask, value.device).reshape(-1, *[1] * (value.ndim - 1)), 0)
 
     dropped = masked(conditioning.context, context)
     assert dropped is not None

@@ -9,6 +9,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from model.network._device import to_device
+
 CLIP_MEAN = (0.48145466, 0.4578275, 0.40821073)
 CLIP_STD = (0.26862954, 0.26130258, 0.27577711)
 
@@ -28,7 +30,8 @@ def clip_pixels(
 ) -> Tensor:
     """Images (N, 3, H, W) on [-1, 1] -> CLIP's input (N, 3, size, size), float32. Bicubic overshoot is not clamped."""
     unit = (resize_antialiased(images.float(), (size, size)) + 1) / 2
-    return (unit - unit.new_tensor(mean).view(3, 1, 1)) / unit.new_tensor(std).view(3, 1, 1)
+    shift, scale = to_device(torch.tensor([mean, std], dtype=unit.dtype), unit.device).view(2, 3, 1, 1)
+    return (unit - shift) / scale
 
 
 def _blur(images: Tensor, axis: int, factor: float) -> Tensor:

@@ -16,6 +16,8 @@ from typing import Any, Protocol
 import torch
 from torch import Tensor, nn
 
+from model.network._device import to_device
+
 
 class TextEncoder(Protocol):
     """A text encoder: `dim` is the width D of a token, `kind` the name in clipmill.json."""
@@ -92,7 +94,7 @@ class OpenClipTextEncoder(nn.Module):
     def forward(self, prompts: Sequence[str]) -> Tensor:
         """N prompts -> (N, 77, D)."""
         weight = self.positional_embedding
-        tokens = tokenize(prompts, self.context_length).to(weight.device)
+        tokens = to_device(tokenize(prompts, self.context_length), weight.device)
         x = self.token_embedding(tokens).to(weight.dtype) + weight
         batch_first = getattr(self.transformer, "batch_first", True)
         x = x if batch_first else x.transpose(0, 1)
@@ -130,7 +132,7 @@ class WordsTextEncoder(nn.Module):
             return self.zeros
         digests = [list(hashlib.blake2b(word.encode(), digest_size=self.dim).digest()) for word in words]
         signs = torch.tensor(digests) % 2 * 2 - 1
-        return signs.sum(dim=0).to(self.zeros)
+        return to_device(signs.sum(dim=0).to(self.zeros.dtype), self.zeros.device)
 
 
 class TransformersTextEncoder(nn.Module):
@@ -148,7 +150,7 @@ class TransformersTextEncoder(nn.Module):
     def forward(self, prompts: Sequence[str]) -> Tensor:
         """N prompts -> (N, 77, D)."""
         device = next(self.model.parameters()).device
-        hidden: Tensor = self.model(tokenize(prompts, self.context_length).to(device)).last_hidden_state
+        hidden: Tensor = self.model(to_device(tokenize(prompts, self.context_length), device)).last_hidden_state
         return hidden
 
 

@@ -47,11 +47,12 @@ class ClipDataset(Dataset[TrainingSample]):
         caption_weights: Mapping[str, float],
         replace_bad: bool = False,
         whole_clips: bool = False,
+        near_keyframes: bool = False,
     ) -> None:
         self.sources, self.plan, self.streams = sources, plan, streams
         self._rates_fps, self._random_crop = rates_fps, random_crop
         self._caption_weights, self._replace_bad = dict(caption_weights), replace_bad
-        self._whole_clips = whole_clips
+        self._whole_clips, self._near_keyframes = whole_clips, near_keyframes
         self._batch: Batch | None = None
 
     def __getitem__(self, where: tuple[int, int]) -> TrainingSample:
@@ -122,7 +123,7 @@ class ClipDataset(Dataset[TrainingSample]):
                 draws = self.streams.draws(Purpose.FRAMES, ordinal)
                 taken = read_clip(
                     data, bucket.frames, size, rates_fps=self._rates_fps, choose=draws, crop=crop,
-                    whole=self._whole_clips, mask=_mask(meta),
+                    whole=self._whole_clips, mask=_mask(meta), near_keyframes=self._near_keyframes,
                 )  # fmt: skip
         except CannotRead as error:
             raise SampleError(f"sample {key} of {url}: {error}") from error

@@ -22,6 +22,11 @@ from curation.clips.mask import Mask, draw_mask
 from curation.video.color import shown_frames, to_rgb
 
 _HEIC_BRANDS = (b"heic", b"heix", b"hevc", b"mif1", b"msf1")
+_NEAR_FRAMES = 3
+"""So many frames after a keyframe, one is drawn a quarter as often as it. Chosen by `training_feed images`."""
+_WITHOUT_PROBE = {
+    "codec_whitelist": "none"
+}  # opening a file decodes its first keyframe, which is most of an image's cost
 
 
 class CannotRead(Exception):
@@ -54,11 +59,15 @@ class _Skipping(NamedTuple):
     needed: set[int]
 
     def decode(self, stream: av.VideoStream) -> Iterator[av.VideoFrame]:
-        decoder = stream.codec_context
+        decoder, unsent = stream.codec_context, set(self.needed)
         for packet in self.container.demux(stream):
             if decoder.name == "h264":
                 decoder.skip_frame = "DEFAULT" if packet.pts is None or packet.pts in self.needed else "NONREF"
             yield from packet.decode()
+            unsent.discard(packet.pts)
+            if not unsent:  # the decoder would hold the last ones back until it has decoded further frames
+                yield from decoder.decode(None)
+                return
 
 
 def read_clip(
@@ -71,6 +80,7 @@ def read_clip(
     crop: np.random.Generator | None,
     whole: bool = False,
     mask: Mask = (),
+    near_keyframes: bool = False,
 ) -> Frames:
     """Decode `frames` frames from a clip.
 
@@ -82,19 +92,27 @@ def read_clip(
         crop: draws the place of the crop; None crops the centre.
         whole: spread the frames over the whole clip, at whatever rate that is.
         mask: the clip's, which is scaled and cropped with its frames.
+        near_keyframes: draw a single frame by `pick_near_keyframe`.
 
     Raises:
         CannotRead: not a video, or too short for the frames at any rate in the range.
     """
+    is_near = near_keyframes and frames == 1
     try:
-        with av.open(io.BytesIO(data), mode="r") as container:
+        with av.open(io.BytesIO(data), mode="r", container_options=_WITHOUT_PROBE if is_near else {}) as container:
             if not container.streams.video:
                 raise CannotRead("holds no video stream")
             stream = container.streams.video[0]
             stream.codec_context.thread_count = 1  # loader workers are the parallelism
             base = float(stream.time_base or 0)
-            pts = np.array(sorted(p.pts for p in container.demux(stream) if p.pts is not None), dtype=np.int64)
-            wanted, fps = spread(pts * base, frames) if whole else pick_frames(pts * base, frames, rates_fps, choose)
+            packets = [(p.pts, p.is_keyframe) for p in container.demux(stream) if p.pts is not None]
+            pts = np.array(sorted(each for each, _ in packets), dtype=np.int64)
+            if is_near and packets:
+                wanted, fps = np.searchsorted(pts, [pick_near_keyframe(packets, choose)]), 0.0
+            elif whole:
+                wanted, fps = spread(pts * base, frames)
+            else:
+                wanted, fps = pick_frames(pts * base, frames, rates_fps, choose)
             return replace(_decode(container, stream, pts, wanted, size, crop, mask), fps=fps)
     except av.FFmpegError as error:
         raise CannotRead(f"cannot be decoded ({error})") from error
@@ -188,6 +206,21 @@ def pick_frames(
     return nearest, (frames - 1) / taken if taken > 0 else native / stride
 
 
+def pick_near_keyframe(packets: list[tuple[int, bool]], choose: np.random.Generator) -> int:
+    """Return the pts of one frame. Any can be drawn, but the less often the more must be decoded before it.
+
+    Args:
+        packets: the pts of each frame and whether it is a keyframe, in decoding order.
+    """
+    pts, is_keyframe = map(np.array, zip(*packets, strict=True))
+    is_keyframe[0] = True
+    starts = np.flatnonzero(is_keyframe)
+    # By pts, since the first frames of an open GOP need the keyframe before theirs.
+    own_start = starts[np.maximum(0, np.searchsorted(pts[starts], pts, side="right") - 1)]
+    ends = np.cumsum((1 + np.abs(np.arange(len(pts)) - own_start) / _NEAR_FRAMES) ** -2.0)
+    return int(pts[np.searchsorted(ends, choose.random() * ends[-1])])
+
+
 def spread(times_s: np.ndarray, frames: int) -> tuple[np.ndarray, float]:
     """The same of a clip that is one turn around an object: frame k of T is k/T of the way, and T would be the first.
 
@@ -212,7 +245,6 @@ def _decode(
     mask: Mask,
 ) -> Frames:
     """The wanted frames, without their rate."""
-    aspect = float(stream.sample_aspect_ratio or 1)
     needed = {int(p) for p in pts[wanted]}
     taken: dict[int, np.ndarray] = {}
     place: tuple[float, float] = (0.5, 0.5) if crop is None else (float(crop.random()), float(crop.random()))
@@ -221,6 +253,7 @@ def _decode(
         container.seek(int(start), stream=stream, backward=True)
         for frame in shown_frames(_Skipping(container, needed), stream):  # type: ignore[arg-type]
             if frame.pts in needed:
+                aspect = float(stream.sample_aspect_ratio or stream.codec_context.sample_aspect_ratio or 1)
                 taken[frame.pts] = fit(frame, size, place, aspect)
                 if len(taken) == len(needed):
                     break

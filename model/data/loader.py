@@ -142,7 +142,7 @@ def _batches_on_device(loader: DataLoader[Any], slots: SharedSlots) -> Generator
         return [replace(each.sample, tensors=slots.take(each.stored)) for each in shared]
 
     try:
-        with ThreadPoolExecutor(1, "to-device") as ahead:
+        with ThreadPoolExecutor(1, "to-device", initializer=slots.select_device) as ahead:
             coming = ahead.submit(fetch)
             while batch := coming.result():
                 coming = ahead.submit(fetch)

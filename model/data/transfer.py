@@ -49,6 +49,11 @@ class SharedSlots:
         self._memory = mmap.mmap(-1, count * self._slot_bytes)
         self._stream = torch.cuda.Stream(device) if device.type == "cuda" else None  # type: ignore[no-untyped-call]
 
+    def select_device(self) -> None:
+        """Call this first in the thread that calls `take`. A new thread is on GPU 0, and would make a context there."""
+        if self._stream is not None:
+            torch.cuda.set_device(self._device)
+
     def put(self, slot: int, arrays: Mapping[str, np.ndarray]) -> dict[str, Stored]:
         """Overwrite a slot."""
         stored, offset = {}, slot * self._slot_bytes

@@ -27,3 +27,11 @@ def default_device(index: int | None = None) -> torch.device:
     if problem := _gpu.device_problem(index):
         raise UnusableGpu(problem)
     return torch.device("cuda", index)
+
+
+def to_device(tensor: torch.Tensor, device: torch.device) -> torch.Tensor:
+    """Copy a small tensor without waiting. A plain copy to a GPU first waits for all work that is queued there."""
+    if tensor.device.type != "cpu" or device.type == "cpu":
+        return tensor.to(device)
+    pinned = tensor.contiguous().pin_memory() if torch.cuda.is_available() else tensor
+    return pinned.to(device, non_blocking=True)

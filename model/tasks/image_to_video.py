@@ -10,6 +10,7 @@ from torch import Tensor
 
 from model.conditioning.conditioning import Conditioning
 from model.conditioning.vector import Scalars, vector_ids
+from model.network._device import to_device
 from model.tasks.sampling import (
     Progress,
     SamplingOptions,
@@ -41,7 +42,7 @@ def conditioning(
     ids = vector_ids(len(token), fps=fps, motion_bucket=motion_bucket, augmentation=augmentation, elevation=elevation)
     return Conditioning(
         context=token[:, None],
-        vector_ids=ids.to(token.device),
+        vector_ids=to_device(ids, token.device),
         concat=latent[:, None].expand(-1, num_frames, -1, -1, -1),
     )
 

@@ -13,6 +13,7 @@ from torch import Tensor
 
 from model.conditioning.conditioning import Conditioning
 from model.conditioning.vector import Scalars, vector_ids
+from model.network._device import to_device
 from model.tasks.description import ModelDirectoryError
 from model.tasks.interpolation_mask import MaskEmbedding, ends_given
 from model.tasks.sampling import (
@@ -46,7 +47,7 @@ def conditioning(
     known[:, 0], known[:, -1] = ends[:, 0], ends[:, 1]
     ids = vector_ids(len(ends), fps=fps, motion_bucket=motion_bucket, augmentation=augmentation)
     return Conditioning(
-        context=tokens, vector_ids=ids.to(tokens.device), concat=mask_embedding(known, ends_given(num_frames))
+        context=tokens, vector_ids=to_device(ids, tokens.device), concat=mask_embedding(known, ends_given(num_frames))
     )
 
 

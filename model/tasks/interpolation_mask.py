@@ -8,6 +8,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from model.network._device import to_device
+
 
 class MaskEmbedding(nn.Module):
     """The learned z_m, (C, h, w): it stands where a frame is unknown. Other latent sizes get it resized bilinearly."""
@@ -27,7 +29,7 @@ class MaskEmbedding(nn.Module):
         z_m = self.z_m[None]
         if z_m.shape[-2:] != (h, w):
             z_m = F.interpolate(z_m, size=(h, w), mode="bilinear", align_corners=False)
-        mask = given.to(known.device).expand(b, t)[:, :, None, None, None]
+        mask = to_device(given, known.device).expand(b, t)[:, :, None, None, None]
         latents = torch.where(mask, known, z_m.to(known)[:, None])
         return torch.cat([latents, mask.to(known).expand(b, t, 1, h, w)], dim=2)
 

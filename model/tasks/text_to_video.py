@@ -13,6 +13,7 @@ from torch import Tensor
 from model.conditioning.conditioning import Conditioning
 from model.conditioning.text import context_length_of, warn_of_cut_prompts
 from model.conditioning.vector import Scalars, vector_ids
+from model.network._device import to_device
 from model.tasks.sampling import (
     Progress,
     SamplingOptions,
@@ -28,7 +29,7 @@ def conditioning(
 ) -> Conditioning:
     """The same for training and sampling: text tokens (B, S, D), optionally others for the temporal attention."""
     ids = vector_ids(len(tokens), fps=fps, motion_bucket=motion_bucket)
-    return Conditioning(context=tokens, vector_ids=ids.to(tokens.device), time_context=temporal_tokens)
+    return Conditioning(context=tokens, vector_ids=to_device(ids, tokens.device), time_context=temporal_tokens)
 
 
 class TextToVideo:

@@ -7,7 +7,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any
@@ -34,8 +34,10 @@ from model.training.checkpoints.checkpoint import (
 )
 from model.training.launch.ranks import Ranks
 from model.training.launch.stalls import StallWatch
+from model.training.reports.feeding import DataWait
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import Metrics, SigmaBuckets, peak_memory, peak_tflops
+from model.training.reports.trace import traced
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.run_file.config_file import from_anywhere
 from model.training.stage_data.run_data import DataWatch, RunData
@@ -159,6 +161,9 @@ class StageTrainer:
         self.step = 0
         self.versions = RunData(config.output).settings()  # those that the weights were last trained on
         self._watch: DataWatch | None = None
+        self._noticed_removal = False
+        self._confer_every = 1  # micro-steps between two looks at a request to stop, until one has been timed
+        self._data_wait = DataWait(stage)
         self._stalls = StallWatch(ranks)
         self._measured: dict[str, Any] | None = None  # the held-out loss of this step, for its checkpoint
 
@@ -246,8 +251,11 @@ class StageTrainer:
     def _step(self, loader: Any, buckets: SigmaBuckets) -> tuple[dict[str, float], bool]:
         """Take a step. Returns its metrics, and whether the run was asked to stop."""
         started = time.perf_counter()
-        result, norm = self.update(loader)
+        is_traced = self.ranks.first and self.step + 1 == self.config.saving.trace_step
+        with traced(self.folder, self.step + 1) if is_traced else nullcontext():
+            result, norm = self.update(loader)
         seconds = time.perf_counter() - started
+        self._data_wait.add_step(seconds, result.waited_s)
         values = {"loss": float(result.losses.mean()), "grad_norm": norm, "learning_rate": self.learning_rate()}
         buckets.add(result.sigmas.tolist(), result.losses.tolist())
         self.step, self._measured = self.step + 1, None
@@ -283,6 +291,8 @@ class StageTrainer:
         stage = self.stage
         mine = self.passes.run(self._micro_batches(loader))
         self._stalls.mark("updating, validating or saving")
+        if self._watch is not None and self._on_any_rank(self._noticed_removal):
+            raise ClipsRemoved
         samples = [
             sample for sample, place in zip(mine.samples, self._places, strict=True) if place < stage.global_batch
         ]
@@ -311,40 +321,42 @@ class StageTrainer:
     # ---- what ranks tell each other ------------------------------------------------------------------------------
 
     def _micro_batches(self, loader: Any) -> Iterator[list[TrainingSample]]:
-        """Yield those of one step."""
+        """Yield those of one step. In between, ranks wait for each other only every few seconds, if at all."""
         micro_steps, began = len(self.passes.places), time.perf_counter()
         for done in range(micro_steps):
             self._stalls.mark("loading data")
-            if done:
-                self._drop_if_asked(left_s=(time.perf_counter() - began) / done * (micro_steps - done))
+            if done and done % self._confer_every == 0:
+                self._drop_if_asked((time.perf_counter() - began) / done, micro_steps - done)
             loaded = self._load(loader, polls=self.ranks.first and not done)
             self._stalls.mark("in the forward or backward pass")
             yield loaded
 
     def _load(self, loader: Any, *, polls: bool) -> list[TrainingSample]:
-        """Return the next micro-batch. Raises ClipsRemoved on all ranks if one of them has noticed a removal."""
+        """Return the next micro-batch. A rank that notices a removal keeps in step on blank ones, until all know."""
         if self._watch is None:
             return list(next(loader))
-        try:
-            loaded = list(next(loader))
-            noticed = polls and self._watch.poll()
-        except DataError:
-            if not self._watch.has_lost_clips():
-                raise
-            loaded, noticed = [], True
-        self._stalls.mark("in the forward or backward pass")  # where it would wait for a slower rank anyway
-        if self._on_any_rank(noticed):
-            raise ClipsRemoved
-        return loaded
+        if not self._noticed_removal:
+            try:
+                self._noticed_removal = polls and self._watch.poll()
+                return list(next(loader))
+            except DataError:
+                if not self._watch.has_lost_clips():
+                    raise
+                self._noticed_removal = True
+        return self.passes.blank_batch()
 
     def _on_any_rank(self, is_true: bool) -> bool:
         flag = torch.tensor([is_true], dtype=torch.int32)
         dist.all_reduce(flag, op=dist.ReduceOp.MAX, group=self.ranks.control)
         return bool(flag.item())
 
-    def _drop_if_asked(self, left_s: float) -> None:
-        """Raises _StepDropped if any rank was asked to stop, and expects the step to take too long for that."""
-        if self._on_any_rank(self._stop_asked() and left_s > FINISH_WITHIN_S):
+    def _drop_if_asked(self, micro_step_s: float, left: int) -> None:
+        """Raises _StepDropped if any rank was asked to stop, and expects the `left` micro-steps to take too long."""
+        said = torch.tensor([self._stop_asked() and micro_step_s * left > FINISH_WITHIN_S, micro_step_s])
+        dist.all_reduce(said, op=dist.ReduceOp.MAX, group=self.ranks.control)
+        drop, slowest_s = said.tolist()
+        self._confer_every = max(1, int(FINISH_WITHIN_S / slowest_s))
+        if drop:
             raise _StepDropped
 
     def _gather(

@@ -1,11 +1,13 @@
 """What it costs to feed a GPU, in CPU time on one thread.
 
     python -m tests.benchmarks.training_feed loader SHARDS       samples a second, beside webdataset with a peer
+    python -m tests.benchmarks.training_feed images SHARDS       stage I's images a second, by `image_frames`
     python -m tests.benchmarks.training_feed process SHARDS      what the training process spends on a sample
     python -m tests.benchmarks.training_feed bf16 SHARDS VAE     the error of compute.frozen_precision: bf16
 
 `loader`: each side reads every clip of the shards that is long enough, takes the same frames and scales them to cover
 the size, as uint8. The peers, decord and torchcodec, are left out unless installed; each scales in its own decoder.
+`images`: the first samples of a stage of 256x384, with their noise, as a decoding process makes them.
 `process`: image-to-video at 25x576x1024 with the shapes of Stable Diffusion's latents. A copy into memory that is
 reused stands in for the GPU driver's staging copy. Converting to float is left out, as the GPU does it.
 """
@@ -14,6 +16,7 @@ import io
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from importlib import import_module
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -32,6 +35,7 @@ from model.data.transfer import SharedSlots
 from model.training.checkpoints.starting_point import _autoencoder
 from model.training.reports.validation import psnr
 from model.training.run_file.config import DataConfig, ModelConfig, StageConfig
+from model.training.run_file.presets import preset
 from model.training.stage_data.samples import StageData, stage_data
 from model.training.step.encode import Encoder, frozen, signed
 from tests.benchmarks.harness import new_parser, print_table
@@ -93,12 +97,29 @@ def loader_rows(shards: str, clips: int) -> Iterator[list[str]]:
             yield [f"{frames}x{height}x{width}", name, len(numbers), f"{rate:.2f}", f"{ratio:.2f}"]
 
 
+def shapes_only(stage: StageConfig, data: StageData) -> Encoder:
+    """An encoder that knows the shapes of Stable Diffusion's latents, and has no network."""
+    shapes = SimpleNamespace(autoencoder=SimpleNamespace(channels=4, factor=8), image_encoder=None, text_encoder=None)
+    shapes.description = SimpleNamespace(motion=None)
+    return Encoder(shapes, stage, data.streams, torch.device("cpu"))
+
+
+def image_rows(shards: str, images: int) -> Iterator[list[object]]:
+    for frames, count in (("any", max(1, images // 8)), ("near_keyframes", images)):
+        stage = replace(preset("image-finetune"), image_frames=frames, uncaptioned="train", global_batch=count)
+        data = stage_data(DataConfig(shards=(shards,)), stage, seed=0, size_multiple=8)
+        encoder, taken, began = shapes_only(stage, data), set(), time.process_time()
+        for place in range(count):
+            sample = data.dataset[0, place]
+            encoder.arrays(sample)
+            taken.add((sample.key, sample.first_s))
+        yield [frames, count, len(taken), f"{count / (time.process_time() - began):.1f}"]
+
+
 def process_ms(shards: str, samples: int) -> float:
     """CPU time of this process, with its threads, for a sample from the second turn of the shared memory on."""
     stage, data = opened(shards, *SHAPES[-1])
-    shapes = SimpleNamespace(autoencoder=SimpleNamespace(channels=4, factor=8), image_encoder=None)
-    shapes.description = SimpleNamespace(motion=None)
-    encoder = Encoder(shapes, stage, data.streams, torch.device("cpu"))
+    encoder = shapes_only(stage, data)
     staging = np.ones(encoder.most_bytes(data.dataset.sources[0].bucket), np.uint8)
 
     def take(slots: SharedSlots, stored: dict) -> dict:
@@ -129,16 +150,20 @@ def bf16_rows(shards: str, vae: str, clips: int, size: int) -> Iterator[list[str
 
 def main() -> None:
     parser = new_parser(__doc__)
-    parser.add_argument("what", choices=["loader", "process", "bf16"])
+    parser.add_argument("what", choices=["loader", "images", "process", "bf16"])
     parser.add_argument("shards")
     parser.add_argument("vae", nargs="?", default="haar")
     parser.add_argument("--clips", type=int, default=24)
+    parser.add_argument("--images", type=int, default=320)
     parser.add_argument("--size", type=int, default=128, help="of the frames of bf16")
     options = parser.parse_args()
     torch.set_num_threads(1)
     if options.what == "loader":
         header = ["shape", "loader", "clips", "samples a CPU second", "CPU time, of Clipmill's"]
         print_table(header, loader_rows(options.shards, options.clips))
+    elif options.what == "images":
+        header = ["image_frames", "images", "different frames", "images a CPU second"]
+        print_table(header, image_rows(options.shards, options.images))
     elif options.what == "process":
         print(f"{process_ms(options.shards, options.clips):.1f} ms a sample in the training process")
     else:

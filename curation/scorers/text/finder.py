@@ -60,9 +60,12 @@ class TextFinder:
         if self._threads == 1:
             return self._measure(clips, rows)
         size = max(1, self._batches.size // _FRAMES_PER_CLIP)
-        parts = [slice(start, start + size) for start in range(0, len(clips), size)]
+
+        def measure_from(start: int) -> list[dict[str, Any] | CannotScore]:
+            return self._measure(clips[start : start + size], rows[start : start + size])
+
         with ThreadPoolExecutor(self._threads, "text") as threads:
-            return list(chain.from_iterable(threads.map(lambda part: self._measure(clips[part], rows[part]), parts)))
+            return list(chain.from_iterable(threads.map(measure_from, range(0, len(clips), size))))
 
     def _measure(
         self, clips: Sequence[Images], rows: Sequence[Mapping[str, Any]]

@@ -34,7 +34,13 @@ _CHECKSUM = "crc32"
 RETUNED = {"learning_rate", "warmup_steps", "max_grad_norm", "weight_decay", "beta1", "beta2"}
 RETUNED |= {"schedule", "final_learning_rate"}
 """Settings that may change on the way: a rate lowered after a loss that was not finite, or for the last steps."""
-_BEFORE_THEY_WERE_SETTINGS = {"uncaptioned": "skip", "data.mix": [1.0], "schedule": "constant", "optimizer": "adamw"}
+_BEFORE_THEY_WERE_SETTINGS = {
+    "uncaptioned": "skip",
+    "data.mix": [1.0],
+    "schedule": "constant",
+    "optimizer": "adamw",
+    "image_frames": "any",
+}
 
 
 class CheckpointProblem(Exception):

@@ -6,6 +6,8 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
+import torch
+
 from curation.machine import cpu_count
 from model.conditioning.text import context_length_of
 from model.data.shards import DataError
@@ -13,11 +15,13 @@ from model.network._device import default_device
 from model.network.activation_memory import available_memory
 from model.tasks.video_model import VideoModel
 from model.training.checkpoints.starting_point import starting_point
+from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.metrics import peak_tflops
 from model.training.run import NO_HELD_OUT_LOSS, check_ranks, check_trainable, checked_data, checked_layout
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.sample_check import SAMPLE_CLIPS, SampleCheck
+from model.training.step.encode import Encoder
 from model.training.step.hardware import H100_TFLOPS, Hardware, even_nodes
 
 _GPUS_PER_NODE, _CORES_PER_GPU = 8, 12  # of a usual node of H100s
@@ -69,6 +73,9 @@ def validate(
             f"{parameters / 1e6:,.1f} M parameters; about {layout.memory} per rank of {free / 2**30:.1f} GiB"
         )
         notes = [f"layout: {layout}", data.advice, *data.warnings]
+        if hardware.has_gpus and not quick:
+            encoder = Encoder(model, stage, data.streams, torch.device("cpu"))
+            notes.append(cores_line(layout, sample_cost(data.dataset, encoder)))
         if len(data.selections) > 1:
             notes += data.usage_lines(stage.steps)
         if not quick and sample_check.checked < samples:

@@ -164,11 +164,11 @@ def sample_like(model: VideoModel, stage: StageConfig, sample: TrainingSample, o
 
 def _image_like(model: VideoModel, caption: str, size: tuple[int, int], options: SamplingOptions) -> Tensor:
     """An image (1, 3, H, W) as a stage of single images trains it: without the temporal layers, and without motion."""
-    denoiser: Any = partial(model.denoiser, image_only=True)
+    denoiser: Any = partial(model.denoiser.forward, image_only=True)
     shape = (1, 1, model.autoencoder.channels, *(side // model.autoencoder.factor for side in size))
     with explain_out_of_memory(options, dtype=model.dtype), torch.no_grad():
         conditioning = conditioning_side(model, [caption], None, 1.0, 0.0, options)
-        latents = sample_latents(denoiser, conditioning, shape, options, device=model.device)  # type: ignore[arg-type]
+        latents = sample_latents(denoiser, conditioning, shape, options, device=model.device)
     return model.decode(latents, options)[0]
 
 

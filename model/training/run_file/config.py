@@ -137,6 +137,8 @@ class StageConfig:
     """Only clips with one of these camera labels (for LoRAs); empty: all."""
     image_share: float = 0.0
     """Fraction of the steps that train on single images beside the clips (joint image-video training)."""
+    image_frames: Literal["any", "near_keyframes"] = "any"
+    """Which frames of a clip serve as images: all alike, or mostly those soon after a keyframe, which decode fast."""
     caption_weights: dict[str, float] = field(
         default_factory=lambda: {"spatial": 0.5, "temporal": 0.25, "merged": 0.25}
     )
@@ -283,6 +285,8 @@ class SavingConfig:
     """Held-out clips that the loss is measured on, each at four noise levels."""
     log_every: int = 10
     """Steps between lines on the console; the log file and TensorBoard get every step."""
+    trace_step: int | None = None
+    """The step of each stage that torch's profiler records on the first rank, into the stage's `traces/`."""
     peak_tflops: float | None = None
     """Dense bf16 peak of one device, for MFU; unset: known for common GPUs, else MFU is left out."""
 

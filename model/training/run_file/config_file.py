@@ -30,7 +30,7 @@ log = logging.getLogger("clipmill.train")
 LEAST = {
     "data.workers": 0, "data.prefetch": 1, "data.window_shards": 1,
     "compute.micro_batch": 1, "compute.replicate": 1, "compute.threads": 0, "compute.encode_chunk": 1,
-    "compute.checkpointed_blocks": 0,
+    "compute.checkpointed_blocks": 0, "saving.trace_step": 1,
     "saving.every": 1, "saving.keep": 1, "saving.validate_every": 0, "saving.validation_clips": 1,
     "saving.validation_steps": 1, "saving.log_every": 1, "saving.held_out_every": 0, "saving.held_out_clips": 1,
 }  # fmt: skip
@@ -361,6 +361,8 @@ def template(presets: Sequence[str], *, tiny: bool) -> str:
         for key in ("steps", "global_batch", "learning_rate", "height", "width", "frames"):
             lines.append(f"    # {docs[key]}")
             lines.append(f"    {key}: {getattr(stage, key)}")
+        if stage.frames == 1 and not tiny:
+            lines += [f"    # {docs['image_frames']}", "    image_frames: near_keyframes"]
         rest = [f.name for f in fields(StageConfig) if f"    {f.name}:" not in "\n".join(lines[-14:])]
         lines.append("    # and, as the preset has them: " + ", ".join(rest[1:]))
     return "\n".join(lines) + "\n"

@@ -147,6 +147,8 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
             changed = replace(preset(each, tiny=tiny), **changes)
             fitted = {} if table is None else _fitted(changed, table, multiple, made.notes)
             stage = {"preset": each} | ({"tiny": True, **changes} if tiny else {})
+            if changed.frames == 1 and not tiny:
+                stage["image_frames"] = "near_keyframes"
             stage |= fitted | {"data": data}
             as_yaml = yaml.safe_dump(stage, sort_keys=False, default_flow_style=True, width=1000).strip()
             comment = f"Stage {part.title}" if mini else DOCS[each]

@@ -159,6 +159,7 @@ def stage_data(
         caption_weights=stage.caption_weights,
         replace_bad=data.bad_sample == "replace",
         whole_clips=wanted.whole,
+        near_keyframes=stage.image_frames == "near_keyframes",
     )
     if len(shapes) > 1:
         sized = (f"{shape.source.bucket} ({len(order)})" for shape, order in zip(shapes, orders, strict=True))

@@ -25,6 +25,7 @@ from model.data.latents import latent_mask, posterior
 from model.data.randomness import Purpose, Streams
 from model.data.sample import TrainingSample
 from model.diffusion.noise import LogNormal
+from model.network._device import to_device
 from model.tasks import image_to_video, interpolation, text_to_video
 from model.tasks.orbit import FPS, MOTION_BUCKET
 from model.tasks.video_model import VideoModel
@@ -116,7 +117,7 @@ class Encoder:
         with torch.no_grad():
             mean, std = self._posterior(tensors)
             x0 = (mean + std * _stacked(tensors, Purpose.POSTERIOR)) * self.model.autoencoder.scaling_factor
-            sigma = self._sigma.from_normal(self._scalars(Purpose.SIGMA, samples)).to(self.device)
+            sigma = to_device(self._sigma.from_normal(self._scalars(Purpose.SIGMA, samples)), self.device)
         conditioning = self._dropped(self._conditioning(samples, tensors, x0.shape[1]), samples)
         image_only: Tensor | bool | None = None
         if self.stage.frames == 1:
@@ -179,6 +180,7 @@ class Encoder:
             return text_to_video.conditioning(tokens, fps=fps, motion_bucket=bucket)
         assert model.image_encoder is not None
         strength = self._augmentation.from_normal(self._scalars(Purpose.AUGMENTATION, samples))
+        strength_there = to_device(strength, self.device)
         ends = torch.stack([_ends(each) for each in tensors])  # (B, 2, 3, H, W)
         noise = _stacked(tensors, Purpose.FIRST_FRAME)
         with frozen(self.device, self._precision):
@@ -188,12 +190,12 @@ class Encoder:
                 tokens = model.image_encoder(both).float().unflatten(0, ends.shape[:2])
                 latents = model.autoencoder.encode(both).float().unflatten(0, ends.shape[:2])
                 latents = interpolation.augment_latents(
-                    latents, strength.to(latents), noise, model.autoencoder.scaling_factor
+                    latents, strength_there, noise, model.autoencoder.scaling_factor
                 )
             else:
                 first = ends[:, 0]
                 tokens = model.image_encoder(first).float()
-                latents = model.autoencoder.encode(image_to_video.augment(first, strength, noise)).float()
+                latents = model.autoencoder.encode(image_to_video.augment(first, strength_there, noise)).float()
         if task == "interpolation":  # outside no_grad: the mask embedding is learned
             assert model.mask_embedding is not None
             return interpolation.conditioning(

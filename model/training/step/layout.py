@@ -61,6 +61,12 @@ class Layout:
         """The most that a rank sends to other nodes in a step."""
         return self.planner.bytes_between_nodes(self.compute)
 
+    @property
+    def most_samples_per_s(self) -> float:
+        """What one GPU takes at the assumed MFU, if the autoencoder and communication cost nothing."""
+        micro_batch = self.compute.micro_batch
+        return micro_batch / max(micro_batch * self.planner.sample_s, LEAST_MICRO_STEP_S)
+
     def applied_to(self, config: TrainConfig) -> TrainConfig:
         """Return the run as this stage sees it, with no key left on `auto`."""
         data = replace(config.data, workers=self.workers, prefetch=self.prefetch)
@@ -137,6 +143,12 @@ class Planner:
             prefetch = max(2, _BATCHES_AHEAD // workers)
         return Layout(compute, workers, prefetch, self)
 
+    @property
+    def sample_s(self) -> float:
+        """The time of one sample's arithmetic on a GPU, at the assumed MFU."""
+        assert self.hardware.peak_tflops is not None
+        return self.workload.sample_flops / (ASSUMED_MFU * self.hardware.peak_tflops * 1e12)
+
     def memory(self, compute: ComputeConfig) -> MemoryEstimate:
         """Return what one rank needs."""
         return self.workload.memory(compute, self.hardware.ranks)
@@ -201,8 +213,7 @@ class Planner:
     def _least_micro_batch(self) -> int:
         if self.hardware.peak_tflops is None or "micro_batch" not in self._auto:
             return 1
-        sample_s = self.workload.sample_flops / (ASSUMED_MFU * self.hardware.peak_tflops * 1e12)
-        return min(self._part, math.ceil(LEAST_MICRO_STEP_S / sample_s))
+        return min(self._part, math.ceil(LEAST_MICRO_STEP_S / self.sample_s))
 
     def _chunk(self, compute: ComputeConfig, budget: float, most: float) -> int:
         """The autoencoder runs before the network's pass, so it has the memory of the activations."""

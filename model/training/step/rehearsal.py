@@ -10,11 +10,9 @@ import logging
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-import numpy as np
 import torch
 import torch.distributed as dist
 
-from model.data.sample import TrainingSample
 from model.training.launch.ranks import Ranks
 from model.training.step.layout import Layout
 from model.training.step.update import Passes
@@ -47,7 +45,7 @@ def rehearse(passes: Passes, layout: Layout, ranks: Ranks) -> Layout | None:
     dist.all_gather_object(everyone, _try_alone(one_pass, layout, ranks), group=ranks.control)
     failure: _Failure | None = next(filter(None, everyone), None)
     if failure is None:
-        one_pass.run(iter([_blank_batch(one_pass)]))  # collects the gradients that FSDP2 still holds
+        one_pass.run(iter([one_pass.blank_batch()]))  # collects the gradients that FSDP2 still holds
         passes.gradients.begin_step()
         torch._dynamo.config.suppress_errors = True  # a later shape that fails runs uncompiled, with torch's warning
         return None
@@ -66,7 +64,7 @@ def _try_alone(one_pass: Passes, layout: Layout, ranks: Ranks) -> _Failure | Non
     try:
         reserved = torch.empty(_later_bytes(layout), dtype=torch.uint8, device=ranks.device)
         with one_pass.gradients.exchange.offline():
-            one_pass.run(iter([_blank_batch(one_pass)]))
+            one_pass.run(iter([one_pass.blank_batch()]))
         del reserved
     except torch.OutOfMemoryError as error:
         return _Failure(ranks.rank, True, _first_line(error))
@@ -83,12 +81,6 @@ def _later_bytes(layout: Layout) -> int:
     shard = gradients / (hardware.ranks // layout.compute.replicate)
     accumulated = gradients if layout.compute.defer_reduce else shard
     return int(2 * shard + accumulated + (_NCCL_BYTES if hardware.has_gpus and hardware.ranks > 1 else 0))
-
-
-def _blank_batch(passes: Passes) -> list[TrainingSample]:
-    stage = passes.encoder.stage
-    frames = np.zeros((stage.frames, stage.height, stage.width, 3), np.uint8)
-    return [TrainingSample(0, "", "", 1.0, float("nan"), "", 0.0, frames)] * len(passes.places[0])
 
 
 def _first_line(error: BaseException) -> str:

@@ -67,3 +67,9 @@ class Passes:
                 flops += self.flops_of(shape_of(batch.x0, batch.conditioning.context)) * counted / len(places)
         all_losses = torch.cat(losses).cpu()  # waits for the GPU
         return RankResult(all_losses, torch.cat(sigmas).cpu(), samples, waited_s, flops)
+
+    def blank_batch(self) -> list[TrainingSample]:
+        """Return a micro-batch of black frames, for a pass whose result is discarded."""
+        stage = self.encoder.stage
+        frames = np.zeros((stage.frames, stage.height, stage.width, 3), np.uint8)
+        return [TrainingSample(0, "", "", 1.0, float("nan"), "", 0.0, frames)] * len(self.places[0])

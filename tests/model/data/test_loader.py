@@ -7,13 +7,17 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
+import torch
 
 from model.data.loader import load_batches
+from model.data.transfer import SharedSlots
 from tests.model.data.small_dataset import small_dataset
 
 
@@ -82,3 +86,15 @@ def test_a_trainer_that_fails_ends_with_its_decoding_processes(shards: Path) -> 
     done = subprocess.run([sys.executable, "-c", script, str(shards)], capture_output=True, text=True, timeout=120)
     assert done.returncode == 1
     assert "failed on purpose" in done.stderr
+
+
+def test_the_copying_thread_selects_its_gpu_before_it_copies(shards: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    selected = threading.local()
+    monkeypatch.setattr(torch.cuda, "Stream", lambda _: "a stream")
+    monkeypatch.setattr(torch.cuda, "set_device", lambda device: setattr(selected, "device", device))
+    monkeypatch.setattr(SharedSlots, "take", lambda *_: {"on": selected.device})
+    device = torch.device("cuda", 3)
+    preparation = SimpleNamespace(device=device, arrays=lambda _: {}, most_bytes=lambda _: 0)
+    options = {"micro_batch": 4, "workers": 1, "preparation": preparation}
+    (batch,) = load_batches(small_dataset(shards), first_step=0, last_step=1, **options)
+    assert batch[0].tensors == {"on": device}

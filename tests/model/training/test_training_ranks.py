@@ -97,9 +97,7 @@ def test_replicas_of_shards_train_alike(tmp_path: Path, several_shards: Path, on
 
 @pytest.mark.long
 @pytest.mark.parametrize("replicate", [1, 2])
-def test_one_exchange_a_step_trains_alike(
-    tmp_path: Path, several_shards: Path, one_rank: Path, replicate: int
-) -> None:
+def test_one_exchange_a_step_trains_alike(tmp_path: Path, several_shards: Path, one_rank: Path, replicate: int) -> None:
     """Weights stay gathered and gradients stay local until the last of a rank's two micro-steps."""
     keys = f", exact: false, micro_batch: 1, replicate: {replicate}"
     config = _config(tmp_path, several_shards, every=100, steps=3, compute=keys, later="")
