@@ -1,10 +1,11 @@
 #!/bin/sh
-# A training run on Slurm, one task for each GPU, that survives pre-emption and its time limit.
+# A training run on Slurm, one task for each GPU, that survives failures, pre-emption and its time limit.
 #
-#   sbatch --nodes=4 deploy/slurm-train.sh run.yaml
+#   sbatch --nodes=4 deploy/slurm-train.sh run.yaml [--retries N]
 #
 # Slurm sends the tasks SIGUSR1 ten minutes before the limit, and SIGTERM on pre-emption. They save a checkpoint and exit
 # with 143, and the job is queued again. Pre-emption leaves them the partition's GraceTime: it must cover one checkpoint.
+# After a passing failure, the tasks start again in the same allocation. Slurm itself requeues a job that loses a node.
 # There is no torchrun, which would kill them sooner. `clipmill` must be on the PATH, and `output` shared by all nodes.
 #SBATCH --job-name=clipmill-train
 #SBATCH --ntasks-per-node=8
@@ -17,25 +18,37 @@
 #SBATCH --output=clipmill-train-%j.log
 set -eu
 
-if [ $# -ne 1 ] || [ -z "${SLURM_JOB_ID:-}" ]; then
-    echo "usage: sbatch --nodes=N slurm-train.sh RUN.yaml" >&2
+if [ $# -lt 1 ] || [ -z "${SLURM_JOB_ID:-}" ]; then
+    echo "usage: sbatch --nodes=N slurm-train.sh RUN.yaml [OPTIONS]" >&2
     exit 2
 fi
 
 MASTER_ADDR=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)
-export MASTER_ADDR MASTER_PORT=$((20000 + SLURM_JOB_ID % 10000))
+export MASTER_ADDR MASTER_PORT=$((20000 + SLURM_JOB_ID % 10000)) CLIPMILL_RUN_ID="slurm-$SLURM_JOB_ID"
 
 # If this shell ended at SIGTERM, Slurm would take the job for finished, and kill the tasks while they save.
 terminated=""
 trap 'terminated=yes' TERM
 # Slurm 22.05 does not pass --cpus-per-task on to srun, which then asks for one CPU for each rank.
 export SRUN_CPUS_PER_TASK="${SLURM_CPUS_PER_TASK:-1}"
-status=0
-srun sh -c 'RANK=$SLURM_PROCID WORLD_SIZE=$SLURM_NTASKS LOCAL_RANK=$SLURM_LOCALID \
-    LOCAL_WORLD_SIZE=${SLURM_NTASKS_PER_NODE:-1} exec clipmill train "$0"' "$1" || status=$?
 
-# After SIGTERM, Slurm itself requeues a pre-empted job, and a cancelled one must stay cancelled.
-if [ "$status" -eq 143 ] && [ -z "$terminated" ]; then
-    scontrol requeue "$SLURM_JOB_ID"
-fi
+# The trainer counts its failures, and exits with 1 when a restart would be in vain. It cannot count those from before
+# it has started, such as a crash at import.
+quick_failures=0
+while [ "$quick_failures" -lt 10 ]; do
+    began=$(date +%s)
+    status=0
+    # --wait kills the ranks that hang after one has ended. --kill-on-bad-exit would also hide the exit codes of the others.
+    srun --wait=20 sh -c 'RANK=$SLURM_PROCID WORLD_SIZE=$SLURM_NTASKS LOCAL_RANK=$SLURM_LOCALID \
+        LOCAL_WORLD_SIZE=${SLURM_NTASKS_PER_NODE:-1} exec clipmill train "$@"' sh "$@" || status=$?
+
+    # After SIGTERM, Slurm itself requeues a pre-empted job, and a cancelled one must stay cancelled.
+    [ -z "$terminated" ] || break
+    case "$status" in
+        143 | 138) scontrol requeue "$SLURM_JOB_ID"; break ;;  # 138: SIGUSR1 came before the trainer could handle it
+        75 | 129 | 1[3-9]?) ;;  # a passing failure, or a signal
+        *) break ;;
+    esac
+    if [ $(($(date +%s) - began)) -lt 60 ]; then quick_failures=$((quick_failures + 1)); else quick_failures=0; fi
+done
 exit "$status"

@@ -32,6 +32,20 @@ class _RunByDefault(click.Group):
         return super().parse_args(ctx, args)
 
 
+class _WorkerRange(click.ParamType):
+    """A number of workers, or the least and the most."""
+
+    name = "N|LEAST:MOST"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | tuple[int, int]:
+        least, has_range, most = str(value).partition(":")
+        if not least.isdecimal() or int(least) < 1 or (has_range and not most.isdecimal()):
+            self.fail(f"{value} is neither a number of at least 1 nor a range such as 32:48", param, ctx)
+        if has_range and int(most) < int(least):
+            self.fail(f"{value}: give the smaller number first", param, ctx)
+        return (int(least), int(most)) if has_range else int(least)
+
+
 @click.group(cls=_RunByDefault, context_settings={"help_option_names": ["-h", "--help"]})
 def train() -> None:
     """Train a latent video diffusion model on exported shards.
@@ -49,7 +63,13 @@ def train() -> None:
     metavar="HEAD:PORT",
     help="Ray cluster; default: the one in RAY_ADDRESS, else one that runs on this machine, else one started for it.",
 )
-@click.option("--workers", default=1, show_default=True, help="Ranks on the Ray cluster.")
+@click.option(
+    "--workers",
+    type=_WorkerRange(),
+    default="1",
+    show_default=True,
+    help="Ranks on the Ray cluster: a number, or LEAST:MOST for as many as the cluster has room for.",
+)
 @click.option(
     "--gpus/--no-gpus", default=None, help="One GPU per rank. Default: yes if the cluster has, or can start, enough."
 )
@@ -58,11 +78,17 @@ def train() -> None:
     type=click.IntRange(min=0),
     default=3,
     show_default=True,
-    help="How often to restart failed workers, from the last checkpoint.",
+    help="How often a launcher may restart the run from its last checkpoint without getting further.",
 )
 @click.option("--quiet", is_flag=True, help="Warnings only.")
 def run_command(
-    config: str, on_ray: bool, address: str | None, workers: int, gpus: bool | None, retries: int, quiet: bool
+    config: str,
+    on_ray: bool,
+    address: str | None,
+    workers: int | tuple[int, int],
+    gpus: bool | None,
+    retries: int,
+    quiet: bool,
 ) -> None:
     """Train every stage of CONFIG, or resume it."""
     if on_ray and (problem := why_not_head(address or os.environ.get("RAY_ADDRESS", ""))):
@@ -78,22 +104,28 @@ def run_command(
     def act() -> None:
         loaded = load_config(config)
         if on_ray:
-            import ray
-
             from model.training.launch.on_ray import ray_train
 
-            try:
-                ray_train(from_anywhere(loaded), workers=workers, gpus=gpus, address=address, retries=retries)
-            finally:
-                ray.shutdown()  # which prints what the workers still had to say: an error is to stand below it
+            least, most = workers if isinstance(workers, tuple) else (workers, workers)
+            ray_train(
+                from_anywhere(loaded), workers=least, most_workers=most, gpus=gpus, address=address, retries=retries
+            )
             return
         from model.training.run import run
 
-        trained = run(loaded)
+        trained = run(loaded, retries=retries)
         if is_first_rank:
             click.echo(f"done: {trained}")
 
-    explained(act)
+    if "RANK" not in os.environ or on_ray:
+        explained(act)
+        return
+    from model.training.launch.attempt import exit_rank
+
+    try:
+        act()
+    except Exception as error:
+        exit_rank(error)
 
 
 @train.command("update")
@@ -291,33 +323,17 @@ def export_command(config: str, stage_name: str | None, step: int | None, output
 
 def explained(act: Any) -> None:
     """Run, and turn the failures that a person can mend into one sentence."""
-    import torch
+    from model.training.launch import failures
 
-    from model.data.shards import DataError
-    from model.network.checkpoints import CheckpointError
-    from model.tasks.description import ModelDirectoryError
-    from model.tasks.sampling import SamplingError
-    from model.training.checkpoints.checkpoint import CheckpointProblem
-    from model.training.run_file.config_file import ConfigError
-    from model.training.stage import Interrupted, NonFiniteLoss
-
-    known = (
-        ConfigError, DataError, CheckpointProblem, NonFiniteLoss, SamplingError, CheckpointError, ModelDirectoryError
-    )  # fmt: skip
     try:
         act()
-    except known as error:
-        raise click.ClickException(str(error)) from error
-    except torch.OutOfMemoryError as error:
-        raise click.ClickException(
-            f"{str(error).splitlines()[0]} With compute.micro_batch: 1, compute.checkpointing: full, a smaller "
-            "compute.encode_chunk or more ranks, the run resumes from its last checkpoint"
-        ) from error
-    except OSError as error:  # a full disk, rights, a server that is gone
-        raise click.ClickException(f"{error.filename or ''}: {error.strerror or error}".lstrip(": ")) from error
-    except Interrupted as error:
+    except failures.Interrupted as error:
         click.echo(str(error), err=True)
         sys.exit(INTERRUPTED)
+    except Exception as error:
+        if not failures.is_expected(error):
+            raise
+        raise click.ClickException(failures.describe(error)) from error
 
 
 if __name__ == "__main__":

@@ -169,12 +169,16 @@ class BatchPlan:
         self._cycles = lru_cache(maxsize=2)(self._permuted)
 
     def __getitem__(self, step: int) -> Batch:
-        cycle, place = divmod(step, len(self._cycle))
-        bucket = int(self._cycles(cycle)[place])
+        bucket = self.bucket_of(step)
         first = self.batches_before(step)[bucket] * self.global_batch
         samples = [self.orders[bucket][first + i] for i in range(self.global_batch)]
         ordinals = step * self.global_batch + np.arange(self.global_batch, dtype=np.int64)
         return Batch(step, bucket, np.asarray(samples, dtype=np.int64), ordinals)
+
+    def bucket_of(self, step: int) -> int:
+        """Which bucket a step draws from."""
+        cycle, place = divmod(step, len(self._cycle))
+        return int(self._cycles(cycle)[place])
 
     def batches_before(self, step: int) -> list[int]:
         """How many batches each bucket has given before a step."""

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 import gc
 import logging
-import os
-import signal
-import threading
 import weakref
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -35,7 +31,10 @@ from model.training.checkpoints.manifest import (
     steps_in,
 )
 from model.training.checkpoints.starting_point import learned_c_in, starting_point, token_width
+from model.training.launch.attempt import Attempt, launch_id
 from model.training.launch.ranks import Ranks, process_group
+from model.training.launch.signals import StopRequest, stop_on_signal
+from model.training.launch.torchrun import warn_of_short_shutdown
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.validation import Validation, clips_to_sample
@@ -58,43 +57,51 @@ _UNFINISHED = ".unfinished"
 NO_HELD_OUT_LOSS = "no held-out loss, as no held-out clip suits it; `clipmill decide --validation` holds out videos"
 
 
-def run(config: TrainConfig, *, cpu: bool = False) -> Folder:
+def run(config: TrainConfig, *, cpu: bool = False, retries: int = 3, stop: StopRequest | None = None) -> Folder:
     """Train all stages; returns the folder of the last result. Running it again goes on where it stopped.
 
     Args:
         cpu: leave the GPUs alone.
+        retries: how often a launcher may start it again without progress.
+        stop: through which another thread can ask it to save and stop, as signals do.
 
     Raises:
         ConfigError, DataError: nothing was started.
         NonFiniteLoss, Interrupted, CheckpointProblem: see stage.py.
+        KeepsFailing: it has used up its retries.
     """
-    result = output_folder(config.output)
-    with (
-        process_group(threads=config.compute.threads, cpu=cpu) as ranks,
-        own_output(config.output, ranks.control, "choose another `output`"),
-        _stop_on_signal() as asked,
-    ):
+    output_folder(config.output)  # refuses a URL that cannot be opened
+    stop = stop or StopRequest()
+    with process_group(threads=config.compute.threads, cpu=cpu) as ranks:
         _quiet(ranks)
-        _warn_of_torchrun()
-        _hold_data(config, ranks)
-        start: Folder | None = None
-        started = False
-        for number, stage in enumerate(config.stages, start=1):
-            result = _result(config, number)
-            if not on_first_rank(partial(is_done, config, number), ranks.control):
-                has_result = False
-                while not has_result:
-                    previous = None if start is None else load_result(start)
-                    has_result = _train_stage(
-                        config, number, previous, ranks, stop_asked=asked.is_set, first=not started
-                    )
-                    started = True
-                log.info("%s is done: %s", stage.name, result)
-            else:
-                log.info("%s was done before: %s", stage.name, result)
-            if stage.lora is None:
-                start = result
-    return result
+        warn_of_short_shutdown()
+        launch, attempt = launch_id(ranks), Attempt(config, ranks, stop)
+        with (
+            own_output(config.output, ranks.control, "choose another `output`"),
+            stop_on_signal(stop),
+            attempt.running(launch, retries),
+        ):
+            _hold_data(config, ranks)
+            return _train_stages(config, ranks, attempt)
+
+
+def _train_stages(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> Folder:
+    start: Folder | None = None
+    started = False
+    for number, stage in enumerate(config.stages, start=1):
+        result = _result(config, number)
+        if not on_first_rank(partial(is_done, config, number), ranks.control):
+            has_result = False
+            while not has_result:
+                previous = None if start is None else load_result(start)
+                has_result = _train_stage(config, number, previous, ranks, attempt, first=not started)
+                started = True
+            log.info("%s is done: %s", stage.name, result)
+        else:
+            log.info("%s was done before: %s", stage.name, result)
+        if stage.lora is None:
+            start = result
+    return _result(config, len(config.stages))
 
 
 def update_data(config: TrainConfig) -> list[str]:
@@ -149,8 +156,8 @@ def _train_stage(
     number: int,
     previous: VideoModel | None,
     ranks: Ranks,
+    attempt: Attempt,
     *,
-    stop_asked: Callable[[], bool],
     first: bool,
 ) -> bool:
     """One stage, from its newest checkpoint to its result. `first`: of this process, which looks at the later ones too.
@@ -161,14 +168,15 @@ def _train_stage(
     free = _memory_budget(ranks)
     run_data = RunData(config.output)
     watch = DataWatch(run_data, config) if run_data.pins else None
-    trainer = prepare(config, stage, folder, previous, ranks, stop_asked=stop_asked)
+    trainer = prepare(config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked)
     if first:
         _check_later(config, number, trainer.model, ranks, free)
     if ranks.first:
         write_file(folder / _UNFINISHED, b"This stage has not written its result yet.\n")
     has_result = True
     try:
-        trainer.run(Validation(trainer) if config.saving.validate_every else None, _held_out_loss(trainer), watch)
+        validation = Validation(trainer) if config.saving.validate_every else None
+        trainer.run(validation, _held_out_loss(trainer), watch, attempt)
     except ClipsRemoved:
         log.warning("%s: `clipmill remove` has changed its data; reopening it at step %d", stage.name, trainer.step)
         has_result = False
@@ -178,7 +186,7 @@ def _train_stage(
             remove_files(folder, [_UNFINISHED])
     dist.barrier(ranks.control)
     network = weakref.ref(trainer.model.unet)
-    del trainer
+    del trainer, validation
     if network() is not None:  # FSDP2's modules and their hooks refer to each other
         gc.collect()
     torch.cuda.empty_cache()  # does nothing without CUDA
@@ -397,37 +405,6 @@ def stage_folder(config: TrainConfig, number: int) -> Folder:
 def _result(config: TrainConfig, number: int) -> Folder:
     """Where a stage leaves its model, or its LoRA."""
     return stage_folder(config, number) / (LORA if config.stages[number - 1].lora is not None else MODEL)
-
-
-@contextmanager
-def _stop_on_signal() -> Iterator[threading.Event]:
-    """SIGTERM, SIGUSR1 (how schedulers announce the end) and Ctrl-C ask the loop to save and stop; a second Ctrl-C does
-    not wait for that."""
-    asked = threading.Event()
-    if threading.current_thread() is not threading.main_thread():
-        yield asked
-        return
-
-    def ask(which: int, _: object) -> None:
-        asked.set()
-        if which == signal.SIGINT:
-            signal.signal(which, before[signal.SIGINT])
-            log.warning("saving a checkpoint and stopping; press Ctrl-C again to stop without saving")
-
-    before = {s: signal.signal(s, ask) for s in (signal.SIGTERM, signal.SIGUSR1, signal.SIGINT)}
-    try:
-        yield asked
-    finally:
-        for which, handler in before.items():
-            signal.signal(which, handler)
-
-
-def _warn_of_torchrun() -> None:
-    if "TORCHELASTIC_RUN_ID" in os.environ and "TORCH_ELASTIC_SHUTDOWN_TIMEOUT" not in os.environ:
-        log.warning(
-            "by default torchrun kills its workers 30 s after SIGTERM, which a large checkpoint exceeds; "
-            "start it with TORCH_ELASTIC_SHUTDOWN_TIMEOUT=600"
-        )
 
 
 def _quiet(ranks: Ranks) -> None:

@@ -2,29 +2,27 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import math
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, nullcontext
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Generator
+from contextlib import ExitStack, closing, nullcontext
+from dataclasses import asdict, replace
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
 import numpy as np
 import torch
-import torch.distributed as dist
 from torch import Tensor, nn
 
 from model.data.loader import load_batches
 from model.data.order import micro_batches
 from model.data.sample import TrainingSample
-from model.data.shards import DataError
 from model.diffusion.loss import DiffusionLoss
 from model.tasks.camera_lora import add_lora
 from model.tasks.video_model import VideoModel
-from model.training._output import Folder, log_folder, upload_logs, write_file
+from model.training._first_rank import on_first_rank
+from model.training._output import Folder
 from model.training.checkpoints.checkpoint import (
     Checkpointer,
     CheckpointProblem,
@@ -32,17 +30,24 @@ from model.training.checkpoints.checkpoint import (
     compare_settings,
     losses_by_step,
 )
+from model.training.checkpoints.manifest import TIMED
+from model.training.checkpoints.schedule import SaveSchedule
+from model.training.launch.attempt import Attempt
+from model.training.launch.failures import Interrupted, NonFiniteLoss, TooManyBadUpdates, is_permanent
+from model.training.launch.lockstep import ClipsRemoved, Lockstep, StepAbandoned, StepResult
 from model.training.launch.ranks import Ranks
-from model.training.launch.stalls import StallWatch
 from model.training.reports.feeding import DataWait
 from model.training.reports.held_out import HeldOutLoss
-from model.training.reports.metrics import Metrics, SigmaBuckets, peak_memory, peak_tflops
+from model.training.reports.metrics import SigmaBuckets, peak_memory, peak_tflops
+from model.training.reports.stage_log import StageLog, stage_log
 from model.training.reports.trace import traced
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.run_file.config_file import from_anywhere
+from model.training.stage_data.feed import Feed
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.step.adamw import ExactAdamW, ShardedAdamW
+from model.training.step.bad_updates import BadUpdates, name_suspects, suspect_samples, write_suspects
 from model.training.step.cost import step_flops
 from model.training.step.ema import Ema
 from model.training.step.encode import Encoder, compile_autoencoder
@@ -57,34 +62,6 @@ log = logging.getLogger("clipmill.train")
 FINISH_WITHIN_S = 5.0
 """Asked to stop, a step that needs longer than this is dropped, and taken again on resuming: `torchrun` and Slurm kill
 after 30 s by default, and the checkpoint needs most of that."""
-
-
-class NonFiniteLoss(Exception):
-    """The loss or its gradient is NaN or infinite; the weights were not updated."""
-
-
-class Interrupted(Exception):
-    """The run was asked to stop and has saved."""
-
-
-class ClipsRemoved(Exception):
-    """`clipmill remove` has changed the stage's data. It has saved, and resumes once the data is opened again."""
-
-
-class _StepDropped(Exception):
-    """Raised on all ranks together, between two micro-batches; the weights are those of the step before."""
-
-
-@dataclass
-class StepResult:
-    """Numbers of one update, the same on every rank."""
-
-    losses: np.ndarray  # (global batch,), in order
-    sigmas: np.ndarray
-    waited_s: float
-    flops: float  # of one rank; 0 where the peak of the device is not known
-    stop: bool
-    replaced: int
 
 
 class StageTrainer:
@@ -160,11 +137,13 @@ class StageTrainer:
         self._places = np.concatenate(places)
         self.step = 0
         self.versions = RunData(config.output).settings()  # those that the weights were last trained on
-        self._watch: DataWatch | None = None
-        self._noticed_removal = False
-        self._confer_every = 1  # micro-steps between two looks at a request to stop, until one has been timed
+        self._lockstep = Lockstep(ranks, stop_asked, per_step=len(places), finish_within_s=FINISH_WITHIN_S)
         self._data_wait = DataWait(stage)
-        self._stalls = StallWatch(ranks)
+        self._bad_updates = BadUpdates(config.recovery)
+        self._schedule = SaveSchedule(self.checkpoints, config.saving, self._write_checkpoint, self._note_checkpoint)
+        self._attempt = Attempt(config, ranks)
+        self._log: StageLog | None = None  # of the first rank
+        self._kept_s = 0.0  # the time of the steps so far, without those that were lost
         self._measured: dict[str, Any] | None = None  # the held-out loss of this step, for its checkpoint
 
     # ---- the loop ------------------------------------------------------------------------------------------------
@@ -174,82 +153,88 @@ class StageTrainer:
         validate: Callable[[int], dict[str, float]] | None = None,
         held_out: HeldOutLoss | None = None,
         watch: DataWatch | None = None,
+        attempt: Attempt | None = None,
     ) -> None:
         """Train from the newest checkpoint, or the beginning, to the last step.
 
         Raises:
-            NonFiniteLoss: before the update.
-            Interrupted, ClipsRemoved: after saving.
-            CheckpointProblem: the last checkpoint could not be written.
+            NonFiniteLoss, TooManyBadUpdates: before the update, without saving weights that may be the cause.
+            Interrupted, ClipsRemoved: after saving. So is any error in reading the data.
+            CheckpointProblem: the last checkpoint could not be written, or several in a row.
         """
-        stage, saving, data = self.stage, self.config.saving, data_of(self.config.data, self.stage)
+        stage = self.stage
+        self._attempt = attempt or self._attempt
+        self._lockstep.stalls, self._lockstep.data_watch = self._attempt.watch, watch
         self.resume()
-        self._watch = watch
         if self.step < stage.steps:
             self.versions = RunData(self.config.output).settings()
+        self._attempt.begin_stage(stage.name, self.step, self._kept_s)
         if self.step:
-            log.info("%s resumes from step %d", self.stage.name, self.step)
+            log.info("%s resumes from step %d", stage.name, self.step)
+        with ExitStack() as opened:
+            if self.ranks.first:
+                self.data.shards.note_clips(self.folder)
+                every = self.config.saving.log_every
+                self._log = opened.enter_context(
+                    stage_log(self.folder, self._attempt, every=every, first=self.step, steps=stage.steps)
+                )
+            opened.push(self._settle_checkpoints)
+            feed = opened.enter_context(closing(self._feed()))
+            try:
+                is_stopped = self._train(feed, validate, held_out)
+            except StepAbandoned as abandoned:
+                if abandoned.error is not None:
+                    self._save_and_raise(abandoned.error)
+                is_stopped = True
+            self._save_now()
+        for line in self.data.usage_lines(self.step):
+            log.info("%s: %s", stage.name, line)
+        if is_stopped:
+            raise Interrupted(f"stopped at step {self.step} of {stage.name}, saved; run again to resume")
+
+    def _train(
+        self, feed: Feed, validate: Callable[[int], dict[str, float]] | None, held_out: HeldOutLoss | None
+    ) -> bool:
+        """Take steps up to the last one. Returns True if the run was asked to stop."""
+        stage, saving = self.stage, self.config.saving
         lowest = self._lowest_loss(held_out)
-        metrics, logs = None, ExitStack()
-        if self.ranks.first:
-            self.data.shards.note_clips(self.folder)
-            local = logs.enter_context(log_folder(self.folder, "metrics.jsonl"))
-            metrics = Metrics(local, every=saving.log_every, first=self.step, steps=stage.steps)
-            logs.callback(metrics.close)
         buckets = SigmaBuckets(stage.p_mean, stage.p_std)
-        loader = load_batches(
-            self.data.dataset, first_step=self.step, last_step=stage.steps,
-            micro_batch=self.config.compute.micro_batch, rank=self.ranks.rank, world=self.ranks.world,
-            workers=data.workers, prefetch=data.prefetch, preparation=self.encoder,
-        )  # fmt: skip
+        while self.step < stage.steps:
+            values, result = self._step(feed, buckets)
+            is_best = False
+            if held_out and (self.step in (1, stage.steps) or self.step % saving.held_out_interval == 0):
+                values |= self._held_out_values(held_out)
+                loss = values.get("held_out_ema/loss", values["held_out/loss"])  # of the weights that are exported
+                self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
+                is_best, lowest = loss < lowest, min(lowest, loss)
+            if validate and saving.validate_every and self.step % saving.validate_every == 0 and not result.stop:
+                values |= validate(self.step)
+            if self._log is not None:
+                self._log.step(self.step, values)
+            if result.stop:
+                return True
+            if self.step < stage.steps:
+                is_regular = is_best or self.step % saving.every == 0
+                self._schedule.after_step(is_regular=is_regular, is_due=result.is_save_due)
+        return False
 
-        def save(*, must_succeed: bool) -> None:
-            if metrics is not None:
-                metrics._flush()
-                upload_logs(local, self.folder)  # before the checkpoint: a resumed log has no gap
-            if must_succeed:
-                self._save_last()
-            else:
-                self._save()
+    def _feed(self) -> Feed:
+        data = data_of(self.config.data, self.stage)
 
-        try:
-            logs.enter_context(self._stalls.watching())
-            stop = False
-            while self.step < stage.steps and not stop:
-                try:
-                    values, stop = self._step(loader, buckets)
-                except _StepDropped:
-                    stop = True
-                    break
-                except ClipsRemoved:
-                    if self.step:
-                        save(must_succeed=True)
-                    raise
-                is_best = False
-                if held_out and (self.step in (1, stage.steps) or self.step % saving.held_out_interval == 0):
-                    values |= self._held_out_values(held_out)
-                    loss = values.get("held_out_ema/loss", values["held_out/loss"])  # of the weights that are exported
-                    self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
-                    is_best, lowest = loss < lowest, min(lowest, loss)
-                if validate and saving.validate_every and self.step % saving.validate_every == 0 and not stop:
-                    values |= validate(self.step)
-                if metrics is not None:
-                    metrics.step(self.step, values)
-                if (is_best or self.step % saving.every == 0) and self.step < stage.steps and not stop:
-                    save(must_succeed=False)
-            if self.step:
-                save(must_succeed=True)
-            for line in self.data.usage_lines(self.step):
-                log.info("%s: %s", stage.name, line)
-            if stop:
-                raise Interrupted(f"stopped at step {self.step} of {stage.name}, saved; run again to resume")
-        finally:
-            loader.close()
-            self.checkpoints.settle()
-            logs.close()
+        def open_loader(first_step: int) -> Generator[list[TrainingSample]]:
+            return load_batches(
+                self.data.dataset, first_step=first_step, last_step=self.stage.steps,
+                micro_batch=self.config.compute.micro_batch, rank=self.ranks.rank, world=self.ranks.world,
+                workers=data.workers, prefetch=data.prefetch, preparation=self.encoder,
+            )  # fmt: skip
 
-    def _step(self, loader: Any, buckets: SigmaBuckets) -> tuple[dict[str, float], bool]:
-        """Take a step. Returns its metrics, and whether the run was asked to stop."""
+        def should_abandon(waited_s: float) -> bool:
+            return self._stop_asked() and waited_s > FINISH_WITHIN_S
+
+        return Feed(open_loader, first_step=self.step, per_step=len(self.passes.places), should_abandon=should_abandon)
+
+    def _step(self, loader: Any, buckets: SigmaBuckets) -> tuple[dict[str, float], StepResult]:
+        """Take a step, and return its metrics and its result."""
         started = time.perf_counter()
         is_traced = self.ranks.first and self.step + 1 == self.config.saving.trace_step
         with traced(self.folder, self.step + 1) if is_traced else nullcontext():
@@ -257,8 +242,15 @@ class StageTrainer:
         seconds = time.perf_counter() - started
         self._data_wait.add_step(seconds, result.waited_s)
         values = {"loss": float(result.losses.mean()), "grad_norm": norm, "learning_rate": self.learning_rate()}
-        buckets.add(result.sigmas.tolist(), result.losses.tolist())
+        if result.is_skipped:
+            values["skipped"] = 1
+        else:
+            buckets.add(result.sigmas.tolist(), result.losses.tolist())
+        self._attempt.watch.measured(self._step_kind(), seconds - result.waited_s)
+        self._attempt.watch.mark("validating or saving")
         self.step, self._measured = self.step + 1, None
+        self._kept_s += seconds
+        self._attempt.note_step(self.step, self._kept_s)
         if self.step % self.config.saving.log_every == 0:
             values |= buckets.means()
             for number, usage in enumerate(self.data.usage(self.step), start=1):
@@ -269,7 +261,11 @@ class StageTrainer:
         if self.peak:
             values["mfu"] = result.flops / seconds / (self.peak * 1e12)
         values["memory_gib"] = peak_memory(self.ranks.device) / 2**30
-        return values, result.stop
+        return values, result
+
+    def _step_kind(self) -> int:
+        """The bucket of the next step: each shape is compiled for itself, and takes its own time."""
+        return self.data.dataset.plan.bucket_of(self.step)
 
     def _held_out_values(self, held_out: HeldOutLoss) -> dict[str, float]:
         groups = {"held_out": held_out().by_name(self.stage)}
@@ -282,26 +278,21 @@ class StageTrainer:
         """Among the checkpoints. One rank looks, as in `resume`."""
         if held_out is None:
             return math.inf
-        losses = [losses_by_step(self.checkpoints.folder, held_out.fingerprint) if self.ranks.first else {}]
-        dist.broadcast_object_list(losses, src=0, group=self.ranks.control)
-        return min(losses[0].values(), default=math.inf)
+        find = partial(losses_by_step, self.checkpoints.folder, held_out.fingerprint)
+        return min(on_first_rank(find, self.ranks.control).values(), default=math.inf)
 
     def update(self, loader: Any) -> tuple[StepResult, float]:
-        """One update of the weights from one global batch."""
+        """One update of the weights from one global batch, unless it is a bad one."""
         stage = self.stage
-        mine = self.passes.run(self._micro_batches(loader))
-        self._stalls.mark("updating, validating or saving")
-        if self._watch is not None and self._on_any_rank(self._noticed_removal):
-            raise ClipsRemoved
+        mine = self.passes.run(self._lockstep.micro_batches(loader, self._step_kind()))
         samples = [
             sample for sample, place in zip(mine.samples, self._places, strict=True) if place < stage.global_batch
         ]
-        result = self._gather(mine.losses, mine.sigmas, samples, mine.waited_s, mine.flops)
-        if not np.isfinite(result.losses).all():
-            self._stop_non_finite(result, samples, "loss")
+        result = self._lockstep.gather(mine, samples, stage.global_batch, is_save_due=self._schedule.is_due())
         norm = self.gradients.clip(stage.max_grad_norm)
-        if not np.isfinite(norm):
-            self._stop_non_finite(result, samples, "gradient")
+        if flaw := self._bad_updates.judge(is_loss_finite=bool(np.isfinite(result.losses).all()), norm=norm):
+            self._refuse_update(result, samples, flaw)
+            return replace(result, is_skipped=True), norm
         for group in self.optimizer.param_groups:
             group["lr"] = self.learning_rate()
         self.optimizer.step()
@@ -318,92 +309,26 @@ class StageTrainer:
         left = (1 + math.cos(math.pi * done)) / 2 if stage.schedule == "cosine" else 1 - done
         return stage.final_learning_rate + (stage.learning_rate - stage.final_learning_rate) * left
 
-    # ---- what ranks tell each other ------------------------------------------------------------------------------
-
-    def _micro_batches(self, loader: Any) -> Iterator[list[TrainingSample]]:
-        """Yield those of one step. In between, ranks wait for each other only every few seconds, if at all."""
-        micro_steps, began = len(self.passes.places), time.perf_counter()
-        for done in range(micro_steps):
-            self._stalls.mark("loading data")
-            if done and done % self._confer_every == 0:
-                self._drop_if_asked((time.perf_counter() - began) / done, micro_steps - done)
-            loaded = self._load(loader, polls=self.ranks.first and not done)
-            self._stalls.mark("in the forward or backward pass")
-            yield loaded
-
-    def _load(self, loader: Any, *, polls: bool) -> list[TrainingSample]:
-        """Return the next micro-batch. A rank that notices a removal keeps in step on blank ones, until all know."""
-        if self._watch is None:
-            return list(next(loader))
-        if not self._noticed_removal:
-            try:
-                self._noticed_removal = polls and self._watch.poll()
-                return list(next(loader))
-            except DataError:
-                if not self._watch.has_lost_clips():
-                    raise
-                self._noticed_removal = True
-        return self.passes.blank_batch()
-
-    def _on_any_rank(self, is_true: bool) -> bool:
-        flag = torch.tensor([is_true], dtype=torch.int32)
-        dist.all_reduce(flag, op=dist.ReduceOp.MAX, group=self.ranks.control)
-        return bool(flag.item())
-
-    def _drop_if_asked(self, micro_step_s: float, left: int) -> None:
-        """Raises _StepDropped if any rank was asked to stop, and expects the `left` micro-steps to take too long."""
-        said = torch.tensor([self._stop_asked() and micro_step_s * left > FINISH_WITHIN_S, micro_step_s])
-        dist.all_reduce(said, op=dist.ReduceOp.MAX, group=self.ranks.control)
-        drop, slowest_s = said.tolist()
-        self._confer_every = max(1, int(FINISH_WITHIN_S / slowest_s))
-        if drop:
-            raise _StepDropped
-
-    def _gather(
-        self, losses: Tensor, sigmas: Tensor, samples: list[TrainingSample], waited: float, flops: float
-    ) -> StepResult:
-        """Every rank's losses, in the order of the global batch; and whether anyone was asked to stop."""
-        for sample in samples:
-            for message in sample.replaced:
-                log.warning("replaced: %s", message)
-        flags = torch.tensor([waited, float(self._stop_asked()), float(sum(len(s.replaced) for s in samples))])
-        mine = torch.cat([losses.cpu().double(), sigmas.cpu().double(), flags.double()])
-        world, micro = self.ranks.world, self.config.compute.micro_batch
-        parts = [torch.empty_like(mine) for _ in range(world)]
-        dist.all_gather(parts, mine, group=self.ranks.control)
-        table = torch.stack(parts).numpy()
-        n = len(losses)
-
-        def ordered(columns: np.ndarray) -> np.ndarray:  # rank, micro-step, place -> micro-step, rank, place
-            return columns.reshape(world, -1, micro).transpose(1, 0, 2).reshape(-1)[: self.stage.global_batch]
-
-        return StepResult(
-            losses=ordered(table[:, :n]), sigmas=ordered(table[:, n : 2 * n]), waited_s=float(table[:, -3].max()),
-            flops=flops, stop=bool(table[:, -2].any()), replaced=int(table[:, -1].sum()),
-        )  # fmt: skip
-
-    def _stop_non_finite(self, result: StepResult, samples: list[TrainingSample], what: str) -> None:
-        """Say which samples it was, on the console and in a file, and stop before the update."""
-        mine = [(s.ordinal, s.key, s.shard) for s in samples]
-        everyone: list[Any] = [None] * self.ranks.world
-        dist.all_gather_object(everyone, mine, group=self.ranks.control)
-        ids = sorted(entry for part in everyone for entry in part)
-        bad = [i for i in range(len(ids)) if what == "gradient" or not np.isfinite(result.losses[i])]
-        report = [
-            {"sample": ids[i][1], "shard": ids[i][2], "ordinal": ids[i][0], "sigma": float(result.sigmas[i]),
-             "loss": str(result.losses[i])}
-            for i in bad
-        ]  # fmt: skip
-        path = self.folder / f"non-finite-step-{self.step + 1:08d}.json"
+    def _refuse_update(self, result: StepResult, samples: list[TrainingSample], flaw: str) -> None:
+        """Say which samples it was, on the console and in a file. Then skip the update, or stop."""
+        recovery, step = self.config.recovery, self.step + 1
+        suspects = suspect_samples(samples, result.losses, result.sigmas, self.ranks.control)
+        skips = recovery.bad_update == "skip"
+        path = self.folder / f"{'skipped' if skips else 'non-finite'}-step-{step:08d}.json"
         if self.ranks.first:
-            write_file(path, (json.dumps(report, indent=1) + "\n").encode())
-        listed = ", ".join(f"{r['sample']} (sigma {r['sigma']:.3g})" for r in report[:5])
-        more = f" and {len(report) - 5} more" if len(report) > 5 else ""
-        raise NonFiniteLoss(
-            f"step {self.step + 1} of {self.stage.name}: the {what} is NaN or infinite, from samples {listed}{more}. "
-            f"The weights were not updated; all of them are in {path}. Look at these clips, lower learning_rate, or "
-            "use precision fp32"
-        )
+            write_suspects(path, suspects)
+        what = f"step {step} of {self.stage.name}: {flaw}, from samples {name_suspects(suspects)}"
+        if not skips:
+            raise NonFiniteLoss(
+                f"{what}. The weights were not updated; all of them are in {path}. Look at these clips, lower "
+                "learning_rate, use precision fp32, or set recovery.bad_update: skip"
+            )
+        if self._bad_updates.in_a_row > recovery.most_skipped:
+            raise TooManyBadUpdates(
+                f"{what}, and the {recovery.most_skipped} updates before it were skipped. Their samples are in {path} "
+                "and the files beside it. Look at these clips, lower learning_rate, or raise recovery.most_skipped"
+            )
+        log.warning("%s. The update is skipped; see %s", what, path)
 
     # ---- saving and resuming -------------------------------------------------------------------------------------
 
@@ -456,33 +381,41 @@ class StageTrainer:
         with torch.no_grad():
             self.checkpoints.load(step, {name: value.detach() for name, value in state.items()})
         self.step = step
+        self._kept_s = manifest.notes.get("kept_s", 0.0)
+        self._bad_updates.restore(manifest.notes)
         self.versions = {key: manifest.settings[key] for key in self.versions if key in manifest.settings}
         if self.ema is not None:
             self.ema.updates = manifest.ema_updates
 
-    def _save(self) -> None:
-        """A checkpoint on the way. If it cannot be written, training goes on and the next one is tried."""
-        try:
-            self.checkpoints.wait()
-        except CheckpointProblem as error:
-            log.error("%s; training continues until the next checkpoint", error)
-        try:
-            self._write_checkpoint()
-        except CheckpointProblem as error:
-            log.error("%s; training continues until the next checkpoint", error)
+    def _save_now(self) -> None:
+        if self.step:
+            self._attempt.watch.mark("saving")
+            self._schedule.save_now()
 
-    def _save_last(self) -> None:
-        """A checkpoint that must succeed."""
+    def _save_and_raise(self, error: Exception) -> NoReturn:
+        """The error is what the user needs to know, also if it spoils the checkpoint."""
         try:
-            self.checkpoints.wait()
-        except CheckpointProblem as error:
-            log.error("%s; trying once more", error)
-        self._write_checkpoint()
-        self.checkpoints.wait()
+            self._save_now()
+        except CheckpointProblem as problem:
+            if isinstance(error, ClipsRemoved):
+                raise
+            log.error("%s", problem)
+        raise error
 
-    def _write_checkpoint(self) -> None:
+    def _settle_checkpoints(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        """Let a write finish, unless a rank has failed that it may be waiting for."""
+        if self.ranks.world == 1 or not isinstance(error, Exception) or is_permanent(error):
+            self.checkpoints.settle()
+
+    def _write_checkpoint(self, is_timed: bool) -> None:
+        if self._log is not None:
+            self._log.flush()
         updates = self.ema.updates if self.ema else 0
-        self.checkpoints.save(self.step, self.state(), self.settings(), updates, self._measured)
+        notes = {TIMED: is_timed, "kept_s": self._kept_s} | self._bad_updates.state()
+        self.checkpoints.save(self.step, self.state(), self.settings(), updates, self._measured, notes)
+
+    def _note_checkpoint(self, step: int) -> None:
+        self._attempt.note_checkpoint(step)
 
 
 def run_settings(config: TrainConfig, stage: StageConfig, fingerprint: str | dict[str, Any]) -> dict[str, Any]:

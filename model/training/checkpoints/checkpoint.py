@@ -89,6 +89,7 @@ class Checkpointer:
         settings: Mapping[str, Any],
         ema_updates: int,
         held_out: dict[str, Any] | None = None,
+        notes: Mapping[str, Any] | None = None,
     ) -> None:
         """Copy the state now, write it in the background (or here). An earlier write is waited for first.
 
@@ -101,7 +102,7 @@ class Checkpointer:
         began = time.monotonic()
         copied = {name: _copy(value) for name, value in state.items()}
         done: Future[float] = Future()
-        manifest = Manifest(step, dict(settings), ema_updates, {}, held_out)
+        manifest = Manifest(step, dict(settings), ema_updates, {}, held_out, notes=dict(notes or {}))
         thread = threading.Thread(target=self._write, args=(done, copied, manifest, began), name=f"checkpoint-{step}")
         self._running = _Save(step, thread, done)
         thread.start()

@@ -12,7 +12,7 @@ import re
 import zlib
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from model.training._output import (
@@ -28,6 +28,9 @@ from model.training._output import (
 
 log = logging.getLogger("clipmill.train")
 MANIFEST = "manifest.json"
+TIMED = "timed"
+"""The note that only the elapsed time asked for a checkpoint."""
+_KEPT_TIMED = 2  # so that a damaged one costs little
 _DAMAGE_NOTE, _DAMAGED_MANIFEST = "damaged.txt", "manifest.damaged"
 _FOLDER = re.compile(r"step-(\d+)(\.tmp)?")  # earlier releases wrote into a temporary folder
 _CHECKSUM = "crc32"
@@ -65,6 +68,7 @@ class Manifest:
     files: dict[str, int]  # sizes
     held_out: dict[str, Any] | None = None  # its `loss`, if that was measured, and the fingerprint of the `clips`
     metadata_crc32: int | None = None  # earlier releases have none
+    notes: dict[str, Any] = field(default_factory=dict)  # the trainer's numbers that are no tensors, and `TIMED`
 
 
 def path_of(folder: Folder, step: int) -> Any:
@@ -189,13 +193,26 @@ def remove_incomplete(folder: Folder, *, also: int | None = None) -> None:
 
 
 def remove_outdated(folder: Folder, newest: int, keep: int) -> None:
-    """Delete what is older than the `keep` checkpoints up to step `newest`, except for the best."""
-    entries, best = _entries(folder), best_step(folder)
+    """Delete what is older than step `newest`, but for the best checkpoint and the newest `keep` regular ones.
+
+    Those by elapsed time stay while they are among the newest of all. They would soon push out every other one.
+    """
+    entries = _entries(folder)
     steps = sorted(entry.step for entry in entries if entry.is_complete and entry.step <= newest)
-    oldest_kept = min(steps[-keep:], default=0)
+    timed = {step for step in steps if _is_timed(folder, step)}
+    regular = [step for step in steps if step not in timed]
+    kept = {best_step(folder), *regular[-keep:], *timed.intersection(steps[-_KEPT_TIMED:])}
+    oldest_regular = min(regular[-keep:], default=0)
     for entry in entries:
-        if entry.step < oldest_kept and entry.step != best:
+        is_outdated = entry.step < oldest_regular or (entry.step in timed and entry.is_complete)
+        if is_outdated and entry.step not in kept:
             entry.remove()
+
+
+def _is_timed(folder: Folder, step: int) -> bool:
+    with suppress(DamagedCheckpoint, FileNotFoundError):  # whoever loads the checkpoint reports it
+        return bool(parse_manifest(folder, step).notes.get(TIMED))
+    return False
 
 
 @dataclass(frozen=True)

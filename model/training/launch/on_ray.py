@@ -4,84 +4,82 @@ from __future__ import annotations
 
 import logging
 import os
-import socket
-from functools import partial
-from pathlib import Path
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 
-from curation.fetch.location import file_system
-from curation.own_packages import OwnPackagesLast
-from curation.ray_usage import no_usage_requests
-from model.data.decode import CannotRead
-from model.data.shards import DataError
-from model.training._output import output_folder
-from model.training.checkpoints.checkpoint import CheckpointProblem
-from model.training.run import run
+from curation.cluster.connection import ClusterError, cluster, is_running_here, local_cpus
+from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.run_file.config import TrainConfig
-from model.training.run_file.config_file import ConfigError, parse_config, render
-from model.training.stage import NonFiniteLoss
+from model.training.run_file.config_file import ConfigError
 
 log = logging.getLogger("clipmill.train")
 _MOST_GPUS = "clipmill_most_gpus"  # the resource in which the head declares the autoscaler's limit
-_OWN_ERRORS = (ConfigError, DataError, CheckpointProblem, NonFiniteLoss)
 
 
-class _PermanentError(Exception):
-    """Wraps an error that every retry would raise again."""
+def ray_train(
+    config: TrainConfig,
+    *,
+    workers: int,
+    gpus: bool | None,
+    address: str | None,
+    retries: int = 3,
+    most_workers: int | None = None,
+) -> None:
+    """Run a configuration on a Ray cluster, with one Ray Train worker per rank.
 
-
-def ray_train(config: TrainConfig, *, workers: int, gpus: bool | None, address: str | None, retries: int = 3) -> None:
-    """Run a configuration on a Ray cluster: one Ray Train worker per rank; all are started again from the last
-    checkpoint, up to `retries` times, when one fails. An error in the configuration or the data is not retried.
-
+    When one fails, all start again from the last checkpoint. An error in the configuration or the data is not retried.
     The output must be a URL or a folder that all nodes share; Ray Train's own notes go to its `ray/`.
 
     Args:
         gpus: one for each worker; None: if the cluster has that many, or its autoscaler may start them.
+        retries: how often to start again without progress.
+        most_workers: with this, `workers` is the least number, and the run takes what the cluster has room for.
 
     Raises:
-        Exception: that of the first worker that failed every time, as `run` raises it.
+        Interrupted: it was asked to stop, and has saved.
+        KeepsFailing: it has used up its retries.
+        Exception: a permanent one, as `run` raises it.
     """
-    import ray
-    from pyarrow.fs import FSSpecHandler, PyFileSystem
-    from ray.job_config import JobConfig
-    from ray.train import RunConfig, ScalingConfig, WorkerGroupError
-    from ray.train.torch import TorchTrainer
+    stop = StopRequest()
+    with _connected(address, workers), stop_on_signal(stop):
+        import ray
 
-    from model.training.launch._ray_backend import NodeAddressConfig
+        from model.training.launch._ray_driver import Driver
 
-    job_config = JobConfig(_py_driver_sys_path=OwnPackagesLast())
-    with no_usage_requests():
-        ray.init(address=address or _running(), job_config=job_config, ignore_reinit_error=True)
-    if gpus is None:
-        resources = ray.cluster_resources()
-        gpus = _enough_gpus(int(resources.get("GPU", 0)), workers, most=int(resources.get(_MOST_GPUS, 0)))
-    notes = output_folder(config.output) / "ray"
-    fs, path = file_system(str(notes))
-    # Through fsspec, as the run itself: Arrow's own S3 client has other settings for endpoint and credentials.
-    store = None if isinstance(notes, Path) else PyFileSystem(FSSpecHandler(fs))
-    new_trainer = partial(
-        TorchTrainer,
-        _ray_worker,
-        train_loop_config={"text": render(config), "device": "cuda" if gpus else "cpu"},
-        torch_config=NodeAddressConfig(),
-        scaling_config=ScalingConfig(
-            num_workers=workers,
-            use_gpu=gpus,
-            resources_per_worker={"CPU": 1} | ({"GPU": 1} if gpus else {}),
-        ),
-    )
-    for left in range(retries, -1, -1):  # Ray Train's own retries cannot tell one error from another
+        if gpus is None:
+            resources = ray.cluster_resources()
+            gpus = _enough_gpus(int(resources.get("GPU", 0)), workers, most=int(resources.get(_MOST_GPUS, 0)))
+        each = {"CPU": 1.0} | ({"GPU": 1.0} if gpus else {})
+        Driver(config, least=workers, most=most_workers or workers, each=each, retries=retries, stop=stop).run()
+
+
+@contextmanager
+def _connected(address: str | None, workers: int) -> Iterator[None]:
+    """Reach Ray as a job does, but use a cluster that runs on this machine. Raises ConfigError."""
+    if not address and not os.environ.get("RAY_ADDRESS") and is_running_here():
+        address = "auto"
+    with ExitStack() as connection:
         try:
-            new_trainer(run_config=RunConfig(storage_path=path, storage_filesystem=store)).fit()
-            return
-        except WorkerGroupError as error:
-            # Without Ray's wrapping: run()'s own errors say enough.
-            failures = [getattr(each, "_base_exc", each) for _, each in sorted(error.worker_failures.items())]
-        if permanent := [each.args[0] for each in failures if isinstance(each, _PermanentError)]:
-            raise permanent[0]
-        if not left:
-            raise failures[0]
-        log.warning("a worker failed (%s); restarting from the last checkpoint, %d retries left", failures[0], left - 1)
+            with _hangup_ignored():
+                connection.enter_context(cluster(address, cpus=max(local_cpus(), workers)))
+        except ClusterError as error:
+            raise ConfigError(str(error)) from None
+        yield
+
+
+@contextmanager
+def _hangup_ignored() -> Iterator[None]:
+    """A Ray that starts in the block outlives the terminal, so its ranks can still save when that closes."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGHUP, before)
 
 
 def _enough_gpus(present: int, workers: int, most: int = 0) -> bool:
@@ -96,32 +94,3 @@ def _enough_gpus(present: int, workers: int, most: int = 0) -> bool:
     elif not available:
         log.warning("training on CPUs, as the cluster has no GPU. If its autoscaler can start some, pass --gpus")
     return max(present, most) >= workers
-
-
-def _running() -> str | None:
-    """Where to find Ray when nobody says. It remembers one that ran here and has died, and would wait for that: then
-    "local", which starts one."""
-    from ray._private.utils import read_ray_address
-
-    known = None if os.environ.get("RAY_ADDRESS") else read_ray_address()
-    if not known:
-        return None
-    host, _, port = known.rpartition(":")
-    try:
-        socket.create_connection((host, int(port)), timeout=10).close()
-    except OSError:
-        return "local"
-    return None
-
-
-def _ray_worker(settings: dict[str, str]) -> None:
-    # A worker that was given no GPU may still see those of its node.
-    try:
-        run(parse_config(settings["text"]), cpu=settings["device"] == "cpu")
-    except _OWN_ERRORS as error:
-        cause: BaseException = error
-        while cause.__cause__ is not None:
-            cause = cause.__cause__
-        if isinstance(cause, (*_OWN_ERRORS, ValueError, CannotRead)):  # a store or a disk that failed may recover
-            raise _PermanentError(error) from None
-        raise

@@ -14,6 +14,7 @@ import torch.distributed as dist
 
 from model.network._device import default_device
 from model.training.launch._gloo import listen_for_ranks
+from model.training.launch.torchrun import fresh_prefix, is_under_torchrun
 
 _TIMEOUT = timedelta(minutes=30)
 
@@ -64,6 +65,9 @@ def process_group(*, threads: int, cpu: bool = False) -> Iterator[Ranks]:
             device=device,
             control=dist.new_group(backend="gloo"),
         )
+    except Exception:
+        made = made and world == 1  # destroying a group can wait for collective operations that will never finish
+        raise
     finally:
         if made:
             dist.destroy_process_group()
@@ -74,6 +78,8 @@ def _join(backend: str) -> None:
     store, rank, world = next(dist.rendezvous("env://", timeout=_TIMEOUT))
     store.set_timeout(_TIMEOUT)
     store = dist.PrefixStore("clipmill", store)  # torchrun keeps its own keys there
+    if is_under_torchrun():
+        store = dist.PrefixStore(fresh_prefix(store, rank, world), store)
     if int(os.environ.get("LOCAL_WORLD_SIZE", "1")) < world:
         listen_for_ranks(store, rank, world, os.environ["MASTER_ADDR"])
     dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=_TIMEOUT)

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import math
 import resource
 import sys
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 from statistics import NormalDist
 from typing import Any, TypeVar
 
 import torch
+
+from model.training.reports._metrics_file import INTERRUPTIONS, MetricsFile
 
 log = logging.getLogger("clipmill.train")
 _Item = TypeVar("_Item")
@@ -69,8 +71,7 @@ class Metrics:
         """`first`: updates that were done before; what an earlier attempt wrote beyond them is taken back."""
         folder.mkdir(parents=True, exist_ok=True)
         self.path = folder / "metrics.jsonl"
-        _forget_after(self.path, first)
-        self._file = open(self.path, "a")  # noqa: SIM115 - open as long as the run
+        self._file = MetricsFile(self.path, first)
         self._every, self._steps = every, steps
         self._timed_from: tuple[int, float] | None = None  # the first step of this attempt, and its end
         self._board: Any = None
@@ -80,19 +81,28 @@ class Metrics:
             self._board = SummaryWriter(str(folder / "tensorboard"), purge_step=first + 1 if first else None)
         except ImportError:
             log.warning("TensorBoard is not installed (pip install tensorboard): %s has every number", self.path)
+        except OSError as error:
+            self._drop_board(error)
 
-    def step(self, step: int, values: dict[str, float]) -> None:
-        """After update number `step` (counted from 1)."""
+    def step(self, step: int, values: dict[str, float], interruptions: Sequence[Mapping[str, Any]] = ()) -> None:
+        """After update number `step` (counted from 1).
+
+        Args:
+            interruptions: all of the stage so far. The line gets those that no line before it has.
+        """
         clean = {k: v for k, v in values.items() if v is not None and math.isfinite(v)}
-        line = {"step": step, "time": round(time.time(), 3)} | {k: _rounded(v) for k, v in clean.items()}
-        self._file.write(json.dumps(line) + "\n")
-        self._file.flush()
-        if self._board is not None:
-            for name, value in clean.items():
-                self._board.add_scalar(name, value, step)
+        line: dict[str, Any] = {"step": step, "time": round(time.time(), 3)}
+        line |= {k: _rounded(v) for k, v in clean.items()}
+        if new := interruptions[self._file.interruptions :]:
+            line[INTERRUPTIONS] = list(new)
+        self._file.append(line)
+        with self._writing_board() as board:
+            if board:
+                for name, value in clean.items():
+                    board.add_scalar(name, value, step)
         self._timed_from = self._timed_from or (step, time.monotonic())
         if step % self._every == 0 or step in (1, self._steps):
-            log.info("step %d/%d  %s%s", step, self._steps, _for_people(clean), self._time_left(step))
+            log.info("step %d/%d  %s%s", step, self._steps, _for_people(values), self._time_left(step))
         if "held_out/loss" in clean:
             log.info("step %d/%d  %s", step, self._steps, _held_out_for_people(clean))
 
@@ -104,15 +114,30 @@ class Metrics:
         step_s = (time.monotonic() - since) / (step - first)
         return f"  about {timedelta(seconds=round(step_s * (self._steps - step)))} left"
 
-    def _flush(self) -> None:
-        if self._board is not None:
-            self._board.flush()
+    def flush(self) -> None:
+        """Bring TensorBoard's files up to date."""
+        with self._writing_board() as board:
+            if board:
+                board.flush()
 
     def close(self) -> None:
         """Flush everything."""
         self._file.close()
-        if self._board is not None:
-            self._board.close()
+        with self._writing_board() as board:
+            if board:
+                board.close()
+
+    @contextmanager
+    def _writing_board(self) -> Iterator[Any]:
+        try:
+            yield self._board
+        except OSError as error:
+            self._drop_board(error)
+
+    def _drop_board(self, error: OSError) -> None:
+        """Its writing thread has ended for good."""
+        log.warning("TensorBoard's file cannot be written (%s); the run continues without it", error.strerror or error)
+        self._board = None
 
 
 def with_progress(items: Iterable[_Item], total: int, what: str) -> Iterator[_Item]:
@@ -124,22 +149,6 @@ def with_progress(items: Iterable[_Item], total: int, what: str) -> Iterator[_It
             left = timedelta(seconds=round((now - began) / done * (total - done)))
             log.info("%d of %d %s, about %s left", done, total, what, left)
             said = now
-
-
-def _forget_after(path: Path, step: int) -> None:
-    """Drop the lines of later steps: they are taken again, and would be there twice."""
-    if not path.exists():
-        return
-    kept = []
-    for line in path.read_text().splitlines():
-        try:
-            if json.loads(line)["step"] <= step:
-                kept.append(line + "\n")
-        except json.JSONDecodeError:  # cut off when the run was killed
-            continue
-    partial = path.with_suffix(".jsonl.tmp")
-    partial.write_text("".join(kept))
-    partial.replace(path)
 
 
 def peak_memory(device: torch.device) -> int:

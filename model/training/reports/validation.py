@@ -34,13 +34,14 @@ from model.tasks.sampling import SamplingError, SamplingOptions, explain_out_of_
 from model.tasks.text_to_video import TextToVideo, conditioning_side
 from model.tasks.video_model import VideoModel
 from model.training._output import log_folder
+from model.training.attempt import check_current
 from model.training.reports.held_out import source_of
 from model.training.run_file.config import DataConfig, StageConfig, data_of
 from model.training.stage import StageTrainer
 from model.training.stage_data.samples import StageData, wanted_of
 from model.training.step.encode import signed
 from model.training.step.parallelize import evaluating
-from model.video_io import write_video
+from model.video_io import VideoFileError, write_video
 
 log = logging.getLogger("clipmill.train")
 
@@ -119,7 +120,11 @@ class Validation:
                 picture = made if truth is None else torch.cat([truth.expand(len(made), -1, -1, -1), made], dim=-1)
                 key = sample.key[-24:].replace("/", "-")  # a key may name folders of its shard
                 name = f"step-{step:08d}-{key}-{sample.ordinal - 2**62}.mp4"
-                write_video(picture, folder / name, fps=max(1.0, sample.fps))
+                check_current()
+                try:
+                    write_video(picture, folder / name, fps=max(1.0, sample.fps))
+                except VideoFileError as error:  # a full disk does not end the run through its samples
+                    log.error("%s", error)
         everyone: list[Any] = [None] * trainer.ranks.world
         dist.all_gather_object(everyone, scores, group=trainer.ranks.control)
         table = np.array([pair for part in everyone for pair in part])

@@ -269,8 +269,12 @@ class SavingConfig:
 
     every: int = 500
     """Steps between checkpoints; the last step is always saved."""
+    every_minutes: float | None = None
+    """Time after which another checkpoint is written between those; 0: never. Unset: 20 times as long as the last one
+    took, and at least a minute."""
     keep: int = 3
-    """Newest checkpoints that are kept, beside the one with the lowest held-out loss."""
+    """Newest checkpoints that are kept, beside the one with the lowest held-out loss. Those of `every_minutes` do not
+    count: each is deleted once there are two newer ones."""
     asynchronous: bool = True
     """Write in the background during training."""
     validate_every: int = 1000
@@ -297,6 +301,21 @@ class SavingConfig:
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
+class RecoveryConfig:
+    """What a run does about bad batches and hangs. All of it may change when a run resumes."""
+
+    bad_update: Literal["stop", "skip"] = "stop"
+    """An update that is not finite stops the run. Or it is skipped and recorded, and so is a spike of the gradient."""
+    spike_factor: float = 10.0
+    """A spike is a gradient whose norm is this many times the median of the last 100."""
+    most_skipped: int = 5
+    """Updates that may be skipped in a row. The next bad one stops the run."""
+    hang_after_s: float | None = None
+    """Seconds after which a silent rank or a step without progress ends the attempt; 0: never. Unset: ten of the
+    stage's steps, and at least 120."""
+
+
+@dataclass(config=STRICT, kw_only=True, frozen=True)
 class TrainConfig:
     """A run: everything that `clipmill train` reads."""
 
@@ -312,6 +331,8 @@ class TrainConfig:
     """How the work is laid out."""
     saving: SavingConfig = field(default_factory=SavingConfig)
     """What is written on the way."""
+    recovery: RecoveryConfig = field(default_factory=RecoveryConfig)
+    """What happens at a bad batch or a hang."""
     seed: int = 0
     """Of order, crops, captions, dropout, sigma and noise, and of fresh weights."""
     auto: tuple[str, ...] = ()

@@ -33,6 +33,7 @@ LEAST = {
     "compute.checkpointed_blocks": 0, "saving.trace_step": 1,
     "saving.every": 1, "saving.keep": 1, "saving.validate_every": 0, "saving.validation_clips": 1,
     "saving.validation_steps": 1, "saving.log_every": 1, "saving.held_out_every": 0, "saving.held_out_clips": 1,
+    "recovery.most_skipped": 1,
 }  # fmt: skip
 """The least value of each whole number that is not a stage's."""
 
@@ -193,6 +194,7 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
             raise ConfigError(f"{source}: {path}: {value}; at least {least}")
     if config.saving.peak_tflops is not None and not config.saving.peak_tflops > 0:
         raise ConfigError(f"{source}: saving.peak_tflops: {config.saving.peak_tflops}; more than 0, or leave it out")
+    _check_limits(config, source)
     if not config.output:
         raise ConfigError(f"{source}: output: empty; name the folder of the run")
     paths = {f"model.{key}": value for key, value in vars(config.model).items()}
@@ -270,6 +272,15 @@ def _check_compute(config: TrainConfig, stage: StageConfig, at: str) -> None:
             raise ConfigError(f"{at}.{key}: {value}; at least {least}")
     if compute.exact and compute.replicate > 1:
         raise ConfigError(f"{at}.exact: sums over one group of ranks only; set compute.replicate to 1")
+
+
+def _check_limits(config: TrainConfig, source: str) -> None:
+    times = {"saving.every_minutes": config.saving.every_minutes, "recovery.hang_after_s": config.recovery.hang_after_s}
+    for key, value in times.items():
+        if value is not None and not 0 <= value < math.inf:
+            raise ConfigError(f"{source}: {key}: {value}; a finite number, 0 or more, or leave it out")
+    if not config.recovery.spike_factor > 1:
+        raise ConfigError(f"{source}: recovery.spike_factor: {config.recovery.spike_factor}; more than 1")
 
 
 def _check_data(data: DataConfig, at: str) -> None:
@@ -350,6 +361,7 @@ def template(presets: Sequence[str], *, tiny: bool) -> str:
     compute = {"precision": "fp32", "checkpointing": "none", "micro_batch": 2}
     lines += _section("compute", compute if tiny else {})
     lines += _section("saving", {"every": 50, "validate_every": 100, "validation_steps": 10} if tiny else {})
+    lines += _section("recovery", {})
     lines += ["", "seed: 0", "", "stages:"]
     for name in presets:
         if name not in PRESETS:

@@ -115,7 +115,8 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
     if not records:
         raise ConfigError(f"{dataset}: no dataset with a decision; name the output of `clipmill curate`")
     tiny = tiny or mini
-    head = {"output": "runs/three-stages"} | (_MINI if mini else _TINY if tiny else _FULL)
+    head: dict[str, Any] = {"output": "runs/three-stages"} | (_MINI if mini else _TINY if tiny else _FULL)
+    head |= {"data": head.get("data", {}) | {"bad_sample": "replace"}, "recovery": {"bad_update": "skip"}}
     multiple = _TINY_SIZE_MULTIPLE if tiny else _SIZE_MULTIPLE
     lines = [yaml.safe_dump(head, sort_keys=False, default_flow_style=None, width=120) + "stages:"]
     earlier, top = "", dataset.rstrip("/")

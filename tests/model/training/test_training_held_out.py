@@ -3,8 +3,6 @@
 import json
 import math
 import shutil
-import threading
-from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -17,6 +15,7 @@ from model.commands.evaluate import evaluate
 from model.commands.train import train
 from model.evaluation.held_out_loss import interval
 from model.training.checkpoints.checkpoint import steps_in
+from model.training.launch.signals import StopRequest
 from model.training.run import run
 from model.training.run_file.config import StageConfig
 from model.training.stage import Interrupted, StageTrainer
@@ -71,19 +70,18 @@ def test_the_loss_has_four_bands_for_the_weights_and_their_average(measured):
 def test_a_run_that_measures_nothing_and_drops_a_step_when_stopped_ends_on_the_same_bits(
     tmp_path, export, measured, monkeypatch
 ):
-    config, asked, step = config_of(tmp_path, export, held_out_every=0), threading.Event(), StageTrainer._step
+    config, asked, step = config_of(tmp_path, export, held_out_every=0), StopRequest(), StageTrainer._step
 
     def asked_in_the_second(trainer, *arguments):
         if trainer.step == 1:
-            asked.set()
+            asked.ask("a test")
         return step(trainer, *arguments)
 
     with monkeypatch.context() as patch:
         patch.setattr("model.training.stage.FINISH_WITHIN_S", 0.0)
-        patch.setattr("model.training.run._stop_on_signal", lambda: nullcontext(asked))
         patch.setattr(StageTrainer, "_step", asked_in_the_second)
         with pytest.raises(Interrupted, match="stopped at step 1 of s, saved"):
-            run(config)
+            run(config, stop=asked)
     assert not same_bits(load_file(run(config) / WEIGHTS), load_file(measured / "01-s/model" / WEIGHTS))
     assert held_out(tmp_path) == [{}] * 3
 

@@ -1,12 +1,14 @@
-"""Naming a stalled rank, and which failures on Ray are retried."""
+"""Naming a stalled rank, and which failures are worth a restart."""
 
+import errno
 import os
 import signal
 
 import pytest
 
 from model.data.shards import ShardError
-from model.training.launch import on_ray, stalls
+from model.training.launch import stalls
+from model.training.launch.failures import is_permanent
 from model.training.run_file.config_file import ConfigError
 from tests.model.training import training_runs
 from tests.model.training.training_runs import finish, signal_when, start, write_config
@@ -32,7 +34,9 @@ def train_with_a_stall(config, environment, log):
 @pytest.mark.xdist_group("ranks")
 def test_a_rank_that_waits_for_data_or_is_frozen_is_named(tmp_path, shards, monkeypatch):
     monkeypatch.setattr(training_runs, "train", train_with_a_stall)
-    processes = start(write_config(tmp_path / "run.yaml", tmp_path / "run", shards, steps=2), 2, tmp_path / "log")
+    config = write_config(tmp_path / "run.yaml", tmp_path / "run", shards, steps=2)
+    config.write_text(config.read_text() + "recovery: {hang_after_s: 0}\n")
+    processes = start(config, 2, tmp_path / "log")
     log, second = tmp_path / "log.0.log", processes[1:]
 
     def said(words):
@@ -49,19 +53,18 @@ def test_a_rank_that_waits_for_data_or_is_frozen_is_named(tmp_path, shards, monk
 
 
 @pytest.mark.parametrize(
-    ("error", "cause", "is_permanent"),
+    ("error", "cause", "expected"),
     [
         (ConfigError("cannot fit"), None, True),
         (ShardError("no shard there"), None, True),
         (ShardError("cannot be listed"), ConnectionError(), False),
+        (OSError(errno.EIO, "Input/output error"), None, False),
+        (OSError("a store's client gave up"), ValueError(), False),
+        (OSError(errno.ENOSPC, "No space left on device"), None, True),
         (RuntimeError("connection closed by peer"), None, False),
+        (RuntimeError("CUDA error: an illegal memory access was encountered"), None, False),
     ],
 )
-def test_ray_retries_only_what_may_pass(monkeypatch, error, cause, is_permanent):
-    def failing(config, cpu):
-        raise error from cause
-
-    monkeypatch.setattr(on_ray, "run", failing)
-    text = "{output: o, data: {shards: [x]}, stages: [{name: a}]}"
-    with pytest.raises(on_ray._PermanentError if is_permanent else type(error)):
-        on_ray._ray_worker({"text": text, "device": "cpu"})
+def test_only_what_may_pass_is_worth_a_restart(error, cause, expected):
+    error.__cause__ = cause
+    assert is_permanent(error) == expected

@@ -1,0 +1,215 @@
+"""One life of a run's ranks, under any launcher: how it begins, how far it gets, and what it leaves when it ends."""
+
+from __future__ import annotations
+
+import logging
+import os
+import secrets
+import socket
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Literal, NoReturn
+
+import torch.distributed as dist
+
+from model.training._first_rank import on_first_rank
+from model.training.attempt import RUN_ID
+from model.training.launch import failures, torchrun
+from model.training.launch.failures import Interrupted, RankLost
+from model.training.launch.history import Fault, History, Position, Record, leave_fault
+from model.training.launch.ranks import Ranks
+from model.training.launch.signals import StopRequest
+from model.training.launch.stalls import Stall, StallWatch
+from model.training.run_file.config import TrainConfig
+
+log = logging.getLogger("clipmill.train")
+_LAST_WORDS_S = 15.0  # a rank that ends does not wait longer for a store
+
+
+def launch_id(ranks: Ranks) -> str:
+    """Return the name of this launch. All ranks call this together."""
+    if RUN_ID not in os.environ and torchrun.is_under_torchrun():
+        os.environ[RUN_ID] = torchrun.launch_id(ranks.control)
+    return os.environ.get(RUN_ID) or secrets.token_hex(8)
+
+
+class Attempt:
+    """Every rank has one. Outside `running` it records nothing and ends no hang, as for a trainer that only reads.
+
+    Attributes:
+        history: only on the first rank.
+    """
+
+    def __init__(self, config: TrainConfig, ranks: Ranks, stop: StopRequest | None = None) -> None:
+        self._config, self._ranks = config, ranks
+        self.stop = stop or StopRequest()
+        self.watch = StallWatch(ranks, config.recovery.hang_after_s, self._end_now)
+        self.history: History | None = None
+        self._id = ""
+        self._reached = Position()
+        self._has_trained = False
+        self._level_before_restart: int | None = None
+
+    @contextmanager
+    def running(self, launch: str, retries: int) -> Iterator[None]:
+        """Record the attempt, and watch it for hangs. A collective operation.
+
+        Raises:
+            KeepsFailing: the launch has used up its restarts.
+            RankLost: in place of the error that another rank's end caused.
+        """
+        self._id = on_first_rank(lambda: self._add_record(launch, retries), self._ranks.control)
+        with self.watch.watching():
+            try:
+                yield
+                dist.barrier(self._ranks.control)  # the first rank takes the store with it
+            except Interrupted:
+                self._finish("stopped", self.stop.reason or "another rank was asked to stop")
+                raise
+            except Exception as error:
+                if failures.is_from_another_rank(error) and self._ranks.world > 1:
+                    raise RankLost(self._note_lost_rank()) from error
+                self._note_own_error(error)
+                raise
+            finally:
+                self._speak_again()
+        self._finish("done")
+
+    def begin_stage(self, name: str, step: int, kept_s: float) -> None:
+        """Note the checkpoint from which a stage trains, and the time of the steps up to it."""
+        self._speak_again()
+        self.watch.forget_steps()
+        names = [stage.name for stage in self._config.stages]
+        self._reached = Position(names.index(name) + 1 if name in names else 0, step, name)
+        if self.history is not None:
+            self.history.kept_s[name] = kept_s
+            self.history.records[-1].reached = self._reached
+            self.note_checkpoint(step)
+
+    def note_step(self, step: int, kept_s: float) -> None:
+        """Note a finished step."""
+        self._reached = self._reached._replace(step=step)
+        self._has_trained = True
+        if self.history is not None:
+            self.history.kept_s[self._reached.stage_name] = kept_s
+            self.history.records[-1].reached = self._reached
+            self.history.records[-1].ended = time.time()
+
+    def note_checkpoint(self, step: int) -> None:
+        """Note that a checkpoint is complete."""
+        if self.history is not None:
+            self.history.records[-1].saved = self._reached._replace(step=step)
+            self._store()
+
+    def interruptions(self) -> list[dict[str, Any]]:
+        """Return those of the present stage, on the first rank."""
+        return [] if self.history is None else self.history.interruptions_of(self._reached.stage)
+
+    def _store(self) -> None:
+        assert self.history is not None
+        self.history.records[-1].ended = time.time()
+        self.history.write()
+
+    def _add_record(self, launch: str, retries: int) -> str:
+        history = History(self._config.output)
+        failed = history.close_last()
+        if failed is not None and failed.launch == launch:
+            self.stop.wait(history.announce_restart(failed, retries))
+        elif failed is not None:
+            log.info("the attempt before ended %s: %s", failed.reached, failed.cause)
+        before = history.records[-1] if history.records else None
+        if before is not None and (before.launch, before.ranks) == (launch, self._ranks.world):
+            self._level_before_restart = log.level  # what a start says would be the same again
+            log.setLevel(max(logging.WARNING, log.getEffectiveLevel()))
+        history.records.append(Record(secrets.token_hex(8), launch, self._ranks.world))
+        history.write()
+        self.history = history
+        return history.records[-1].id
+
+    def _speak_again(self) -> None:
+        if self._level_before_restart is not None:
+            log.setLevel(self._level_before_restart)
+            self._level_before_restart = None
+
+    def _finish(self, outcome: Literal["done", "stopped"], cause: str = "") -> None:
+        if self.history is None:
+            return
+        record = self.history.records[-1]
+        record.outcome, record.cause = outcome, cause
+        if outcome == "done" and not self._has_trained:  # it found the run finished
+            self.history.records.pop()
+            self.history.write()
+            return
+        self._store()
+        if outcome == "done" or self._has_trained:
+            count = len(self.history.interruptions())
+            log.info(
+                "%.0f %% of the run's time went into steps that were kept; %d interruption%s",
+                100 * self.history.kept_fraction(), count, "" if count == 1 else "s",
+            )  # fmt: skip
+
+    def _note_own_error(self, error: Exception) -> None:
+        is_of_host = self._ranks.world > 1 and not failures.is_permanent(error)
+        cause = failures.describe(error)
+        stall = Stall(f"{_who()} failed: {cause}", socket.gethostname()) if is_of_host else Stall(cause)
+        _briefly(lambda: self._leave(stall))
+
+    def _note_lost_rank(self) -> str:
+        """Return the cause, on the rank that can tell."""
+        _briefly(self.watch.leave)
+        stall = self.watch.find_lost()
+        _briefly(lambda: self._leave(stall))
+        return stall.cause if stall else ""
+
+    def _leave(self, stall: Stall | None) -> None:
+        """The cause comes first: the others end as soon as they hear of this, and may take a launcher with them."""
+        if stall is not None:
+            leave_fault(self._config.output, Fault(self._id, stall.cause, stall.host, self._reached))
+        self.watch.leave()
+
+    def _end_now(self, stall: Stall | None) -> None:
+        """End the process from the watch's thread. The training thread waits for something that will not come."""
+        if stall is not None:
+            log.error("%s; ending this attempt", stall.cause)
+        _briefly(lambda: self._leave(stall))
+        _exit(failures.EXIT_PASSING)
+
+
+def exit_rank(error: Exception) -> NoReturn:
+    """Say why a launcher's rank ends, and end it with the code for that.
+
+    Nothing is torn down: destroying a process group can wait for collective operations that will never finish.
+    """
+    if isinstance(error, Interrupted):
+        _exit(failures.EXIT_INTERRUPTED, str(error))
+    if failures.is_permanent(error):
+        torchrun.prevent_restart()
+        _exit(failures.EXIT_PERMANENT, f"Error: {failures.describe(error)}")
+    if isinstance(error, RankLost):
+        _exit(failures.EXIT_PASSING, str(error))
+    details = "" if failures.is_expected(error) else "".join(traceback.format_exception(error))
+    _exit(failures.EXIT_PASSING, f"{details}{_who()} failed: {failures.describe(error)}")
+
+
+def _exit(code: int, last_words: str = "") -> NoReturn:
+    with suppress(OSError, ValueError):  # the terminal may be gone
+        if last_words:
+            print(last_words, file=sys.stderr)
+        sys.stdout.flush()
+        sys.stderr.flush()
+    os._exit(code)
+
+
+def _who() -> str:
+    return f"rank {os.environ.get('RANK', '0')} ({socket.gethostname()}, pid {os.getpid()})"
+
+
+def _briefly(work: Callable[[], None]) -> None:
+    """Do what a store that is gone would block for minutes."""
+    thread = threading.Thread(target=work, daemon=True)
+    thread.start()
+    thread.join(_LAST_WORDS_S)

@@ -1,0 +1,92 @@
+"""The ways in which an attempt ends early, and which of them a restart can mend."""
+
+import torch
+import torch.distributed as dist
+
+from model.data.faults import is_passing
+from model.data.shards import DataError
+from model.network.checkpoints import CheckpointError
+from model.tasks.description import ModelDirectoryError
+from model.tasks.sampling import SamplingError
+from model.training.attempt import Replaced
+from model.training.checkpoints.manifest import CheckpointProblem
+from model.training.run_file.config_file import ConfigError
+
+EXIT_PERMANENT = 1
+EXIT_PASSING = 75  # EX_TEMPFAIL
+EXIT_INTERRUPTED = 143  # as of a process that SIGTERM ended: schedulers start it again
+
+_OF_COLLECTIVES = ("gloo", "nccl", "connection closed by peer")  # Gloo raises a plain RuntimeError
+
+
+class NonFiniteLoss(Exception):
+    """The loss or its gradient is NaN or infinite; the weights were not updated."""
+
+
+class TooManyBadUpdates(Exception):
+    """Several updates in a row were skipped; the weights are those from before them."""
+
+
+class Interrupted(Exception):
+    """The run was asked to stop and has saved."""
+
+
+class KeepsFailing(Exception):
+    """The run has used up its restarts without getting further."""
+
+
+class RankLost(Exception):
+    """Another rank has failed. The message names it, and is empty on the ranks that leave this to another one."""
+
+
+OWN_ERRORS = (
+    ConfigError, DataError, CheckpointProblem, NonFiniteLoss, TooManyBadUpdates, KeepsFailing,
+    SamplingError, CheckpointError, ModelDirectoryError,
+)  # fmt: skip
+"""Their messages are written for users."""
+
+
+def is_permanent(error: BaseException) -> bool:
+    """Return whether every restart would meet this error again. One of an unknown kind, such as CUDA's, may pass.
+
+    Ask in the process that raised it: pickling drops the cause.
+    """
+    if is_passing(error) or is_passing(_first_cause(error)) or is_from_another_rank(error):
+        return False
+    return isinstance(error, (*OWN_ERRORS, OSError))
+
+
+def is_from_another_rank(error: BaseException) -> bool:
+    """Return whether this is what a rank sees when another one has gone."""
+    cause = error.__cause__ if isinstance(error, CheckpointProblem) else error
+    if isinstance(error, RankLost) or isinstance(cause, dist.DistError):
+        return True
+    text = str(cause).partition("\n")[0].lower()
+    return type(cause) is RuntimeError and any(word in text for word in _OF_COLLECTIVES)
+
+
+def is_expected(error: BaseException) -> bool:
+    """Return whether `describe` says all there is to know, so that nobody needs the traceback."""
+    return isinstance(error, (*OWN_ERRORS, Replaced, OSError, torch.OutOfMemoryError)) or is_from_another_rank(error)
+
+
+def describe(error: BaseException) -> str:
+    """Say what went wrong, with the way out where one is known."""
+    first_line = str(error).strip().partition("\n")[0]
+    if isinstance(error, (*OWN_ERRORS, RankLost, Replaced)):
+        return str(error)
+    if isinstance(error, torch.OutOfMemoryError):
+        return (
+            f"{first_line} With compute.micro_batch: 1, compute.checkpointing: full, a smaller "
+            "compute.encode_chunk or more ranks, the run resumes from its last checkpoint"
+        )
+    if isinstance(error, OSError):  # a full disk, rights, a server that is gone
+        return f"{error.filename or ''}: {error.strerror or error}".lstrip(": ")
+    return f"{type(error).__name__}: {first_line}"
+
+
+def _first_cause(error: BaseException) -> BaseException:
+    """Follow the causes, but not beyond an OSError, which says what kind a client's own error is."""
+    while error.__cause__ is not None and not isinstance(error, OSError):
+        error = error.__cause__
+    return error
