@@ -47,8 +47,13 @@ def seaweedfs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def counting(endpoint: str, delay_s: float = 0.0) -> Iterator[tuple[str, list[str]]]:
-    """Another endpoint of the same server, which delays each request; and the method and target of each so far."""
+def counting(
+    endpoint: str, delay_s: float = 0.0, down: threading.Event | None = None
+) -> Iterator[tuple[str, list[str]]]:
+    """Another endpoint of the same server, which delays each request; and the method and target of each so far.
+
+    While `down` is set, it hangs up on every request.
+    """
     requests, port = list[str](), int(endpoint.rpartition(":")[2])
 
     class Relay(socketserver.BaseRequestHandler):
@@ -57,6 +62,8 @@ def counting(endpoint: str, delay_s: float = 0.0) -> Iterator[tuple[str, list[st
                 for each in (self.request, server):
                     each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 while data := (ready := select.select([self.request, server], [], [])[0][0]).recv(1 << 20):
+                    if down is not None and down.is_set():
+                        return
                     if ready is not server and (line := _REQUEST.match(data)):
                         requests.append(line[1].decode())
                         time.sleep(delay_s)

@@ -15,6 +15,7 @@ from fsspec.config import conf
 from curation.fetch.store_urls import AZURE, StoreUrl
 
 _SCHEME = "file://"
+_GRPC_CLIENT = "GCSFS_EXPERIMENTAL_ZB_HNS_SUPPORT"
 SILENT_S = 60.0
 """A server that says nothing for so long is given up; one that sends may take as long as it likes."""
 
@@ -92,7 +93,16 @@ def file_system(uri: str) -> tuple[fsspec.AbstractFileSystem, str]:
         if in_store is None:
             raise
         raise ImportError(f"{error} (Clipmill's extra `{in_store.store}`)") from error
-    return fs, str(inside)
+    return _fork_safe(fs), str(inside)
+
+
+def _fork_safe(fs: fsspec.AbstractFileSystem) -> fsspec.AbstractFileSystem:
+    """gcsfs chooses its client when it is imported, which a program may have done before `_configure_gcs`."""
+    if type(fs).__name__ != "ExtendedGcsFileSystem" or os.environ[_GRPC_CLIENT].lower() in ("true", "1"):
+        return fs
+    from gcsfs.core import GCSFileSystem
+
+    return GCSFileSystem(**fs.storage_options)
 
 
 def is_web(uri: str) -> bool:
@@ -115,7 +125,7 @@ def _configure_gcs() -> None:
 
     os.environ.setdefault("GCSFS_NO_TELEMETRY", "1")  # it would ask the metadata address about this machine
     # That client asks for each bucket's layout over gRPC, which crashes in a forked process such as a decoding one.
-    os.environ.setdefault("GCSFS_EXPERIMENTAL_ZB_HNS_SUPPORT", "false")
+    os.environ.setdefault(_GRPC_CLIENT, "false")
     # That cache starts anew at every seek, so loading a checkpoint would take several requests for each tensor.
     os.environ.setdefault("USE_EXPERIMENTAL_ADAPTIVE_PREFETCHING", "false")
     # The options of a file system's schemes are one: those of the later scheme count.

@@ -52,6 +52,17 @@ class _Window(NamedTuple):
     part: tuple[slice, slice]
 
 
+class _Corrupt(CannotRead):
+    """A frame in which the decoder has found errors, and has painted over them."""
+
+
+def _without_errors(frames: list[av.VideoFrame]) -> list[av.VideoFrame]:
+    for frame in frames:
+        if frame.is_corrupt:
+            raise _Corrupt(f"is damaged: the decoder finds errors in its frame at {frame.time or 0:.2f} s")
+    return frames
+
+
 class _Skipping(NamedTuple):
     """A container that decodes no H.264 frame which is neither `needed`, by its pts, nor referred to by another."""
 
@@ -63,11 +74,12 @@ class _Skipping(NamedTuple):
         for packet in self.container.demux(stream):
             if decoder.name == "h264":
                 decoder.skip_frame = "DEFAULT" if packet.pts is None or packet.pts in self.needed else "NONREF"
-            yield from packet.decode()
+            frames = packet.decode()
             unsent.discard(packet.pts)
             if not unsent:  # the decoder would hold the last ones back until it has decoded further frames
-                yield from decoder.decode(None)
+                yield from _without_errors(frames + decoder.decode(None))
                 return
+            yield from _without_errors(frames)
 
 
 def read_clip(
@@ -127,7 +139,7 @@ def check_clip(data: bytes) -> None:
             missing = set[int | None]()
             for packet in container.demux(stream):
                 missing.add(packet.pts)
-                missing.difference_update(frame.pts for frame in packet.decode())
+                missing.difference_update(frame.pts for frame in _without_errors(packet.decode()))
     except av.FFmpegError as error:
         raise CannotRead(f"cannot be decoded ({error})") from error
     if missing - {None}:
@@ -251,12 +263,17 @@ def _decode(
     # A seek loses the frames just before an open GOP's keyframe, and those during an intra refresh.
     for start in (pts[wanted[0]], pts[0]):
         container.seek(int(start), stream=stream, backward=True)
-        for frame in shown_frames(_Skipping(container, needed), stream):  # type: ignore[arg-type]
-            if frame.pts in needed:
-                aspect = float(stream.sample_aspect_ratio or stream.codec_context.sample_aspect_ratio or 1)
-                taken[frame.pts] = fit(frame, size, place, aspect)
-                if len(taken) == len(needed):
-                    break
+        try:
+            for frame in shown_frames(_Skipping(container, needed), stream):  # type: ignore[arg-type]
+                if frame.pts in needed:
+                    aspect = float(stream.sample_aspect_ratio or stream.codec_context.sample_aspect_ratio or 1)
+                    taken[frame.pts] = fit(frame, size, place, aspect)
+                    if len(taken) == len(needed):
+                        break
+        except _Corrupt:
+            if start == pts[0]:
+                raise
+            taken.clear()  # the seek may have caused the errors
         if len(taken) == len(needed):
             break
     else:

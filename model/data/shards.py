@@ -300,7 +300,7 @@ def scan_tar(url: str) -> pa.Table:
         packed = _compression(url)
         if packed:
             raise ShardError(f"{url}: compressed with {packed}; members are read in place: decompress it") from error
-        raise ShardError(f"{url}: not a whole tar file ({error}); export it again") from error
+        raise ShardError(f"{url}: not a whole tar file ({error}); copy, pack or export it again") from error
     bare = [key for key, row in samples.items() if "media" not in row]
     if bare:
         raise ShardError(f"{url}: {len(bare)} samples have no video, image or latents, first {bare[0]}")
@@ -402,6 +402,12 @@ def read_member(url: str, name: str, offset: int, size: int, crc32: int | None) 
 
 
 def _read_member(url: str, name: str, offset: int, size: int, crc32: int | None) -> bytes:
+    with suppress(ShardError):  # one short or garbled answer of a mount is no damage
+        return _read_checked(url, name, offset, size, crc32)
+    return _read_checked(url, name, offset, size, crc32)
+
+
+def _read_checked(url: str, name: str, offset: int, size: int, crc32: int | None) -> bytes:
     try:
         data = _read_patiently(url, offset - BLOCK, size + BLOCK)
     except FileNotFoundError as error:

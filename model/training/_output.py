@@ -20,7 +20,6 @@ from pathlib import Path
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
 from model.data.retrying_storage import RetryingStorage
-from model.tasks.video_model import VideoModel
 from model.training.attempt import confirm_current, guarded
 from model.training.run_file.config_file import ConfigError
 
@@ -185,11 +184,13 @@ def upload_logs(local: Path, folder: Folder) -> None:
             log.warning("%s: logs or samples could not be uploaded: %s", folder, error)
 
 
-def load_result(folder: Folder) -> VideoModel:
-    """The model that a stage left."""
+@contextmanager
+def local_copy(folder: Folder) -> Iterator[Path]:
+    """Provide the files of a folder on this machine while the block runs."""
     if isinstance(folder, Path):
-        return VideoModel.load(folder)
+        yield folder
+        return
     log.info("downloading %s", folder)
     with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
         folder.download(Path(scratch))
-        return VideoModel.load(scratch)
+        yield Path(scratch)

@@ -19,17 +19,14 @@ from model.data.table import SampleTable
 from model.network.activation_memory import available_memory
 from model.tasks.video_model import VideoModel
 from model.training._first_rank import on_first_rank
-from model.training._output import Folder, is_there, load_result, output_folder, remove_files, write_file
+from model.training._output import Folder, is_there, output_folder, remove_files, write_file
 from model.training.attempt import own_output
 from model.training.checkpoints.export import LORA, MODEL, export_stage
 from model.training.checkpoints.manifest import (
-    CheckpointProblem,
-    DamagedCheckpoint,
-    compare_settings,
+    Manifest,
     newest_manifest,
-    read_manifest,
-    steps_in,
 )
+from model.training.checkpoints.results import UNFINISHED, is_finished, load_result, origin_settings
 from model.training.checkpoints.starting_point import learned_c_in, starting_point, token_width
 from model.training.launch.attempt import Attempt, launch_id
 from model.training.launch.ranks import Ranks, process_group
@@ -52,8 +49,6 @@ from model.training.step.rehearsal import rehearse
 from model.training.step.workload import Workload, is_trained
 
 log = logging.getLogger("clipmill.train")
-_UNFINISHED = ".unfinished"
-"""In a stage's folder from its first step until its result is written: a result beside it is partial or out of date."""
 NO_HELD_OUT_LOSS = "no held-out loss, as no held-out clip suits it; `clipmill decide --validation` holds out videos"
 
 
@@ -172,7 +167,7 @@ def _train_stage(
     if first:
         _check_later(config, number, trainer.model, ranks, free)
     if ranks.first:
-        write_file(folder / _UNFINISHED, b"This stage has not written its result yet.\n")
+        write_file(folder / UNFINISHED, b"This stage has not written its result yet.\n")
     has_result = True
     try:
         validation = Validation(trainer) if config.saving.validate_every else None
@@ -183,7 +178,7 @@ def _train_stage(
     else:
         export_stage(trainer, _result(config, number))
         if ranks.first:
-            remove_files(folder, [_UNFINISHED])
+            remove_files(folder, [UNFINISHED])
     dist.barrier(ranks.control)
     network = weakref.ref(trainer.model.unet)
     del trainer, validation
@@ -220,32 +215,15 @@ def is_done(config: TrainConfig, number: int) -> bool:
         DataError: the shards are not there to be compared.
     """
     stage, folder = config.stages[number - 1], stage_folder(config, number)
-    if not is_there(_result(config, number)):
-        return False
-    steps = steps_in(folder / "checkpoints")
-    finished = not is_there(folder / _UNFINISHED)
-    if not steps:
-        return finished  # the checkpoints were deleted: the result is all there is to know
-    try:
-        manifest = read_manifest(folder / "checkpoints", steps[-1])
-    except DamagedCheckpoint:
-        return False  # resuming names it
-    data, held_out = _pinned_data(config, stage)
-    shards = StageShards.open(data, replace(stage, data=None), held_out)
-    compare_settings(
-        manifest, run_settings(config, stage, shards.settings_to_compare(manifest.settings, folder)), folder
-    )
-    if manifest.step > stage.steps:
-        raise CheckpointProblem(
-            f"{folder} was trained for {manifest.step} steps, {stage.steps} are asked: choose another `output`"
-        )
-    after = [f for n in range(number, len(config.stages)) if (f := stage_folder(config, n + 1)).exists()]
-    if manifest.step < stage.steps and after and stage.lora is None:
-        raise CheckpointProblem(
-            f"{folder} was trained for {manifest.step} steps, {stage.steps} are asked, but {after[0].name} started "
-            f"from its result: remove {after[0]} to train it again, or choose another `output`"
-        )
-    return finished and manifest.step == stage.steps
+
+    def settings_like(manifest: Manifest) -> dict[str, Any]:
+        data, held_out = _pinned_data(config, stage)
+        shards = StageShards.open(data, replace(stage, data=None), held_out)
+        settings = run_settings(config, stage, shards.settings_to_compare(manifest.settings, folder))
+        return settings | origin_settings(config, stage, folder)
+
+    later = [stage_folder(config, each + 1) for each in range(number, len(config.stages))]
+    return is_finished(stage, folder, later, settings_like)
 
 
 def prepare(

@@ -31,6 +31,7 @@ from model.training.checkpoints.checkpoint import (
     losses_by_step,
 )
 from model.training.checkpoints.manifest import TIMED
+from model.training.checkpoints.results import origin_settings
 from model.training.checkpoints.schedule import SaveSchedule
 from model.training.launch.attempt import Attempt
 from model.training.launch.failures import Interrupted, NonFiniteLoss, TooManyBadUpdates, is_permanent
@@ -124,6 +125,7 @@ class StageTrainer:
         self.encoder = Encoder(
             model, stage, data.streams, ranks.device, chunk=compute.encode_chunk, precision=compute.frozen_precision
         )
+        self._origin = on_first_rank(partial(origin_settings, config, stage, folder), ranks.control)
         self.checkpoints = Checkpointer(
             folder / "checkpoints", keep=config.saving.keep, asynchronous=config.saving.asynchronous, reading=reading,
             control=ranks.control,
@@ -337,7 +339,7 @@ class StageTrainer:
         return run_settings(self.config, self.stage, self.data.settings) | self._network_settings() | self.versions
 
     def _network_settings(self) -> dict[str, Any]:
-        return {"network": self.model.unet.config.stored_fields()}
+        return {"network": self.model.unet.config.stored_fields()} | self._origin
 
     def state(self, names: set[str] | None = None) -> dict[str, Tensor]:
         """Every tensor that training changes: weights, AdamW's moments, averages.

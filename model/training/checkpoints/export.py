@@ -17,19 +17,20 @@ from curation.weights.unfilled import Unfilled
 from model.data.faults import is_passing
 from model.network.checkpoints import CheckpointError
 from model.network.unet import VideoUNet
-from model.tasks.camera_lora import CONFIG_FILE, add_lora, save_lora
+from model.tasks.camera_lora import add_lora, save_lora
 from model.tasks.model_directory import write_files
 from model.tasks.video_model import VideoModel
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder
 from model.training.checkpoints._publish import publish, scratch_for
-from model.training.checkpoints.manifest import CheckpointProblem, PassingCheckpointProblem
+from model.training.checkpoints.manifest import CheckpointProblem, PassingCheckpointProblem, parse_manifest
+from model.training.checkpoints.results import LOADED_FIRST, kind_of, record_result
+from model.training.checkpoints.results import LORA as LORA
+from model.training.checkpoints.results import MODEL as MODEL
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
 from model.training.step.ema import whole
 
-MODEL, LORA = "model", "lora"
-_LOADED_FIRST = {MODEL: "unet/config.json", LORA: CONFIG_FILE}
 _DATA = "training_data.json"
 
 
@@ -54,13 +55,17 @@ def export_stage(trainer: StageTrainer, destination: Folder) -> Folder:
 
 
 def _write_result(trainer: StageTrainer, weights: dict[str, torch.Tensor], destination: Folder) -> None:
+    kind = kind_of(trainer.stage)
     try:
         with scratch_for(destination) as scratch:
             _save(trainer, weights, scratch / "result")
-            publish(scratch / "result", destination, last=_LOADED_FIRST[MODEL if trainer.stage.lora is None else LORA])
+            publish(scratch / "result", destination, last=LOADED_FIRST[kind])
+            if destination == trainer.folder / kind:
+                manifest = parse_manifest(trainer.checkpoints.folder, trainer.step)
+                record_result(trainer.folder, manifest, scratch / "result")
     except (OSError, SafetensorError, CheckpointError) as error:
-        kind = PassingCheckpointProblem if is_passing(error) else CheckpointProblem
-        raise kind(
+        problem = PassingCheckpointProblem if is_passing(error) else CheckpointProblem
+        raise problem(
             f"the result of {trainer.stage.name} could not be written to {destination}: {error}. Its checkpoints are "
             f"untouched: check the free space there and in {tempfile.gettempdir()} (TMPDIR), and run again"
         ) from error

@@ -25,12 +25,15 @@ from model.training._output import (
     remove_files,
     write_file,
 )
+from model.training.checkpoints.model_files import by_content
 
 log = logging.getLogger("clipmill.train")
 MANIFEST = "manifest.json"
 TIMED = "timed"
 """The note that only the elapsed time asked for a checkpoint."""
 _KEPT_TIMED = 2  # so that a damaged one costs little
+STARTED_FROM = "started_from"
+"""The setting that names the result of the stage before."""
 _DAMAGE_NOTE, _DAMAGED_MANIFEST = "damaged.txt", "manifest.damaged"
 _FOLDER = re.compile(r"step-(\d+)(\.tmp)?")  # earlier releases wrote into a temporary folder
 _CHECKSUM = "crc32"
@@ -149,12 +152,17 @@ def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) 
         CheckpointProblem: names what differs, beyond what may be tuned on the way (RETUNED).
     """
     then = _BEFORE_THEY_WERE_SETTINGS | manifest.settings
-    now = json.loads(json.dumps(now))
+    now = by_content(then, json.loads(json.dumps(now)))
     differ = [k for k in sorted(then.keys() & now.keys()) if then[k] != now[k]]
     listed = "; ".join(f"{k}: {_short(then[k])} then, {_short(now[k])} now" for k in differ)
     if set(differ) <= RETUNED:
         if differ:
             log.warning("%s: %s", where, listed)
+    elif STARTED_FROM in differ:
+        raise CheckpointProblem(
+            f"{where} started from {then[STARTED_FROM]}, but the run now has {now[STARTED_FROM]}. "
+            "Remove this stage's folder to train it again, or choose another `output`"
+        )
     else:
         update = (
             ". To resume on the data as it is now, run `clipmill train update RUN.yaml`" if "data" in differ else ""

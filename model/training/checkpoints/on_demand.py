@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import logging
+import shutil
 from pathlib import Path
 
 import torch
 
 from model.tasks.video_model import VideoModel
-from model.training._output import load_result
 from model.training.checkpoints.checkpoint import best_step, steps_in
 from model.training.checkpoints.export import MODEL, export_stage
+from model.training.checkpoints.results import load_result
 from model.training.launch.ranks import process_group
 from model.training.run import prepare, stage_folder
 from model.training.run_file.config import TrainConfig
@@ -60,5 +61,9 @@ def export_checkpoint(
     with process_group(threads=config.compute.threads, cpu=True) as ranks, torch.no_grad():
         trainer = prepare(config, stage, folder, previous, ranks, reading=True)
         trainer.resume(step)
-        export_stage(trainer, output)
+        try:
+            export_stage(trainer, output)
+        except BaseException:
+            shutil.rmtree(output, ignore_errors=True)  # else the same command would be refused
+            raise
     return output

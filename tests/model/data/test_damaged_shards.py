@@ -1,17 +1,22 @@
 """A tar that was damaged is indexed, or refused by name."""
 
+import io
 import tarfile
 import zlib
 from pathlib import Path
+from typing import Any
 
+import av
+import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from model.data.decode import CannotRead, check_clip, read_clip
 from model.data.shards import ShardError, scan_tar
 from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
 from tests.examples import examples
-from tests.model.training.training_shards import clip, write_shard
+from tests.model.training.training_shards import clip, moving_square, write_shard
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +47,7 @@ def test_a_damaged_tar_is_read_or_refused(
         assert "a.tar" in str(error)  # noqa: PT017  # many are read
         return
     assert rows
-    assert "clip0001" in {row["key"] for row in rows} or summed or end < 1, "samples are lost without a word"
+    assert "clip0001" in {row["key"] for row in rows} or summed, "samples are lost without a word"
     for row in rows:
         assert zlib.crc32(data[row["media_offset"] :][: row["media_size"]]) == row["media_crc32"]
 
@@ -68,3 +73,61 @@ def test_a_damaged_header_is_not_taken_for_the_end(shard: Path) -> None:
     path.write_bytes(shard.read_bytes().replace(b"clip0001.mp4", b"clip0002.mp4"))
     with pytest.raises(ShardError, match=r"a\.tar: not a whole tar file \(bad checksum"):
         scan_tar(str(path))
+
+
+@pytest.mark.parametrize(
+    ("rest", "message"),
+    [
+        (lambda rest: b"", "without an end-of-archive marker"),
+        (lambda rest: bytes(1024) + rest[1024:], "hide the members after them"),
+        (lambda rest: bytes(2 << 20), "1 MiB of zeros"),
+    ],
+    ids=["cut", "hole", "never filled"],
+)
+def test_a_tar_that_loses_whole_samples_is_refused(shard: Path, rest: Any, message: str) -> None:
+    data, path = shard.read_bytes(), shard.with_name("a.tar")
+    second = data.index(b"clip0001.mp4")
+    path.write_bytes(data[:second] + rest(data[second:]))
+    with pytest.raises(ShardError, match=rf"a\.tar: not a whole tar file .*{message}"):
+        scan_tar(str(path))
+
+
+def test_the_largest_padding_of_tar_is_no_damage(shard: Path) -> None:
+    path = shard.with_name("a.tar")
+    path.write_bytes(shard.read_bytes().ljust(1 << 20, b"\0"))
+    assert scan_tar(str(path)).num_rows == 2
+
+
+def _with_b_frames() -> bytes:
+    file = io.BytesIO()
+    with av.open(file, "w", format="mp4") as container:
+        stream = container.add_stream("libx264", rate=12, options={"x264-params": "keyint=8:bframes=2:b-adapt=0"})
+        stream.width = stream.height = 64
+        noise = np.random.default_rng(0).integers(100, 140, (16, 64, 64, 3), np.uint8)
+        for pixels in noise // 2 + moving_square(0, 16, 64, 64) // 2:
+            container.mux(stream.encode(av.VideoFrame.from_ndarray(pixels, format="rgb24")))
+        container.mux(stream.encode())
+    return file.getvalue()
+
+
+@pytest.mark.parametrize("number", [0, 1, 8], ids=["keyframe", "frame that earlier ones refer to", "second keyframe"])
+def test_no_frame_that_the_decoder_has_painted_over_is_returned(number: int) -> None:
+    sound = _with_b_frames()
+    with av.open(io.BytesIO(sound)) as container:
+        packet = list(container.demux(video=0))[number]
+    end = packet.pos + packet.size
+    garbled = sound[: end - 48] + bytes(48) + sound[end:]
+    with pytest.raises(CannotRead, match="the decoder finds errors"):
+        check_clip(garbled)
+
+    def frame(data: bytes, seed: int) -> np.ndarray:
+        return read_clip(data, 1, (64, 64), rates_fps=(1, 30), choose=np.random.default_rng(seed), crop=None).pixels
+
+    refused = 0
+    for seed in range(40):
+        expected = frame(sound, seed)
+        try:
+            assert np.array_equal(frame(garbled, seed), expected)
+        except CannotRead:
+            refused += 1
+    assert 0 < refused < 40

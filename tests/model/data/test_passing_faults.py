@@ -95,6 +95,13 @@ def test_no_failed_request_changes_a_held_version(tmp_path, monkeypatch):
     Mount(tmp_path, monkeypatch).survives_each_failure(read)
 
 
+def test_one_short_answer_is_no_truncated_shard(one, monkeypatch):
+    row, answers, pread = open_shard(str(one)).table.to_pylist()[0], [b"short"], os.pread
+    monkeypatch.setattr(os, "pread", lambda *arguments: answers.pop() if answers else pread(*arguments))
+    assert len(member_of(str(one), row, "media")) == row["media_size"]
+    assert not answers
+
+
 @pytest.mark.xdist_group("seaweedfs")
 @pytest.mark.long
 def test_a_shorter_shard_on_a_store_is_damaged_and_not_waited_for(any_bucket, one):

@@ -4,20 +4,27 @@ import json
 import re
 import subprocess
 import sys
+import threading
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import torch
 
 from curation.dataset import lease as _lease
 from curation.dataset.storage import Storage
+from model.data.shards import find_shards, member_of, open_shard
 from model.training._output import StorePath, file_sizes
-from model.training.checkpoints.checkpoint import CheckpointProblem
+from model.training.attempt import own_output
+from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem
 from model.training.checkpoints.on_demand import export_checkpoint
+from model.training.launch.ranks import process_group
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_runs import write_config
+from tests.object_store import counting
 
 pytestmark = pytest.mark.xdist_group("seaweedfs")
 UNET = "unet/diffusion_pytorch_model.safetensors"
@@ -69,6 +76,47 @@ def test_an_output_that_cannot_be_had_is_refused_before_training(s3_bucket, shar
         run(small_run(f"{s3_bucket}/run", shards, "preset: video-320"))
     with pytest.raises(ConfigError, match="output: nosuch://x cannot be opened"):
         run(small_run("nosuch://x", shards, "preset: video-320"))
+
+
+def test_a_store_that_is_down_is_waited_for(s3_bucket, seaweedfs, shards, monkeypatch):
+    """It comes back when a pause begins. The client's own retries are turned off."""
+    down, outages, streaming = threading.Event(), [], Storage.streaming
+
+    def pauses():
+        yield 0.0  # taken before the first attempt
+        while True:
+            down.clear()
+            yield 0.0
+
+    def in_an_outage(work):
+        down.set()
+        result = work()
+        assert not down.is_set()
+        return result
+
+    def streaming_into_an_outage(*arguments):
+        if not outages:
+            outages.append(down.set())
+        return streaming(*arguments)
+
+    StorePath(f"{s3_bucket}/shards").upload(shards)
+    with counting(seaweedfs, down=down) as (endpoint, _), process_group(threads=0, cpu=True), ExitStack() as stack:
+        monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
+        monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")
+        monkeypatch.setattr("s3fs.S3FileSystem.retries", 1)
+        monkeypatch.setattr("model.data.faults.pauses", pauses)
+        monkeypatch.setattr(Storage, "streaming", streaming_into_an_outage)
+        Storage(s3_bucket).fs.clear_instance_cache()
+        (url,) = in_an_outage(lambda: find_shards([f"{s3_bucket}/shards"]))
+        row = in_an_outage(lambda: open_shard(url)).table.to_pylist()[0]
+        assert in_an_outage(lambda: member_of(url, row, "media")) in (shards / "000000.tar").read_bytes()
+        in_an_outage(lambda: stack.enter_context(own_output(f"{s3_bucket}/run", None, "")))
+        checkpointer = Checkpointer(StorePath(f"{s3_bucket}/run/checkpoints"), keep=1, asynchronous=False)
+        in_an_outage(lambda: checkpointer.save(1, {"weight": torch.ones(4)}, {}, 0))
+        state = {"weight": torch.zeros(4)}
+        in_an_outage(lambda: checkpointer.resume(lambda manifest: checkpointer.load(manifest.step, state)))
+    assert outages
+    assert state["weight"].tolist() == [1, 1, 1, 1]
 
 
 @pytest.mark.long

@@ -1,0 +1,189 @@
+"""`result.json` beside a stage's result says how that was trained, also after its checkpoints are deleted."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+import zlib
+from collections.abc import Callable, Mapping
+from dataclasses import asdict, dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from model.data.faults import retry
+from model.data.shards import DataError
+from model.tasks.camera_lora import CONFIG_FILE
+from model.tasks.video_model import VideoModel
+from model.training._output import Folder, file_sizes, is_there, local_copy, read_file, write_file
+from model.training.checkpoints.manifest import (
+    RETUNED,
+    STARTED_FROM,
+    CheckpointProblem,
+    Manifest,
+    compare_settings,
+    newest_manifest,
+)
+from model.training.checkpoints.model_files import weight_settings
+from model.training.run_file.config import StageConfig, TrainConfig
+
+log = logging.getLogger("clipmill.train")
+MODEL, LORA = "model", "lora"
+LOADED_FIRST = {MODEL: "unet/config.json", LORA: CONFIG_FILE}
+"""For each kind of result, a file without which it cannot be loaded."""
+UNFINISHED = ".unfinished"
+"""In a stage's folder from its first step until its result is written: a result beside it is partial or out of date."""
+_RECORD = "result.json"
+_READ_BYTES = 16 << 20
+
+
+@dataclass(frozen=True)
+class _Record:
+    step: int
+    settings: dict[str, Any]  # of the checkpoint of that step
+    sizes: dict[str, int]
+    weight_crc32s: dict[str, int]
+
+
+def kind_of(stage: StageConfig) -> str:
+    """Return the name of the folder with a stage's result."""
+    return MODEL if stage.lora is None else LORA
+
+
+def record_result(folder: Folder, manifest: Manifest, files: Path) -> None:
+    """Note in a stage's folder that its result has these files, and comes from this checkpoint."""
+    sizes = file_sizes(files)
+    crc32s = {name: _crc32(files / name) for name in sizes if name.endswith(".safetensors")}
+    record = _Record(manifest.step, manifest.settings, sizes, crc32s)
+    write_file(folder / _RECORD, (json.dumps(asdict(record), indent=1) + "\n").encode())
+
+
+def load_result(result: Folder) -> VideoModel:
+    """Return the model that a stage left. Raises CheckpointProblem if its weights are damaged."""
+    record = _read_record(result.parent)
+    with local_copy(result) as files:
+        for name, crc32 in record.weight_crc32s.items() if record else ():
+            if not is_there(files / name) or retry(partial(_crc32, files / name), f"reading {files / name}") != crc32:
+                raise CheckpointProblem(
+                    f"{result / name} is damaged. Remove {result} to have it exported from the stage's checkpoint again"
+                )
+        return VideoModel.load(files)
+
+
+def origin_settings(config: TrainConfig, stage: StageConfig, folder: Folder) -> dict[str, Any]:
+    """Return the settings that say from which weights the stage in `folder` starts."""
+    settings = weight_settings(config.model) | {STARTED_FROM: "model.start"}
+    for number, earlier in enumerate(config.stages, start=1):
+        if earlier.name == stage.name:
+            break
+        if earlier.lora is None:
+            name = f"{number:02d}-{earlier.name}"
+            settings[STARTED_FROM] = _identity(name, _read_record(folder.parent / name))
+    return {key: value for key, value in settings.items() if value is not None}
+
+
+def _identity(name: str, record: _Record | None) -> str | None:
+    """It stays the same when a result is exported again, or trained again in the same way."""
+    if record is None:  # of an earlier release
+        return None
+    but_paths = {key: value for key, value in record.settings.items() if not key.startswith("model.")}
+    digest = hashlib.sha256(json.dumps(but_paths, sort_keys=True).encode()).hexdigest()[:8]
+    return f"{name} at step {record.step} ({digest})"
+
+
+def is_finished(
+    stage: StageConfig, folder: Folder, later: list[Folder], settings_like: Callable[[Manifest], Mapping[str, Any]]
+) -> bool:
+    """Return whether the stage's folder has the result that the run file asks for.
+
+    Args:
+        later: the folders of the stages after it.
+        settings_like: returns the run file's settings, to be compared with those of a manifest.
+
+    Raises:
+        CheckpointProblem: resuming cannot lead to that result either.
+    """
+    result, record = folder / kind_of(stage), _read_record(folder)
+    sizes, checkpoint = file_sizes(result), newest_manifest(folder / "checkpoints")
+    is_final = bool(sizes) and not is_there(folder / UNFINISHED)
+    trained = checkpoint
+    if record and is_final and (checkpoint is None or checkpoint.step < record.step):
+        trained = Manifest(record.step, record.settings, 0, {})
+    if trained is None:
+        if is_final := is_final and LOADED_FIRST[result.name] in sizes:
+            log.warning("%s has neither checkpoints nor %s, so it is not compared with the run file", folder, _RECORD)
+        return is_final
+    if not sizes and trained.step < stage.steps:
+        return False  # resuming compares the settings
+
+    try:
+        _compare(trained, settings_like(trained), stage, folder)
+    except DataError as error:
+        if checkpoint is not None:
+            raise
+        log.warning("%s is not compared with the run file, as its data cannot be opened: %s", folder, error)
+    _check_steps(trained.step, stage, folder, later, can_resume=checkpoint is not None)
+    if not is_final or trained.step < stage.steps:
+        return False
+    if (flaw := _flaw(result, sizes, record)) and checkpoint is None:
+        raise CheckpointProblem(f"{flaw}, and no checkpoint is left. Restore it, or remove {folder} to train it again")
+    if flaw:
+        log.warning("%s; exporting it again", flaw)
+    return not flaw
+
+
+def _compare(trained: Manifest, now: Mapping[str, Any], stage: StageConfig, folder: Folder) -> None:
+    compare_settings(trained, now, folder)
+    then = trained.settings
+    retuned = [key for key in sorted(RETUNED & then.keys()) if then[key] != now[key]]
+    if retuned and trained.step == stage.steps:
+        listed = "; ".join(f"{key}: {then[key]} then, {now[key]} now" for key in retuned)
+        raise CheckpointProblem(
+            f"{folder} has taken all of its {stage.steps} steps with other settings ({listed}). "
+            "Restore them, raise `steps`, or choose another `output`"
+        )
+
+
+def _check_steps(step: int, stage: StageConfig, folder: Folder, later: list[Folder], *, can_resume: bool) -> None:
+    differs = f"{folder} was trained for {step} steps, {stage.steps} are asked"
+    if step > stage.steps:
+        raise CheckpointProblem(f"{differs}: choose another `output`")
+    if step == stage.steps:
+        return
+    if not can_resume:
+        raise CheckpointProblem(
+            f"{differs}, but its checkpoints are deleted: remove {folder} to train it again, or choose another `output`"
+        )
+    if stage.lora is None and (begun := [each for each in later if is_there(each)]):
+        raise CheckpointProblem(
+            f"{differs}, but {begun[0].name} started from its result: remove {begun[0]} to train it again, or choose "
+            "another `output`"
+        )
+
+
+def _flaw(result: Folder, sizes: dict[str, int], record: _Record | None) -> str:
+    """Only sizes are compared, as this runs for each finished stage at every restart."""
+    for name in record.sizes if record else [LOADED_FIRST[result.name]]:
+        if name not in sizes:
+            return f"{result / name} is missing"
+        if record and name in record.weight_crc32s and sizes[name] != record.sizes[name]:
+            return f"{result / name} has {sizes[name]} bytes of {record.sizes[name]}"
+    return ""
+
+
+def _read_record(folder: Folder) -> _Record | None:
+    try:
+        return _Record(**json.loads(read_file(folder / _RECORD)))
+    except FileNotFoundError:
+        return None
+    except (ValueError, TypeError) as error:
+        raise CheckpointProblem(f"{folder / _RECORD} is damaged ({error}); restore it, or delete it") from error
+
+
+def _crc32(path: Path) -> int:
+    crc32 = 0
+    with path.open("rb") as file:
+        while block := file.read(_READ_BYTES):
+            crc32 = zlib.crc32(block, crc32)
+    return crc32
