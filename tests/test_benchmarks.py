@@ -94,6 +94,7 @@ SMOKE_RUNS = {
     "training loader --repeats 1": "share_of_bare_decode",
     "training_feed loader DATASET/shards/default --clips 1": "| Clipmill |",
     "training_feed images DATASET/shards/default --images 8": "| near_keyframes | 8 |",
+    "training_layout host --micro-steps 1": "defer_reduce: true |",
     "training_feed process DATASET/shards/default --clips 1": "in the training process",
     "training_feed bf16 DATASET/shards/default --clips 1": "| bf16 |",
     "unet --frames 2 --height 8 --width 8 --repeats 1 --dtype fp32 --tokens 1": "fp32",

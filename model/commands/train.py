@@ -7,6 +7,7 @@ clipmill train RUN.yaml --ray --workers 16                    on a Ray cluster
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import shlex
@@ -209,6 +210,11 @@ def render_command(config: str) -> None:
 @click.option("--cores", type=click.IntRange(min=1), help="For each rank; default: 12 with --memory-gib, else as here.")
 @click.option("--quick", is_flag=True, help="Read only the indexes, and decode no clip.")
 @click.option("--all", "every_clip", is_flag=True, help="Decode every clip, so that none stops the run later.")
+@click.option("--measure", is_flag=True, help="Time a few real steps of each stage, under the run's launcher.")
+@click.option("--report", type=LocalPath(dir_okay=False), help="What --measure writes; default: measured.json.")
+@click.option("--ray", "on_ray", is_flag=True, help="Measure on a Ray cluster, with --ranks workers.")
+@click.option("--address", metavar="HEAD:PORT", help="Of the Ray cluster, as in `train run`.")
+@click.option("--gpus/--no-gpus", default=None, help="On Ray, as in `train run`.")
 def validate_command(
     config: str,
     ranks: int,
@@ -217,28 +223,58 @@ def validate_command(
     every_clip: bool = False,
     nodes: int | None = None,
     cores: int | None = None,
+    measure: bool = False,
+    report: str | None = None,
+    on_ray: bool = False,
+    address: str | None = None,
+    gpus: bool | None = None,
 ) -> None:
     """Check CONFIG against the data and the memory, stage by stage, and print each stage's layout.
 
     A sample of each stage's clips is decoded.
+
+    With --measure, it trains a few steps instead, and keeps nothing. It prints where the time goes, how long the run
+    will take, and the setting to change.
     """
     if quick and every_clip:
         raise click.UsageError("give --quick or --all, not both")
+    if not measure and (report or on_ray):
+        raise click.UsageError("--report and --ray go with --measure")
+    if not on_ray and (address or gpus is not None):
+        raise click.UsageError("--address and --gpus go with --ray")
+    if measure and (memory_gib or nodes or cores or quick or every_clip or (ranks > 1 and not on_ray)):
+        raise click.UsageError(
+            "--measure takes the hardware that it runs on: start it with torchrun or Slurm, or give --ray and --ranks"
+        )
     logging.basicConfig(level=logging.INFO, format="%(message)s")
+    if measure:
+        _measure(config, Path(report or "measured.json"), ranks if on_ray else None, address, gpus)
+        return
     from model.training.reports.validate import validate
     from model.training.run_file.config_file import load_config
 
     def act() -> None:
-        for line in validate(
-            load_config(config),
-            ranks=ranks,
-            memory_gib=memory_gib,
-            quick=quick,
-            every_clip=every_clip,
-            nodes=nodes,
-            cores=cores,
-        ):
+        hardware: dict[str, Any] = {"ranks": ranks, "memory_gib": memory_gib, "nodes": nodes, "cores": cores}
+        for line in validate(load_config(config), quick=quick, every_clip=every_clip, **hardware):
             click.echo(line)
+
+    explained(act)
+
+
+def _measure(config: str, path: Path, ray_ranks: int | None, address: str | None, gpus: bool | None) -> None:
+    if ray_ranks and (problem := why_not_head(address or os.environ.get("RAY_ADDRESS", ""))):
+        raise click.ClickException(problem)
+    from model.training.reports.bottleneck import report_lines
+    from model.training.reports.measure import measure, measure_on_ray
+    from model.training.run_file.config_file import from_anywhere, load_config
+
+    def act() -> None:
+        loaded = from_anywhere(load_config(config))
+        report = measure_on_ray(loaded, ranks=ray_ranks, gpus=gpus, address=address) if ray_ranks else measure(loaded)
+        if report is not None:
+            click.echo("\n".join(report_lines(report)))
+            path.write_text(json.dumps(report, indent=1) + "\n")
+            click.echo(f"written: {path}")
 
     explained(act)
 

@@ -22,8 +22,8 @@ from curation.clips.mask import Mask, draw_mask
 from curation.video.color import shown_frames, to_rgb
 
 _HEIC_BRANDS = (b"heic", b"heix", b"hevc", b"mif1", b"msf1")
-_NEAR_FRAMES = 3
-"""So many frames after a keyframe, one is drawn a quarter as often as it. Chosen by `training_feed images`."""
+_NEAR_FRAMES = 4
+"""So many frames after a keyframe, one is drawn an eighth as often as it. Chosen by `training_feed images`."""
 _WITHOUT_PROBE = {
     "codec_whitelist": "none"
 }  # opening a file decodes its first keyframe, which is most of an image's cost
@@ -229,7 +229,7 @@ def pick_near_keyframe(packets: list[tuple[int, bool]], choose: np.random.Genera
     starts = np.flatnonzero(is_keyframe)
     # By pts, since the first frames of an open GOP need the keyframe before theirs.
     own_start = starts[np.maximum(0, np.searchsorted(pts[starts], pts, side="right") - 1)]
-    ends = np.cumsum((1 + np.abs(np.arange(len(pts)) - own_start) / _NEAR_FRAMES) ** -2.0)
+    ends = np.cumsum((1 + np.abs(np.arange(len(pts)) - own_start) / _NEAR_FRAMES) ** -3.0)
     return int(pts[np.searchsorted(ends, choose.random() * ends[-1])])
 
 

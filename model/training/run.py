@@ -270,6 +270,7 @@ def prepare(
     dist.barrier(ranks.control)
     trainer = StageTrainer(layout.applied_to(config), stage, folder, model, data, ranks, stop_asked=stop_asked)
     if (instead := rehearse(trainer.passes, layout, ranks)) is None:
+        trainer.layout = layout
         return trainer
     del trainer, model
     torch.compiler.reset()  # compiled code holds on to its modules

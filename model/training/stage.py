@@ -54,6 +54,7 @@ from model.training.step.ema import Ema
 from model.training.step.encode import Encoder, compile_autoencoder
 from model.training.step.exchange import Exchange
 from model.training.step.gradients import Gradients
+from model.training.step.layout import Layout
 from model.training.step.muon import Muon
 from model.training.step.parallelize import device_mesh, parallelize, reshards
 from model.training.step.update import Passes
@@ -140,6 +141,7 @@ class StageTrainer:
         self.step = 0
         self.versions = RunData(config.output).settings()  # those that the weights were last trained on
         self._lockstep = Lockstep(ranks, stop_asked, per_step=len(places), finish_within_s=FINISH_WITHIN_S)
+        self.layout: Layout | None = None  # if one was chosen; `config` has its values
         self._data_wait = DataWait(stage)
         self._bad_updates = BadUpdates(config.recovery)
         self._schedule = SaveSchedule(self.checkpoints, config.saving, self._write_checkpoint, self._note_checkpoint)

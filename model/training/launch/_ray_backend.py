@@ -12,6 +12,7 @@ from model.training.launch._gloo import listen_at
 from model.training.launch._ray_mailbox import Link, Stopped
 from model.training.launch.failures import Interrupted, is_permanent
 from model.training.launch.signals import StopRequest, stop_on_signal
+from model.training.reports.measure import measure_into_output
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
 
@@ -31,6 +32,7 @@ class RankOrder(NamedTuple):
     launch: str
     retries: int
     link: Link
+    measures: bool = False
 
 
 def run_rank(settings: dict[str, RankOrder]) -> None:
@@ -39,7 +41,10 @@ def run_rank(settings: dict[str, RankOrder]) -> None:
     with order.link.opened(_stop):
         try:
             # A worker that was given no GPU may still see those of its node.
-            run(parse_config(order.text), cpu=order.cpu, retries=order.retries, stop=_stop)
+            if order.measures:
+                measure_into_output(parse_config(order.text), cpu=order.cpu)
+            else:
+                run(parse_config(order.text), cpu=order.cpu, retries=order.retries, stop=_stop)
         except Interrupted as error:
             order.link.post(Stopped(str(error)))
         except Exception as error:

@@ -68,11 +68,21 @@ class Driver:
     Args:
         each: the resources of one rank.
         stop: the user's request.
+        measures: see `ray_train`.
     """
 
     def __init__(
-        self, config: TrainConfig, *, least: int, most: int, each: Mapping[str, float], retries: int, stop: StopRequest
+        self,
+        config: TrainConfig,
+        *,
+        least: int,
+        most: int,
+        each: Mapping[str, float],
+        retries: int,
+        stop: StopRequest,
+        measures: bool = False,
     ) -> None:
+        self._measures = measures
         self._config, self._least, self._each, self._retries, self._stop = config, least, each, retries, stop
         self._room = Room(least, most, each)
         self._launch = secrets.token_hex(8)
@@ -150,7 +160,7 @@ class Driver:
         store = None if isinstance(notes, Path) else PyFileSystem(FSSpecHandler(fs))
         has_gpus, avoided = "GPU" in self._each, ",".join(sorted(attempt.placement.avoided))
         link = Link(self._mailbox, attempt.number, log.getEffectiveLevel())
-        order = RankOrder(render(self._config), not has_gpus, self._launch, self._retries, link)
+        order = RankOrder(render(self._config), not has_gpus, self._launch, self._retries, link, self._measures)
         return TorchTrainer(
             run_rank,
             train_loop_config={"order": order},

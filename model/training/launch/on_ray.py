@@ -26,6 +26,7 @@ def ray_train(
     address: str | None,
     retries: int = 3,
     most_workers: int | None = None,
+    measures: bool = False,
 ) -> None:
     """Run a configuration on a Ray cluster, with one Ray Train worker per rank.
 
@@ -36,6 +37,7 @@ def ray_train(
         gpus: one for each worker; None: if the cluster has that many, or its autoscaler may start them.
         retries: how often to start again without progress.
         most_workers: with this, `workers` is the least number, and the run takes what the cluster has room for.
+        measures: in place of training, write the report of `validate --measure` into the output.
 
     Raises:
         Interrupted: it was asked to stop, and has saved.
@@ -46,13 +48,17 @@ def ray_train(
     with _connected(address, workers), stop_on_signal(stop):
         import ray
 
+        from curation.cluster.view import live_nodes
+        from model.training.launch._ray_cores import with_cores
         from model.training.launch._ray_driver import Driver
 
         if gpus is None:
             resources = ray.cluster_resources()
             gpus = _enough_gpus(int(resources.get("GPU", 0)), workers, most=int(resources.get(_MOST_GPUS, 0)))
-        each = {"CPU": 1.0} | ({"GPU": 1.0} if gpus else {})
-        Driver(config, least=workers, most=most_workers or workers, each=each, retries=retries, stop=stop).run()
+        most = most_workers or workers
+        config, cores = with_cores(config, live_nodes(), most, gpus=gpus)
+        each = {"CPU": float(cores)} | ({"GPU": 1.0} if gpus else {})
+        Driver(config, least=workers, most=most, each=each, retries=retries, stop=stop, measures=measures).run()
 
 
 @contextmanager

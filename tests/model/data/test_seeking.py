@@ -45,7 +45,7 @@ def test_images_near_keyframes_are_varied_frames_of_the_clip(tmp_path, encoding)
 
     taken = [read(np.random.default_rng(seed), near_keyframes=True) for seed in range(40)]
     by_number = {round(each.first_s * 25): each.pixels for each in taken}
-    assert len(by_number) >= 10
+    assert len(by_number) >= 8
     for number, pixels in by_number.items():
         assert np.array_equal(pixels, read(SimpleNamespace(integers=lambda _, number=number: number)).pixels), number
 
@@ -54,5 +54,5 @@ def test_a_frame_is_drawn_less_often_the_further_it_is_from_its_keyframe():
     packets, choose = [(pts, pts % 100 == 0) for pts in range(200)], np.random.default_rng(0)
     drawn = np.array([pick_near_keyframe(packets, choose) for _ in range(2000)])
     assert 0.45 < np.mean(drawn < 100) < 0.55
-    assert np.mean(drawn % 100) < 10
-    assert np.max(drawn % 100) > 90
+    assert np.mean(drawn % 100) < 4
+    assert np.max(drawn % 100) > 50

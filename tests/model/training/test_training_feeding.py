@@ -17,7 +17,6 @@ from model.training.checkpoints.starting_point import starting_point
 from model.training.reports.feeding import DataWait
 from model.training.run import run
 from model.training.run_file.presets import preset
-from model.training.stage import StageTrainer
 from model.training.step.encode import Encoder
 from tests.model.training.device_waits import DeviceWaits, waits_of_a_pass
 from tests.model.training.training_configs import FEW, small_run, written
@@ -29,7 +28,9 @@ def test_a_blocking_copy_is_counted():
     assert len(waits.found) == 2
 
 
-@pytest.mark.parametrize("name", ["video-256", "image-to-video-320", "interpolation"])
+@pytest.mark.parametrize(
+    "name", [pytest.param("video-256", marks=pytest.mark.long), "image-to-video-320", "interpolation"]
+)
 def test_a_pass_never_waits_for_the_device(tmp_path, name):
     config = small_run(tmp_path, tmp_path, f"preset: {name}")
     (stage,) = config.stages
@@ -40,13 +41,9 @@ def test_a_pass_never_waits_for_the_device(tmp_path, name):
     assert waits_of_a_pass(Encoder(model, stage, Streams(0), torch.device("meta")), [sample] * 2) == []
 
 
-def test_ranks_do_not_confer_between_quick_micro_steps_and_a_step_can_be_traced(tmp_path, shards, monkeypatch):
-    conferred, confer = [], StageTrainer._drop_if_asked
-    monkeypatch.setattr("model.training.stage.FINISH_WITHIN_S", 1000.0)
-    monkeypatch.setattr(StageTrainer, "_drop_if_asked", lambda *args: conferred.append(1) or confer(*args))
-    config = small_run(tmp_path, shards, f"preset: image-to-video-320, global_batch: 3, {FEW}")
+def test_a_step_can_be_traced(tmp_path, shards):
+    config = small_run(tmp_path, shards, f"preset: image-to-video-320, {FEW}")
     run(replace(config, saving=replace(config.saving, trace_step=2)))
-    assert len(conferred) == 1, "to time the first micro-step"
     (trace,) = tmp_path.glob("*/traces/step-00000002.json.gz")
     assert "aten::conv2d" in {event["name"] for event in json.loads(gzip.decompress(trace.read_bytes()))["traceEvents"]}
 

@@ -1,11 +1,17 @@
 """Training on two machines, each of which finds its own name at 127.0.1.1."""
 
+import json
+import re
 import shutil
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from model.training.run import run
+from model.training.run_file.config import StageComputeConfig
 from tests.model.training.training_configs import FEW, small_run, written
-from tests.pipelines.hosts import Hosts
+from tests.pipelines.hosts import Hosts, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.xdist_group("hosts")]
 
@@ -32,3 +38,42 @@ def test_ranks_meet_where_host_names_are_on_loopback(tmp_path, shards, launcher)
             worker.run(*train, RANK="1", **group)
             assert first.wait() == 0, first.output
         assert list(hosts.shared.glob("run/*/checkpoints/step-00000002/__1_0.distcp"))
+
+
+def test_the_link_between_two_hosts_carries_the_counted_bytes_and_the_losses_are_those_of_one_rank(tmp_path, shards):
+    """Two ranks on each host, with three micro-steps a step."""
+    steps = 8
+    with Hosts(tmp_path) as hosts:
+        head, worker = hosts.add("head"), hosts.add("worker")
+        data = shutil.copytree(shards, hosts.shared / "shards")
+        stage = f"preset: image-to-video-320, global_batch: 12, steps: {steps}"
+        config = small_run(hosts.shared / "run", data, stage)
+        config = replace(config, compute=replace(config.compute, exact=False))
+        config = replace(config, stages=(replace(config.stages[0], compute=StageComputeConfig(micro_batch=1)),))
+        torchrun = ["torchrun", "--nnodes=2", "--nproc-per-node=2", "--master-addr=head", "--master-port=29500"]
+        train = ["-m", "model.commands.train", written(hosts.shared, config)]
+        first = head.start(*torchrun, "--node-rank=0", *train)
+        second = worker.start(*torchrun, "--node-rank=1", *train)
+        metrics, sent = hosts.shared / "run/01-image-to-video-320/metrics.jsonl", {}
+
+        def has_ended():
+            if metrics.exists() and (step := metrics.read_text().count("\n")) not in sent:
+                sent[step] = sent_bytes(worker)
+            return first.poll() is not None
+
+        wait_until(has_ended, 800, lambda: first.output, every_s=0.02)
+        assert (first.wait(), second.wait()) == (0, 0), first.output
+    assert "replicate 2 x 2 shards" in first.output
+    counted = 2 * 1e9 * float(re.search(r"a rank sends (\S+) GB", first.output)[1])
+    measured = (sent[steps - 1] - sent[1]) / (steps - 2)
+    print(f"a host sent {measured:,.0f} bytes a step; counted: {counted:,.0f}")
+    assert measured == pytest.approx(counted, rel=0.2)
+    run(replace(config, output=str(tmp_path / "alone")))
+    alone = tmp_path / "alone/01-image-to-video-320/metrics.jsonl"
+    ours, theirs = ([json.loads(line)["loss"] for line in each.read_text().splitlines()] for each in (metrics, alone))
+    assert ours == pytest.approx(theirs, rel=1e-4)
+
+
+def sent_bytes(host):
+    (line,) = [each for each in Path(f"/proc/{host._pid}/net/dev").read_text().splitlines() if "eth0" in each]
+    return int(line.split()[9])

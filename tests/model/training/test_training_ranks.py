@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import json
 import signal
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +26,20 @@ UNET, LORA = (
     f"{STAGE}/model/unet/diffusion_pytorch_model.safetensors",
     "02-camera-static/lora/adapter_model.safetensors",
 )
+# The second rank fails in the middle of the network, where the first would be waiting for its weights.
+SMALL_CARD = """
+import os, torch
+from model.commands.train import train
+from model.network.resnet import Upsample
+
+def forward(self, x, fits=Upsample.forward):
+    if os.environ["RANK"] == "1" and len(x) > 4:
+        raise torch.OutOfMemoryError("CUDA out of memory")
+    return fits(self, x)
+
+Upsample.forward = forward
+train()
+"""
 
 
 def _numbers(output: Path) -> list[dict[str, Any]]:
@@ -106,3 +122,15 @@ def test_one_exchange_a_step_trains_alike(tmp_path: Path, several_shards: Path, 
     for ours, theirs in zip(_numbers(tmp_path / "run"), _numbers(one_rank)[:3], strict=True):
         assert ours["loss"] == pytest.approx(theirs["loss"], rel=1e-4)
         assert ours["grad_norm"] == pytest.approx(theirs["grad_norm"], rel=1e-3)
+
+
+@pytest.mark.long
+def test_all_ranks_take_a_smaller_layout_when_one_runs_out_of_memory(tmp_path: Path, several_shards: Path) -> None:
+    program = tmp_path / "small_card.py"
+    program.write_text(SMALL_CARD)
+    config = _config(tmp_path, several_shards, every=100, steps=1, compute=", exact: false", later="")
+    launch = [sys.executable, "-m", "torch.distributed.run", "--nproc-per-node=2", "--master-addr=127.0.0.1"]
+    ended = subprocess.run([*launch, "--master-port=29671", program, config], capture_output=True, text=True)
+    assert ended.returncode == 0, ended.stderr
+    assert "rank 1 ran out of memory, so all ranks take a smaller layout" in ended.stderr
+    assert "layout: micro_batch 1 x 2" in ended.stderr
