@@ -15,7 +15,7 @@ from pipelines.trainers.target import HUNYUAN_VIDEO, LTX_VIDEO, WAN, Bucket, Mod
 
 
 def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None) -> dict[str, str]:
-    """`dataset.json`, and the clips' `metadata.csv`."""
+    """`dataset.json`, and the list of the clips that `folder` writes."""
     entry = {
         "data_root": str(folder),
         "dataset_type": "video",

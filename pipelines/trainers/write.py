@@ -317,7 +317,15 @@ def _remove(out: Destination, name: str, file: Mapping[str, str], in_use: set[tu
 def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportPlan, done: Written) -> None:
     """Write the trainer's own files, and the list of what is left out."""
     buckets = [bucket for bucket in record.buckets if out.clips([bucket.name])]
-    for name, text in trainer.configure(out.path if out.storage.is_local else out, buckets, plan.model).items():
+    files = trainer.configure(out.path if out.storage.is_local else out, buckets, plan.model)
+    for name in sorted(record.own.keys() - files.keys()):  # a trainer would still read an outdated list
+        there = out.text(name)
+        if there is not None and mark(there) != record.own[name]:
+            out.put(f"{name}.before", there)
+            done.set_aside.append(f"{name}.before")
+        out.remove(name)
+        del record.own[name]
+    for name, text in files.items():
         there = out.text(name)
         if there is not None and mark(there) not in (record.own.get(name), mark(text)):
             out.put(f"{name}.before", there)

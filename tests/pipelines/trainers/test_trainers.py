@@ -230,6 +230,23 @@ def test_hugging_faces_reader_gives_every_clip_and_caption(root: Path, tmp_path:
         assert {frames for _, _, frames, _ in clips(tmp_path / "out").values()} == set(FRAMES)
 
 
+@pytest.mark.parametrize(("trainer", "caption"), [("finetrainers", "None"), ("folder", "007")])
+def test_hugging_faces_reader_gets_a_caption_that_is_no_text_in_a_csv_file(
+    root: Path, tmp_path: Path, trainer: str, caption: str
+) -> None:
+    import datasets
+
+    out = tmp_path / "out"
+    export_for(Dataset(root), order(trainer), out)
+    (out / "metadata.csv").write_text("my own")
+    _, written = export_for(Dataset(root), order(trainer, caption="none", trigger=caption), out)
+    data = datasets.load_dataset("videofolder", data_dir=str(out), split="train", cache_dir=str(tmp_path / "cache"))
+    assert set(data["caption"]) == {caption}
+    assert written.set_aside == ["metadata.csv.before"]
+    export_for(Dataset(root), order(trainer), out)
+    assert {path.name for path in out.glob("metadata.*")} == {"metadata.csv", "metadata.csv.before"}
+
+
 def test_the_folder_follows_the_decision_and_leaves_what_a_person_changed(root: Path, tmp_path: Path) -> None:
     out = tmp_path / "out"
     export_for(Dataset(root), order(decision="long"), out)
