@@ -1,5 +1,17 @@
-"""Jobs: the spec, the stages on Ray or in local processes, the dataset directory, submission and the command line."""
+"""The work on many videos: a core, the features above it, and the front ends that put these together."""
 
 from curation import moved
+from pipelines import hooks
 
 moved.install()
+
+hooks.FUNCTIONS.update(
+    {
+        "finish_removal": "pipelines.changes.removal.remove:finish_removal",
+        "finish_pruning": "pipelines.changes.removal.prune:finish_pruning",
+        "finish_choices": "pipelines.choices.front:finish_change",
+        "before_adding": "pipelines.choices.front:hold_before_adding",
+        "before_replacing": "pipelines.choices.front:hold_before_replacing",
+        "after_storing": "pipelines.choices.front:follow_footage",
+    }
+)

@@ -13,15 +13,14 @@ from pathlib import Path
 
 import pytest
 
+from curation.moved import MOVED
+
 ROOT = Path(__file__).parents[1]
-CORE = "errors catalog spec export report inputs store job"
+CORE = "hooks errors catalog spec export report inputs store job"
 FEATURES = "choices search selection trainers changes ablation"
 FRONT_ENDS = "api dashboard service commands"
 COMPATIBILITY = "_released"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
-NOT_YET = {"pipelines.catalog.decisions.sets", "pipelines.choices.corrections", "pipelines.export.kept"}
-NOT_YET |= {"pipelines.job.curate", "pipelines.job.score", "pipelines.job.second_pass", "pipelines.store.commit"}
-"""Modules that still import from a later folder."""
 FOLDERS = {
     "curation": (
         "version moved mounts _cgroups machine own_packages ray_usage gpu url_secrets addresses errors data_files "
@@ -46,8 +45,8 @@ KNOWS = {
 }
 """Packages that a package may import."""
 TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
-TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models", "pipelines.catalog.transaction"}
-"""Tables of old names, models, commands, checks and recoveries. An entry is loaded when needed, and may be anywhere."""
+TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models", "pipelines"}
+"""Tables of old names, models, commands, checks and hooks. An entry is loaded when needed, and may be anywhere."""
 PROGRAMS = {"pipelines.commands.main", "model.commands.trial"}
 """Modules that are named to be run with `python -m`, in a process of their own."""
 UNDECLARED = {
@@ -150,7 +149,7 @@ def test_no_folder_imports_one_that_comes_after_it() -> None:
                 allowed = place.get(its_folder, len(order)) < place.get(folder, len(order))
             else:
                 allowed = True
-            if not allowed and folder != "_released" and name not in NOT_YET:
+            if not allowed and folder != "_released":
                 wrong.append(f"{name} imports {other}")
     assert not wrong, "\n".join(sorted(wrong))
 
@@ -231,6 +230,32 @@ def test_live_code_does_not_need_what_is_kept_for_released_names() -> None:
     assert not [(name, other) for name in live for other in imported(name) if "._released" in other]
 
 
+def defined(tree: ast.Module) -> set[str]:
+    """The names that a module binds itself, and so does not get through `former`."""
+    found = set()
+    for node in ast.walk(tree):
+        if isinstance(node, ast.alias):
+            found.add(node.asname or node.name)
+        elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
+            found.add(node.id)
+        elif isinstance(node, ast.FunctionDef | ast.ClassDef):
+            found.add(node.name)
+    return found
+
+
+def test_the_source_uses_no_former_name() -> None:
+    """Such an import works, and reaches a module that the other tests here do not see."""
+    trees = syntax_trees()
+    forwarding = {name: defined(tree) for name, tree in trees.items() if "former" in defined(tree)}
+    wrong = []
+    for name, tree in trees.items():
+        for used in stated(tree) - modules().keys():
+            module, _, attribute = used.rpartition(".")
+            if used in MOVED or (module in forwarding and attribute not in forwarding[module]):
+                wrong.append(f"{name} imports {used}")
+    assert not wrong, "\n".join(sorted(wrong))
+
+
 @pytest.mark.parametrize(
     ("code", "found"),
     [
@@ -268,5 +293,11 @@ def normalized(distribution: str) -> str:
 
 def test_a_job_and_the_service_do_not_import_ray_before_they_know_its_token() -> None:
     """Ray reads how to authenticate when it is imported."""
-    code = "import sys, pipelines.job.curate, pipelines.service.app; sys.exit('ray' in sys.modules)"
+    code = "import sys, pipelines.api.whole_job, pipelines.service.app; sys.exit('ray' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
+
+
+def test_importing_the_job_loads_only_the_core() -> None:
+    code = "import sys, pipelines.job.curate; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    assert {name.split(".")[1] for name in loaded.split() if name.startswith("pipelines.")} <= set(CORE.split())

@@ -8,8 +8,8 @@ from click.testing import CliRunner
 
 import clipmill
 from model.network.weight_files import read_metadata
+from pipelines.api.whole_job import curate
 from pipelines.commands.main import main
-from pipelines.job.curate import curate
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import duckdb
 
+from pipelines._released.opening import rows_in_sql
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import rows_in_sql
-from pipelines.export.kept import open_kept
 from pipelines.selection.clips import open_clips
+from pipelines.trainers.kept import open_kept
 
 
 def kept_clips(dataset: Dataset, name: str) -> tuple[duckdb.DuckDBPyConnection, str]:

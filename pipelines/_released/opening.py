@@ -12,11 +12,11 @@ from curation.decisions.rules import parse_rules
 from curation.decisions.score_table import ScoreTable
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
-from pipelines.catalog.decisions.sets import save_set
 from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.snapshot import ClipTable as ClipTable
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.transaction import open_for_reading, transaction
+from pipelines.choices.sets import save_set
 from pipelines.search.find import Found, told
 from pipelines.selection import clips
 

@@ -78,15 +78,16 @@ class Clips(catalog.Clips):
         Raises:
             ValueError: the definition or an example is wrong, or a job is writing to the dataset.
         """
-        from pipelines.changes import concept  # brings the job's modules
+        from pipelines.api.whole_job import run_models  # brings the job's modules
         from pipelines.job.status.progress import Display
+        from pipelines.search import concept
 
         concept.define(
             self.dataset, name, concept.definition(text, ask, yes=yes, no=no, reset=reset, decision=decision)
         )
         if concept.needs_models(self.dataset, name):
             with Display() if progress else nullcontext(lambda _: None) as show:
-                concept.run_models(self.dataset, name, decision, address, show)
+                run_models(self.dataset, name, decision, address, show)
         concept.apply(self.dataset, name)
         return self
 

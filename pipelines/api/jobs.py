@@ -11,12 +11,11 @@ from typing import Any
 from curation.fetch.location import local_uri
 from curation.scoring.custom import ScorerError, reference_of
 from curation.scoring.scorer import Scorer
+from pipelines.api import whole_job
 from pipelines.api.clips import Clips, open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.merging import merge as merging
 from pipelines.errors import JobFailed, Refused
-from pipelines.job import curate as curating
-from pipelines.job import score as scoring
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.output import job_locked
 from pipelines.job.status.failed_scores import failed_everywhere, failed_scores
@@ -79,7 +78,7 @@ def curate(
         job = parse_spec(data, "curate")
         job = job.with_input(retry_failed=True) if retry_failed else job
         job = with_preset(job, preset, warnings.warn) if preset else with_own_preset(job, warnings.warn)
-        return _run(partial(curating.curate, add=add), with_scorers(job, objects), address, progress)
+        return _run(partial(whole_job.curate, add=add), with_scorers(job, objects), address, progress)
 
 
 def score(
@@ -101,7 +100,7 @@ def score(
     with job_locked(os.fspath(dataset)):
         job = resolve(os.fspath(dataset), tuple(_assignments({**changes, **({"scorers": names} if names else {})})))
         job = with_scorers(job, objects, only=names)
-        return _run(partial(scoring.score, decision=decision), job, address, progress)
+        return _run(partial(whole_job.score, decision=decision), job, address, progress)
 
 
 def merge(

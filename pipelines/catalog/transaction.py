@@ -14,10 +14,9 @@ import os
 import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
-from pkgutil import resolve_name
-from typing import Any
 
 from curation.dataset.store_cache import afresh, as_listed
+from pipelines import hooks
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.catalog.tables.locks import Busy, exclusive, tables_locked
@@ -25,14 +24,6 @@ from pipelines.catalog.tables.unfinished import HELD, JOB, MERGE, PRUNING, REMOV
 
 Show = Callable[[str], None]
 """Is told what is being done, in a few words."""
-
-_FINISHERS = {
-    REMOVAL: "pipelines.changes.removal.remove:finish_removal",
-    WRITES: "pipelines.choices.clip_changes:finish_change",
-    PRUNING: "pipelines.changes.removal.prune:finish_pruning",
-    HELD: "pipelines.choices.joined_columns:follow_footage",
-}
-"""By the file that a change leaves, what finishes it. These use transactions themselves, so each is loaded when due."""
 
 log = logging.getLogger("clipmill.job")
 
@@ -76,10 +67,10 @@ def transaction(
         elif not tables and uri not in _open.choices:
             locks.enter_context(_choices_locked(dataset))
             locks.enter_context(_among(_open.choices, uri))
-        warnings = _finish(HELD, dataset) if follows else []
+        warnings = hooks.call("after_storing", dataset) if follows else []
         yield warnings
         if follows and dataset.storage.exists(HELD):
-            warnings += _finish(HELD, dataset)
+            warnings += hooks.call("after_storing", dataset)
 
 
 @as_listed()
@@ -110,22 +101,18 @@ def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:
     finish_compaction(dataset)  # also without a plan, to delete the files that were staged for one
     if dataset.storage.exists(REMOVAL):
         show("finishing an interrupted removal")
-        _finish(REMOVAL, dataset, show)
+        hooks.call("finish_removal", dataset, show)
     _finish_choices(dataset)
     if dataset.storage.exists(PRUNING):
         show("finishing an interrupted prune")
-        _finish(PRUNING, dataset, show)
+        hooks.call("finish_pruning", dataset, show)
     if MERGE not in resumes:
         check_finished(dataset)
 
 
 def _finish_choices(dataset: Dataset) -> None:
     with afresh(), _among(_open.recovering, dataset.storage.uri):
-        _finish(WRITES, dataset)
-
-
-def _finish(file: str, *arguments: Any) -> Any:
-    return resolve_name(_FINISHERS[file])(*arguments)
+        hooks.call("finish_choices", dataset)
 
 
 @contextmanager

@@ -1,1 +1,1 @@
-"""Making manual choices, and letting them follow the footage when a video's clips change."""
+"""What people say about clips: edits, corrections, joined columns, review and marks. Jobs use only `front`."""

@@ -22,6 +22,7 @@ from curation.errors import CannotDecode
 from curation.moved import former
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.cache import Catalog
+from pipelines.catalog.queries.clip_list import places_of
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.corrected_rows import JOINED, Row, corrected_rows_of, leaves_clean_range, read_footage
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, JUDGED_CROP, NOTES, VIDEO, Change, Values
@@ -32,7 +33,6 @@ from pipelines.choices.footage.cuts import footage_between, journal_value, neare
 from pipelines.choices.footage.layouts import clips_of_videos
 from pipelines.choices.footage.whole_video import Note
 from pipelines.choices.writes import judge_corrected
-from pipelines.selection import listing
 
 __getattr__ = former(__name__, "pipelines._released.opening")
 
@@ -155,7 +155,7 @@ def crop_videos(
 ) -> Corrected:
     """Do what `crop` does to every clip that these clips' videos have, or will have."""
     with _locked(catalog) as snapshot:
-        listing.places_of(snapshot.parts, clip_ids)  # refuses an unknown id
+        places_of(snapshot.parts, clip_ids)  # refuses an unknown id
         ids, sides, trims = clips_of_videos(snapshot.edits, clip_ids), None, {}
         for row in corrected_rows_of(snapshot.edits, ids, [*COLUMNS, *PART]):
             sides, delivery = _sides(row, rectangle), plan_delivery(row, crop_limit)
@@ -268,7 +268,7 @@ def _row(snapshot: Snapshot, clip_id: str) -> Row:
     if snapshot.edits.value(FOOTAGE, clip_id) == JOINED:
         raise DatasetError(f"clip {clip_id} was joined to the one before it, whose id it has now, or trimmed away")
     scores = snapshot.parts
-    return scores.rows(listing.places_of(scores, [clip_id]).tolist(), embeddings=False)[0]
+    return scores.rows(places_of(scores, [clip_id]).tolist(), embeddings=False)[0]
 
 
 def _footage(snapshot: Snapshot, row: Row) -> tuple[Footage, list[float]]:

@@ -8,6 +8,7 @@ import pyarrow.compute as pc
 
 from curation.fetch.path_option import LocalPath
 from curation.scorers.concepts.classifier import LIKELY
+from pipelines.api.whole_job import run_models
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
@@ -75,7 +76,7 @@ def _score(dataset: Dataset, name: str, given: concept.Definition, address: str 
         needs_models = concept.needs_models(dataset, name)
     if needs_models:
         with running() as show:
-            concept.run_models(dataset, name, given.decision, address, show)
+            run_models(dataset, name, given.decision, address, show)
     if given.text or given.images:
         click.echo(f"loading the model, to embed the {'images' if given.images else 'words'}", err=True)
     with in_parts(address):

@@ -187,13 +187,13 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     `pipelines.commands.main` says what an interruption means.
 
     Args:
-        work: what is done with spec, address and display; `pipelines.job.curate.curate` by default.
+        work: what is done with spec, address and display; `pipelines.api.whole_job.curate` by default.
         add: is passed to that default.
     """
+    from pipelines.api.whole_job import curate
     from pipelines.catalog.decisions.files import read_decision
     from pipelines.catalog.queries.preset_preview import clean_preview
     from pipelines.errors import Refused
-    from pipelines.job.curate import curate
     from pipelines.job.status.caption_summary import flawed_caption_lines
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
     from pipelines.job.status.losses import dropped_lines, no_clip_lines

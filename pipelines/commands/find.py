@@ -10,9 +10,9 @@ from curation.fetch.path_option import LocalPath
 from curation.url_secrets import public
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import check_name
-from pipelines.catalog.decisions.sets import save_set
 from pipelines.catalog.words.formatting import clock
 from pipelines.choices.clip_changes import changing
+from pipelines.choices.sets import save_set
 from pipelines.commands.decide import as_table, plainly
 from pipelines.search.find import Question, finder_of, is_clip_id, told
 from pipelines.selection.clips import open_clips

@@ -63,6 +63,6 @@ def command(
         spec = resolve(dataset, changes)
     except SpecError as error:
         refuse(str(error))
-    from pipelines.job.score import score
+    from pipelines.api.whole_job import score
 
     run(spec, address, partial(score, decision=decision, scorers=named_scorers(changes), only=only))

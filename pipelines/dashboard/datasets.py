@@ -25,13 +25,13 @@ from curation.decisions.score_table import ScoreTable, high_column, low_column
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
-from pipelines.catalog.decisions.sets import save_set
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import ClipsChanged, PartedScores
 from pipelines.catalog.queries.snapshot import Snapshot, table_files
 from pipelines.catalog.rows.parts import Show, is_large, showing
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.words import formatting
+from pipelines.choices.sets import save_set
 from pipelines.report.page import sources_of
 from pipelines.search.find import Finder, Found, Question, finder_of, told
 from pipelines.selection.clips import Clips

@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 
 from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
 from curation.dataset.timings import custom_timings
-from curation.decisions.statistics import COSTS
+from curation.decisions.source_table import COSTS
 from curation.scorers.built_in import SCORERS
 from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import by_stage

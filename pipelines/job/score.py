@@ -12,30 +12,35 @@ from curation.clips.delivery import BOX_COLUMNS
 from curation.decisions.clip_ids import id_numbers
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import checksum
+from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
-from pipelines.catalog.queries.cache import open_catalog
-from pipelines.choices.corrections import update_decisions
+from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_clips, unscored_or_stale
-from pipelines.job.curate import Show, _compact, finish, score_concepts, written
+from pipelines.job.curate import written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.output import job_transaction
 from pipelines.job.preflight import Refused, check_weights
 from pipelines.job.saved_rules import saved_rules
 from pipelines.job.status.live import Progress, describe, told
+from pipelines.job.steps import Job, Show, Step
 from pipelines.spec import Spec
 from pipelines.spec.former_models import with_former_models
 from pipelines.store.unscored import Only, Unscored
 
+__getattr__ = former(__name__, "pipelines._released.jobs")
+
 Run = Callable[..., Iterator[Any]]
 
 
-def score(
+def run_scoring(
     spec: Spec,
-    address: str | None = None,
-    show: Show = lambda progress: None,
+    after_scores: Callable[[Catalog], None],
+    closing_steps: Sequence[Step],
+    address: str | None,
+    show: Show,
     *,
     decision: str | None = None,
     scorers: Collection[str] = (),
@@ -47,6 +52,7 @@ def score(
     Scores that saw another crop or time range than the decision delivers are measured again.
 
     Args:
+        after_scores: is called whenever clips have got scores, and may change decisions.
         decision: score only the clips that it keeps, as it crops them, and the stale scores of corrected clips that it
             drops. By default all, as the job's decision crops them.
         scorers: those of the spec's that may be imported. The spec is a dataset's, which may be somebody else's.
@@ -75,22 +81,27 @@ def score(
             with Workplace(spec, address, dataset, progress, show) as place:
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)
-                update_decisions(catalog)
+                after_scores(catalog)
                 has_changed = _checksum(_decided(dataset, decision)) != before
                 # What has seen the former crops is stale now, and a corrected clip may be kept now.
                 if (crop_limit is not None and _finds_crops(unscored)) or has_changed:
                     unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only, columns)
                     if unscored.parts:
                         score_clips(spec, dataset, unscored, place, progress, show)
-                        update_decisions(catalog)
+                        after_scores(catalog)
                 if (mismatched := mismatched_transcripts(spec, dataset, crop_limit, only)) and mismatched.parts:
                     score_clips(spec, dataset, mismatched, place, progress, show)
-                    update_decisions(catalog)
+                    after_scores(catalog)
                 dataset.storage.write("job.yaml", asked.as_yaml().encode())
-                _compact(spec, dataset, progress, show)
-                score_concepts(spec, dataset, progress, show)
-                finish(spec, dataset, progress, show, rules=saved_rules(dataset, spec.decision.name))
+                job = Job(spec, dataset, progress, show)
+                for step in closing_steps:
+                    step(job)
     return dataset
+
+
+def take_saved_rules(job: Job) -> None:
+    """Let the decision keep the rules that it has, since `score` is given none."""
+    job.rules = saved_rules(job.dataset, job.spec.decision.name)
 
 
 def _decided(dataset: Dataset, decision: str | None) -> Decided:

@@ -5,7 +5,7 @@ Expensive scores can wait for the rules on the cheap ones. A gate cannot do that
 transcripts are matched to the language of their video.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import pyarrow as pa
@@ -15,41 +15,56 @@ from curation.decisions.columns import filterable
 from curation.decisions.decide import TABLE, decided, resolve
 from curation.decisions.rules import Rules, parse_rules
 from curation.decisions.sampling_rules import BALANCE
+from curation.moved import former
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import expensive_columns, given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import with_choices
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.job._preset_rules import find_gaps, without_gaps
-from pipelines.job._stored_clips import mismatched_transcripts, unscored_clips
+from pipelines.job._stored_clips import mismatched_transcripts, score_clips, unscored_clips
+from pipelines.job.curate import Curation
+from pipelines.job.curate import deferred as deferred
 from pipelines.job.saved_rules import SavedChanges
-from pipelines.selection.clips import open_clips
 from pipelines.spec import Spec
 from pipelines.store.unscored import Unscored
 
-
-def deferred(spec: Spec) -> set[str]:
-    """The columns that only those clips get that the other rules keep."""
-    asked = spec.scores.expensive
-    if asked == "kept" or (asked, spec.models.profile) == ("auto", "small"):
-        return expensive_columns(spec.scoring_tasks())
-    return {name for name, concept in spec.concepts.items() if concept.only_kept}
+__getattr__ = former(__name__, "pipelines._released.jobs")
 
 
-def second_pass(
-    spec: Spec, dataset: Dataset, score_concepts: Callable[[], None], *, resumed: bool
-) -> Iterator[Unscored]:
-    """The clips to score. Each set is looked for when the one before it has been scored.
+def score_new_columns(job: Curation) -> None:
+    """Give earlier clips the custom scores that are new or changed since they were stored."""
+    _score(job, lacking_custom_scores(job.spec, job.dataset, resumed=job.resumed))
 
-    `score_concepts` is called once: when no more clips will be embedded, and before any rule is applied.
-    """
+
+def score_deferred(job: Curation) -> None:
+    """Compute the expensive scores of the clips that the cheap rules keep."""
+    _score(job, lacking_deferred_scores(job.spec, job.dataset, resumed=job.resumed))
+
+
+def _score(job: Curation, lacking: Iterator[Unscored]) -> None:
+    for unscored in lacking:
+        if unscored.parts:
+            score_clips(job.spec, job.dataset, unscored, job.place, job.progress, job.show)
+
+
+def lacking_custom_scores(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unscored]:
+    """Yield the clips that lack a custom score or an answer, which only those of an earlier run can."""
     tasks, later = spec.scoring_tasks(), deferred(spec)
     custom = {*columns_of(spec.imported_scorers.values()), *(each.column for each in spec.asked_columns())} - later
     if resumed and custom:
         gated = custom.intersection(spec.gates)  # a clip that passes its gate now lacks the later scores
         yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)
-    score_concepts()
+
+
+def lacking_deferred_scores(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unscored]:
+    """Yield the clips to score once rules can be applied. Each set is looked for when the one before it is scored."""
+    tasks, later = spec.scoring_tasks(), deferred(spec)
     if later:
-        scores = open_clips(dataset).catalog.now().parts
+        catalog = open_catalog(dataset)
+        open_for_reading(dataset)
+        scores = catalog.now().parts
         gaps = find_gaps(spec, scores)
         fitted = without_gaps(spec, gaps)
         every = SavedChanges(spec, dataset, scores, gaps).applied_to(fitted.decision.rules)

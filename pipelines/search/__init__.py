@@ -1,1 +1,1 @@
-"""Finding and selecting clips: by columns, words, images and the examples of concepts."""
+"""Search by content: the vector index, `find` and concepts. Jobs use only `front`."""

@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.segment import PRUNED
 from curation.decisions.rules import parse_rules
+from curation.moved import former
 from curation.scorers.concepts.calibration import is_calibrated
 from curation.scorers.embedding.frame_size import MIN_SIDE_PX
 from curation.weights.fetch import fetch_missing
@@ -31,16 +32,15 @@ from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
 from pipelines.catalog.transaction import transaction
 from pipelines.choices.footage.record import discard
 from pipelines.errors import Refused
-from pipelines.job.curate import Show
-from pipelines.job.output import job_locked
 from pipelines.job.preflight import check_weights
-from pipelines.job.score import score
 from pipelines.search import examples
 from pipelines.search.concept_columns import check_names, drop_concept, update_concepts
 from pipelines.search.find import is_clip_id, read_picture
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import resolve
 from pipelines.spec.former_models import with_former_models
+
+__getattr__ = former(__name__, "pipelines._released.jobs")
 
 Example = str | os.PathLike[str]
 """A clip's id, or the path of an image."""
@@ -128,15 +128,6 @@ def needs_models(dataset: Dataset, name: str) -> bool:
     if stored_spec(dataset).concepts[name].ask:
         return True
     return any(over_parts(_lacks_embeddings, clip_parts(dataset), step="looking for embeddings"))
-
-
-def run_models(dataset: Dataset, name: str, decision: str | None, address: str | None, show: Show) -> None:
-    """Compute what `needs_models` has found, and no other score. Raises what `score` does."""
-    with job_locked(dataset.storage.root):
-        spec = stored_spec(dataset)
-        if name not in spec.concepts:
-            raise Refused(f"{dataset}: the concept {name} was deleted meanwhile")
-        score(spec, address, show, decision=decision, columns=[name if spec.concepts[name].ask else "embedding"])
 
 
 def apply(dataset: Dataset, name: str) -> list[dict[str, Any]]:

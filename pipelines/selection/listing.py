@@ -9,7 +9,6 @@ import pyarrow as pa
 
 from curation.dataset.schema import clip_caption
 from curation.decisions.by_part import ClipSet, Scores, at_places
-from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound
 from curation.decisions.score_table import high_column
@@ -18,6 +17,7 @@ from curation.fetch.signed_urls import last_segment, names_signed_url
 from curation.moved import former
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
+from pipelines.catalog.queries.clip_list import places_of as places_of
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Edits
 from pipelines.search.find import Found, Question
 from pipelines.selection.by_verdict import verdicts as verdicts
@@ -167,14 +167,6 @@ def originals(scores: Scores, places: np.ndarray, field: str = CAPTION) -> dict[
         for row in batch.to_pylist():
             found[row["clip_id"]] = row[TRANSCRIPT] if field == TRANSCRIPT else clip_caption(row)
     return found
-
-
-def places_of(scores: Scores, ids: Sequence[str]) -> np.ndarray:
-    """The places of clips. Raises DatasetError for an id that is not in the dataset."""
-    places = places_of_ids(scores, ids)
-    if (places < 0).any():
-        raise DatasetError(f"no clip has the id {ids[int(places.argmin())]!r}")
-    return places
 
 
 def source_id(scores: Scores, name: str) -> str:

@@ -11,8 +11,8 @@ from curation.decisions.decide import judge, resolve
 from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import Rule, Rules
 from curation.decisions.sampling_rules import SPLIT
-from pipelines.catalog.decisions.sets import write_set
 from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.choices.sets import write_set
 from pipelines.selection.steps import Selected
 
 

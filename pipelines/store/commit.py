@@ -11,6 +11,7 @@ row points there any more.
 """
 
 import logging
+import os
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -24,8 +25,9 @@ from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from curation.dataset.store_cache import as_listed
 from curation.dataset.timings import add_timings
-from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
+from curation.dataset.video_identity import VIDEO_COLUMNS
 from curation.source import failed_row
+from pipelines import hooks
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows import parts
 from pipelines.catalog.tables.change import Change, ShowClips, unchanged
@@ -36,14 +38,8 @@ from pipelines.catalog.tables.commit import replace_tables as replace_tables
 from pipelines.catalog.tables.files import is_written_by_job, source_of
 from pipelines.catalog.tables.layout import Layout
 from pipelines.catalog.tables.write import write_sources, write_tables
-from pipelines.choices.by_clip import videos_with_choices
-from pipelines.choices.clip_changes import hold
-from pipelines.choices.footage.former_clips import remember_clips
-from pipelines.choices.footage.layouts import joined_columns
-from pipelines.choices.footage.record import File
 from pipelines.inputs.contents import Contents
 from pipelines.inputs.removed import Blocklist
-from pipelines.job.status.metrics import job_name
 from pipelines.store.dependents import is_part, pinned_media
 from pipelines.store.small_sources import PACK, packing
 
@@ -62,6 +58,11 @@ TIMINGS = (
 )
 _SMALL_FILES = 64
 ROWS_PER_FILE = 122_880  # so that a query over millions of clips reads few large pieces
+
+
+def job_name(output: str) -> str:
+    """What a job with this output is called in its log and its metrics."""
+    return os.environ.get("CLIPMILL_JOB") or output.rstrip("/").rpartition("/")[2]
 
 
 @dataclass
@@ -128,7 +129,7 @@ class Committer(Collector):
         self.late_copies = 0
         _remove_unfinished(dataset)
         self._has_spans = any(map(_have_spans, dataset.source_parts(list(VIDEO_COLUMNS))))
-        hold(dataset, videos_with_choices(dataset) if self._has_spans else ())
+        hooks.call("before_adding", dataset, self._has_spans)
 
     def add(self, row: dict[str, Any]) -> None:
         """Commit a row that needs no segment: a failure or a duplicate."""
@@ -164,7 +165,7 @@ class Committer(Collector):
             return
         table = pa.concat_tables([*self._batches, pa.Table.from_pylist(self._rows, schema=SOURCES)])
         if not self._has_spans and _have_spans(table):
-            hold(self._dataset, videos_with_choices(self._dataset))
+            hooks.call("before_adding", self._dataset, True)
             self._has_spans = True
         self._small.append(self._write(table))
         self._rows, self._batches = [], []
@@ -228,12 +229,7 @@ def replace_sources(dataset: Dataset, rows: Sequence[dict[str, Any]], *, same_co
     """
     uris = [row["source_uri"] for row in rows if row["status"] != "ok"]
     if uris and (leaving := dataset.sources(uris).filter(pc.field("status") == "ok").to_pylist()):
-        remember_clips(dataset, [row["source_id"] for row in leaving])
-        videos = set(map(video_id, leaving))
-        if not joined_columns(dataset.clip_schema()):
-            videos &= videos_with_choices(dataset)
-        unhashed = [row for row in leaving if same_content and row[CONTENT_ID] is None]
-        hold(dataset, videos, {row["source_id"]: File(row["source_uri"], row["size_bytes"]) for row in unhashed})
+        hooks.call("before_replacing", dataset, leaving, same_content)
     committer = Committer(dataset)
     for row in rows:
         committer.add(row)

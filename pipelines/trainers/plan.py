@@ -19,7 +19,7 @@ from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command, missing_captions_note
 from pipelines.catalog.rows.corrected_times import delivered_columns
-from pipelines.export.kept import Kept, open_kept, secrets_warning
+from pipelines.export.kept import secrets_warning
 from pipelines.trainers import _framing, sizes
 from pipelines.trainers._masks import Still, name_part, still_mask
 from pipelines.trainers._pauses import Speech, with_lengths_for_speech
@@ -30,6 +30,7 @@ from pipelines.trainers._shared_sizes import Clips, Shape, Sizing
 from pipelines.trainers._size_costs import size_notes
 from pipelines.trainers._template import Piece, Template
 from pipelines.trainers.captions import Captioner
+from pipelines.trainers.kept import Kept, open_kept
 from pipelines.trainers.lengths import MOST, Lengths, choose, extend, kept, pack, placed
 from pipelines.trainers.sizes import Size
 from pipelines.trainers.target import AS_CUT, Bucket, Model

@@ -20,10 +20,9 @@ import numpy as np
 
 from curation.decisions import presets
 from curation.decisions.copies import _best_first, _groups
+from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.job.curate import curate
-from pipelines.job.score import score
 from pipelines.spec import parse_spec
 from pipelines.spec.changes import resolve
 from tests.benchmarks.clean_labels import Delivered, Labels, find_videos, labels_of

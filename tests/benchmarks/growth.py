@@ -32,9 +32,11 @@ from model.data.shards import find_shards, open_shard
 from pipelines.catalog.dataset import Dataset, _schema_of
 from pipelines.catalog.tables import _clip_files
 from pipelines.export.shards import write as export
-from pipelines.job.curate import finish
+from pipelines.job import closing
 from pipelines.job.preflight import open_output
 from pipelines.job.status.live import Progress
+from pipelines.job.steps import Job
+from pipelines.search.front import update_index
 from pipelines.spec import Spec, parse_spec
 from pipelines.store import commit, small_sources
 from pipelines.store.commit import Committer, compact
@@ -100,7 +102,9 @@ def after_scoring(spec: Spec, dataset: Dataset) -> Counter[str]:
         complete = near_duplicates_of(spec, dataset)
         switch("compacting")
         compact(dataset, complete)
-        finish(spec, dataset, Progress(), lambda progress: switch(progress.stage.partition(":")[0]))
+        job = Job(spec, dataset, Progress(), lambda progress: switch(progress.stage.partition(":")[0]))
+        for step in (closing.decide, closing.write_shards, closing.write_report, update_index):
+            step(job)
     switch("")
     return spent
 

@@ -35,9 +35,10 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables import _clip_files
 from pipelines.changes.merging import merge
 from pipelines.export.shards.write import export
-from pipelines.job.curate import _compact
+from pipelines.job import closing
 from pipelines.job.preflight import open_output
 from pipelines.job.status.live import Progress
+from pipelines.job.steps import Job
 from pipelines.selection.clips import open_clips
 from pipelines.spec import Spec, parse_spec
 from pipelines.store import commit, duplicates
@@ -146,12 +147,12 @@ def segments(root: Path, count: int) -> None:
             (root / folder / f"part-{source}-0000.{suffix}").touch()
     with (
         patch.object(commit, "ROWS_PER_FILE", count // 10),
-        patch("pipelines.job.curate._FEW_FILES", 0),  # compact first, as a large job does
+        patch("pipelines.job.closing._FEW_FILES", 0),  # compact first, as a large job does
         patch.object(_clip_files, "wide_tasks", lambda function, calls, local: deque(calls, maxlen=0)),
         patch("pipelines.catalog.dataset._schema_of", lambda *_: CLIPS),
         timed(f"compacting {count} segments", count, "segment"),
     ):
-        _compact(spec, dataset, Progress(), lambda _: None)
+        closing.deduplicate(Job(spec, dataset, Progress(), lambda _: None))
 
 
 def clusters(count: int) -> None:

@@ -3,21 +3,18 @@
 sets/NAME.parquet    clip_id, likeness; the most alike first
 """
 
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.schema import FOUND
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.rules import DECISION_NAME, Rule, Rules, RulesError
+from curation.decisions.rules import RulesError
+from curation.moved import former
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.transaction import transaction
-from pipelines.choices.footage import rule
-from pipelines.choices.footage.record import discard
+
+__getattr__ = former(__name__, "pipelines.choices.sets")
 
 SET: pa.Schema = pa.schema(
     [
@@ -25,15 +22,6 @@ SET: pa.Schema = pa.schema(
         pa.field("likeness", pa.float32(), metadata={"doc": "to what was asked for"}),
     ]
 )
-
-
-def write_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Sequence[float]) -> None:
-    """Write a set of clips, in the place of one of the same name. Raises RulesError for what is no name."""
-    if not re.fullmatch(DECISION_NAME, name):
-        raise RulesError(f"{name!r} cannot name a set of clips: use letters, digits, and - _ . after the first letter")
-    with transaction(dataset):
-        discard(dataset, rule.SET + name)
-        dataset.storage.write(f"sets/{name}.parquet", parquet_bytes(pa.table([clip_ids, likeness], SET)))
 
 
 def stored_sets(dataset: Dataset) -> Iterator[tuple[str, pa.Table]]:
@@ -49,12 +37,6 @@ def change_set(dataset: Dataset, name: str, likeness: Mapping[str, float | None]
     rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], pa.array(likeness, pa.string()))))
     added = pa.table([list(likeness), list(likeness.values())], SET).drop_null().sort_by("clip_id")
     dataset.storage.write(path, parquet_bytes(pa.concat_tables([rows, added]).sort_by([("likeness", "descending")])))
-
-
-def save_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Sequence[float]) -> Rules:
-    """Write a set that is to become the decision of the same name. Returns that one's rules. Raises DatasetError."""
-    write_set(dataset, check_name(name), clip_ids, likeness)
-    return Rules((Rule(FOUND.name, labels=(name,)),))
 
 
 def read_set(dataset: Dataset, name: str, edits: Edits | None = None) -> pa.Array:

@@ -12,7 +12,9 @@ import pyarrow.compute as pc
 
 from curation.dataset.large_columns import reordered
 from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.part_scores import PartScores
+from pipelines.catalog.dataset import DatasetError
 
 _LEAST_SORTED = 1024  # clips; further pages then need no pass over the parts
 
@@ -154,3 +156,11 @@ def _sorted(table: pa.Table, keys: Sequence[SortKey], count: int) -> pa.Table:
     """Arrow's sort is stable, and puts NaN and null last in either direction."""
     order = [(str(number), "descending" if key.descending else "ascending") for number, key in enumerate(keys)]
     return reordered(table, np.asarray(pc.sort_indices(table, order), np.int64)[:count])
+
+
+def places_of(scores: Scores, ids: Sequence[str]) -> np.ndarray:
+    """The places of clips. Raises DatasetError for an id that is not in the dataset."""
+    places = places_of_ids(scores, ids)
+    if (places < 0).any():
+        raise DatasetError(f"no clip has the id {ids[int(places.argmin())]!r}")
+    return places

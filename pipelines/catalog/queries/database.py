@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.decisions.score_table import text
-from curation.decisions.statistics import open_sources
+from curation.decisions.source_table import open_sources
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.tables.local_files import current_source_files

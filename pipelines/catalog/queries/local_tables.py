@@ -18,7 +18,7 @@ from curation.dataset.extra_columns import with_free_names
 from curation.dataset.footers import read_footer
 from curation.dataset.schema import SCORES
 from curation.decisions.score_table import ScoreTable, connect, view_clips
-from curation.decisions.statistics import open_sources
+from curation.decisions.source_table import open_sources
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import ClipPart, joined_parts

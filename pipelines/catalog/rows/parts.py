@@ -20,7 +20,7 @@ from curation.dataset.column_reader import check_version, open_columns
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import as_listed
 from curation.decisions.score_table import connect
-from curation.decisions.statistics import open_sources
+from curation.decisions.source_table import open_sources
 from pipelines.catalog.dataset import Dataset, is_compacted, is_segment
 from pipelines.catalog.rows.corrected_rows import CorrectedRows, Row
 from pipelines.catalog.rows.journal import Edits

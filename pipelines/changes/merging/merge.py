@@ -39,11 +39,14 @@ from pipelines.changes.removal.remove import remove_only_here
 from pipelines.errors import Refused
 from pipelines.inputs.removed import NAME as REMOVED
 from pipelines.inputs.removed import add_removed, read_removed
-from pipelines.job.curate import Show, finish, score_concepts, written
+from pipelines.job import closing
+from pipelines.job.curate import written
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.output import job_transaction
 from pipelines.job.second_pass import deferred
 from pipelines.job.status.live import Progress, describe, told
+from pipelines.job.steps import Job, Show
+from pipelines.search import front as search
 from pipelines.search.examples import copy_files
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import resolve
@@ -137,11 +140,6 @@ def _merge(run: _Run, spec: Spec) -> Merged:
     parts = _write_tables(run, sources, spec, before_commit=choices.hold)
     sources.close()
     progress.sources_done = progress.sources
-
-    def decided() -> None:
-        rules.remember()
-        choices.release()
-
     with told(dataset.storage, lambda ended: describe(progress, ended)):
         _compact(run, spec, parts.copied)
         progress.warnings += register(dataset)
@@ -149,8 +147,14 @@ def _merge(run: _Run, spec: Spec) -> Merged:
             copy_files(member.dataset, dataset, name)
         run.step("carrying over edits and decisions")
         carried = rules.carry_over(spec, choices.follow())
-        score_concepts(spec, dataset, progress, run.show)
-        finish(spec, dataset, progress, run.show, carried, on_decided=decided)
+        job = Job(spec, dataset, progress, run.show, carried)
+        search.score_concepts(job)
+        closing.decide(job)
+        rules.remember()
+        choices.release()
+        closing.write_shards(job)
+        closing.write_report(job)
+        search.update_index(job)
     return Merged(dataset, spec, parts, progress.sources, copies, progress.warnings)
 
 

@@ -6,22 +6,17 @@ of every source and segment once; a resumed job counts what it does from then on
 called `dataset`, because Prometheus gives every series a `job` of its own.
 """
 
-import os
 import threading
 from types import TracebackType
 from typing import Any, Self
 
-from curation.decisions.statistics import COSTS
+from curation.decisions.source_table import COSTS
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.status.live import Progress
 from pipelines.report.usage import Usage
+from pipelines.store.commit import job_name as job_name
 
 _AGAIN_S = 1.0  # Ray forgets a gauge that was not set again within two of its reports, which are 10 s apart
-
-
-def job_name(output: str) -> str:
-    """What a job with this output is called in its metrics."""
-    return os.environ.get("CLIPMILL_JOB") or output.rstrip("/").rpartition("/")[2]
 
 
 class Metrics:

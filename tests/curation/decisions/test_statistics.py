@@ -17,7 +17,8 @@ from curation.decisions.caption_words import captions, origins
 from curation.decisions.decide import decided, outcome, resolve
 from curation.decisions.rules import parse_rules
 from curation.decisions.score_table import ScoreTable, connect
-from curation.decisions.statistics import PER_SOURCE, open_sources, per_source, statistics
+from curation.decisions.source_table import open_sources
+from curation.decisions.statistics import PER_SOURCE, per_source, statistics
 from curation.source import failed_row
 from tests.examples import examples
 from tests.synthetic import make_dataset

@@ -25,9 +25,9 @@ from model.training.run_file.data_sources import redirected_data
 from model.training.run_file.recipe import recipe
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import DataWatch, RunData
+from pipelines.api.whole_job import curate
 from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import export
-from pipelines.job.curate import curate
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_runs import finish, signal_when, start
 from tests.pipelines.export.test_versions import SPLIT, command, exported, read

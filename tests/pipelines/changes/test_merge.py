@@ -16,12 +16,12 @@ from hypothesis import HealthCheck, Phase, example, given
 from hypothesis import strategies as st
 
 import clipmill
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.main import main
 from pipelines.inputs.partition import Owner
-from pipelines.job.curate import curate
 from pipelines.store import commit
 from pipelines.store.commit import without_timings
 from pipelines.store.small_sources import LOCATION_COLUMNS

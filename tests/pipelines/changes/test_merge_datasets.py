@@ -16,10 +16,11 @@ import clipmill
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.decisions.sets import read_set, write_set
+from pipelines.catalog.decisions.sets import read_set
 from pipelines.catalog.rows.journal import Edits
 from pipelines.changes.join import join
 from pipelines.changes.merging.merge import Options, merge
+from pipelines.choices.sets import write_set
 from pipelines.commands.main import main
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.registry import Registry

@@ -15,15 +15,15 @@ import clipmill
 from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
 from model.data.shards import find_shards, open_shard, read_member, reindex
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide, read_decision
-from pipelines.catalog.decisions.sets import write_set
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.unfinished import REMOVAL
+from pipelines.choices.sets import write_set
 from pipelines.commands.decide import _is_outdated
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
-from pipelines.job.curate import curate
 from pipelines.job.output import locked
 from pipelines.report.page import write_report
 from pipelines.store import small_sources

@@ -15,11 +15,11 @@ from fsspec.config import conf
 from curation.dataset.storage import Storage
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from curation.fetch.store_urls import canonical, spellings
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.inputs.found import Reading
 from pipelines.inputs.sources import InputError, find_described, find_sources
-from pipelines.job.curate import curate
 from pipelines.spec.changes import stored_job
 from pipelines.spec.sections import Input
 from tests.cloud_stores import ACCOUNT

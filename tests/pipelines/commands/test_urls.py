@@ -13,10 +13,10 @@ from click.testing import CliRunner
 from starlette.testclient import TestClient
 
 from curation.dataset.storage import Storage
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.dashboard.registry import Registry
-from pipelines.job.curate import curate
 from pipelines.service.app import create_app
 from pipelines.service.client import Client
 from pipelines.service.jobs import Jobs

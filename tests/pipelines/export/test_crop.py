@@ -26,9 +26,10 @@ from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide, read_decision
 from pipelines.catalog.queries.preset_preview import clean_preview
-from pipelines.job.curate import finish
+from pipelines.job import closing
 from pipelines.job.saved_rules import saved_rules
 from pipelines.job.status.progress import Progress
+from pipelines.job.steps import Job
 from pipelines.report.page import write_report
 from pipelines.spec import parse_spec
 from pipelines.spec.presets import with_preset
@@ -88,7 +89,7 @@ def test_a_job_takes_crop_from_its_spec_or_preset_and_rescoring_keeps_the_saved_
     plain, cropping = parse_spec(data, "job"), parse_spec(data | {"decision": {"crop": "auto"}}, "job")
     assert with_preset(plain, "clean", print).decision.crop == "auto"
     for spec in (cropping, plain):
-        finish(spec, dataset, Progress(), lambda _: None, saved_rules(dataset, "default"))
+        closing.decide(Job(spec, dataset, Progress(), lambda _: None, saved_rules(dataset, "default")))
         assert read_decision(dataset, "default")["repaired"] == {"cropped": 1, "trimmed": 0, "retimed": 1}
 
 

@@ -23,10 +23,10 @@ import pytest
 from PIL import Image
 
 from curation.fetch.input_policy import VARIABLE, InputPolicy
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
 from pipelines.inputs.sources import InputError
-from pipelines.job.curate import curate
 from tests.media import Shot, make_film
 from tests.media.shots import render
 from tests.pipelines.job.described import described, packed

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide
-from pipelines.job.curate import curate
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.run import Order, export_for
 from tests.media import Shot, make_film

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from curation.fetch.entry import frame_at
+from pipelines.api.whole_job import curate
 from pipelines.inputs.sources import InputError
-from pipelines.job.curate import curate
 from tests.media import Shot, make_film
 from tests.pipelines.job.described import as_of_a_release, described, filled
 from tests.pipelines.job.in_process import in_process

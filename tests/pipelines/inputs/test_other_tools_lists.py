@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from curation.dataset.lists import read_list
 from curation.fetch.braces import expand_braces
 from model.data.shards import find_shards
+from pipelines.api.whole_job import curate
 from pipelines.errors import Refused
-from pipelines.job.curate import curate
 from tests.pipelines.job.described import described, filled, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films

@@ -15,7 +15,7 @@ from curation.fetch import input_policy
 from curation.fetch.archives import Archives
 from curation.fetch.local_file import fetched
 from curation.video.probe import probe
-from pipelines.job.curate import curate
+from pipelines.api.whole_job import curate
 from tests.pipelines.job.described import described, filled
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job

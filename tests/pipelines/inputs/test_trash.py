@@ -6,7 +6,7 @@ from uuid import uuid4
 import fsspec
 import pytest
 
-from pipelines.job.curate import curate
+from pipelines.api.whole_job import curate
 from tests.pipelines.job.described import described, filled, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films

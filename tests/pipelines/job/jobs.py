@@ -3,7 +3,11 @@
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from pipelines.api import whole_job
 from pipelines.catalog.dataset import Dataset
+from pipelines.job import closing
 from pipelines.job.execution.executor import Stage
 from pipelines.job.execution.workplace import Work
 from pipelines.spec import Spec, parse_spec
@@ -52,3 +56,16 @@ def add_stage(monkeypatch: Any, stage: Stage) -> None:
         return [*others, stage, writer]
 
     monkeypatch.setattr(Work, "stages", stages)
+
+
+def end_before_decision(monkeypatch: pytest.MonkeyPatch, error: type[BaseException] | None = None) -> None:
+    """Let `curate` and `score` write no decision, shards, report or index, and raise `error` instead."""
+
+    def end(_: object) -> None:
+        if error:
+            raise error
+
+    for name in ("AFTER_LAST_VIDEO", "AFTER_LAST_SCORE"):
+        steps = getattr(whole_job, name)
+        if closing.decide in steps:
+            monkeypatch.setattr(whole_job, name, (*steps[: steps.index(closing.decide)], end))

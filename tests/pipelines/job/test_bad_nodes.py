@@ -12,8 +12,8 @@ from pathlib import Path
 import psutil
 import pytest
 
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.curate import curate
 from tests.benchmarks.sleeping_models import NVML
 from tests.media import Shot, make_film
 from tests.pipelines.hosts import KEYS, PROJECT, STORE, Hosts, wait_until

@@ -12,11 +12,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset.schema import SOURCES
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed, Refused
 from pipelines.inputs.removed import Removed, add_removed
 from pipelines.job import _coordinators
-from pipelines.job.curate import curate
 from pipelines.job.execution.division import divided, narrowest
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import Workplace

@@ -11,9 +11,9 @@ import ray
 
 import clipmill
 from curation.cluster.health_record import Fault, HealthRecord, Scope
+from pipelines.api.whole_job import curate
 from pipelines.job import _coordinators
 from pipelines.job.cluster import membership
-from pipelines.job.curate import curate
 from pipelines.job.status.live import Progress
 from tests.benchmarks.cluster import nodes
 from tests.pipelines.changes.test_merge import outcome

@@ -9,9 +9,9 @@ from click.testing import CliRunner
 import clipmill
 from curation.scorers.captions import local
 from curation.scorers.captions.caption_flaws import Written
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.curate import curate
 from pipelines.spec.changes import resolve
 from tests.chat_server import MODEL, ChatServer, in_schema, serving
 from tests.curation import tiny_vlm

@@ -10,15 +10,15 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.decisions import flawed_captions
+from pipelines.api.whole_job import curate
 from pipelines.commands.main import main
 from pipelines.errors import JobFailed
-from pipelines.export.kept import open_kept
-from pipelines.job.curate import curate
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.outage import while_scores_succeed
 from pipelines.job.status.failed_scores import Failed, failed_everywhere
 from pipelines.report import figures
 from pipelines.spec import Resources
+from pipelines.trainers.kept import open_kept
 from tests.chat_server import MODEL, ChatServer, in_schema, said, serving
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process

@@ -11,8 +11,9 @@ import pyarrow as pa
 import pytest
 import webdataset
 
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.curate import JobFailed, curate
+from pipelines.job.curate import JobFailed
 from pipelines.store.commit import seconds_close
 from tests.bad_media import EXPECTED, write_bad_films
 from tests.media import Shot, make_film

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pytest
 import ray
 
-from pipelines.job.curate import curate
+from pipelines.api.whole_job import curate
 from pipelines.job.execution.executor import Stage
 from pipelines.job.preflight import Pool
 from pipelines.job.status.live import Progress

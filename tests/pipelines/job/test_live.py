@@ -10,7 +10,8 @@ import pytest
 
 import pipelines.job.curate
 from curation.dataset.storage import Storage
-from pipelines.job.curate import JobFailed, curate
+from pipelines.api.whole_job import curate
+from pipelines.job.curate import JobFailed
 from pipelines.job.status.live import SILENT_S, Progress, describe, read_live, told
 from pipelines.spec import parse_spec
 

@@ -20,9 +20,9 @@ from curation.source import _shots as source_shots
 from curation.source._clips import _ClipMaker
 from curation.video import frames as video_frames
 from curation.video.probe import probe
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed, Refused
-from pipelines.job.curate import curate
 from pipelines.job.execution import work
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.workplace import Workplace
@@ -34,7 +34,7 @@ from tests.media import Join, Shot, make_film
 from tests.pipelines.conftest import Cluster
 from tests.pipelines.job.fragile import FragileActor
 from tests.pipelines.job.in_process import InProcess, in_process
-from tests.pipelines.job.jobs import content, job
+from tests.pipelines.job.jobs import content, end_before_decision, job
 
 LENGTH = 240
 EDGES = [240, 480, 720]
@@ -97,7 +97,7 @@ def run(spec: Spec, workers: Workers | int, length: int = LENGTH, **options: Any
     chosen = Workers(workers) if isinstance(workers, int) else workers
     with in_process(), pytest.MonkeyPatch.context() as patch:
         set_length(patch, length)
-        patch.setattr("pipelines.job.curate.finish", lambda *_: None)  # decision and report take as long as all else
+        end_before_decision(patch)  # decision and report take as long as all else
         patch.setattr(Workplace, "_executor", lambda _, what, *__: chosen.start(spec, what))
         return curate(spec, **options)
 

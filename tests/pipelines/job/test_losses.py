@@ -4,10 +4,10 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
+from pipelines.api.whole_job import score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.missing_captions import caption_command
 from pipelines.commands.main import main
-from pipelines.job.score import score
 from pipelines.spec.changes import resolve
 from pipelines.trainers.run import Order, preview
 from tests.chat_server import MODEL, ChatServer, serving

@@ -9,11 +9,11 @@ import pytest
 import ray
 from click.testing import CliRunner
 
+from pipelines.api.whole_job import curate
 from pipelines.commands.main import main
 from pipelines.errors import Refused
 from pipelines.job.cluster import claims, membership
 from pipelines.job.cluster.membership import Membership
-from pipelines.job.curate import curate
 from pipelines.job.resources.share import Claim
 from tests.pipelines.job.jobs import job, write_short_films
 from tests.pipelines.service.service_rig import free_port

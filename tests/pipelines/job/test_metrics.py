@@ -18,7 +18,7 @@ import ray
 import yaml
 from ray.util.metrics import Gauge
 
-from pipelines.job.curate import curate
+from pipelines.api.whole_job import curate
 from pipelines.job.execution.executor import Stage
 from pipelines.job.preflight import Pool
 from pipelines.job.status.metrics import Metrics

@@ -18,9 +18,9 @@ from curation.scorers.captions import captioners
 from curation.scorers.captions.caption_flaws import Written
 from curation.weights.compat import ensure_torchvision
 from model.data.shards import CAPTION_COLUMNS
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide, open_scores
-from pipelines.job.curate import curate
 from pipelines.search.find import Finder, Question, told
 from pipelines.spec import Spec, parse_spec
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip

@@ -6,9 +6,9 @@ import pyarrow as pa
 import pytest
 
 from curation.source import SourceSettings
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed
-from pipelines.job.curate import curate
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.health import doubt_about
 from pipelines.job.execution.outage import Outage, while_scores_succeed

@@ -10,10 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from pipelines.job.curate import curate
+from pipelines.api.whole_job import curate, score
 from pipelines.job.execution import local
 from pipelines.job.execution import work as _work
-from pipelines.job.score import score
 from pipelines.spec import Spec, parse_spec
 from tests.media import Shot, make_film
 from tests.pipelines.job.fragile import FragileActor, FragileWriter

@@ -10,7 +10,6 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-import pipelines.job.curate
 from curation.dataset.schema import SOURCES
 from curation.source import failed_row
 from pipelines.catalog.dataset import DatasetError
@@ -101,7 +100,7 @@ def test_an_interrupted_job_says_how_to_go_on(
     def interrupted(*_: object) -> None:
         raise error
 
-    monkeypatch.setattr(pipelines.job.curate, "curate", interrupted)
+    monkeypatch.setattr("pipelines.api.whole_job.curate", interrupted)
     arguments = ["curate", str(film("bikes.mp4")), "-o", str(tmp_path / "my out")]
     monkeypatch.setattr("sys.argv", ["/somewhere/clipmill", *arguments])
     result = CliRunner().invoke(main, arguments)

@@ -19,9 +19,9 @@ from curation.fetch._yt_dlp import FORMAT, Fetcher, reason_of
 from curation.fetch.archives import Archives
 from curation.fetch.local_file import fetched
 from curation.fetch.pace import Pace, Paused
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.curate import curate
 from tests.pipelines.job.described import packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, rows, write_short_films

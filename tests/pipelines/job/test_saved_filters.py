@@ -6,13 +6,13 @@ from unittest.mock import patch
 import pytest
 
 import clipmill
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
-from pipelines.job.curate import curate
 from pipelines.job.job_filters import NAME
 from pipelines.job.saved_rules import saved_rules
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import job, write_short_films
+from tests.pipelines.job.jobs import end_before_decision, job, write_short_films
 
 OWN = {"duration_s": {"min": 1}, "width": {"min": 100}, "height": {"min": 50}}
 SAVED = {"duration_s": {"min": 1.22}, "height": {"min": 50}, "rate_fps": {"min": 10}}  # changed, removed and added
@@ -68,8 +68,10 @@ def test_a_filter_that_the_spec_changes_is_replaced_and_named(videos, out):
 
 def test_a_changed_spec_counts_after_an_interrupted_run(videos, out):
     changed = OWN | {"duration_s": {"min": 1.1}}
-    with patch("pipelines.job.curate.finish", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
-        run(videos, out, changed)
+    with pytest.MonkeyPatch.context() as interrupted:
+        end_before_decision(interrupted, KeyboardInterrupt)
+        with pytest.raises(KeyboardInterrupt):
+            run(videos, out, changed)
     run(videos, out, changed)
     assert filters(out) == SAVED | {"duration_s": {"min": 1.1}}
 

@@ -20,18 +20,17 @@ from curation.dataset.segment import FinishedClip, parquet_bytes
 from curation.decisions.lacking import Measure
 from curation.scoring.plan import given_by
 from curation.stored_clip import StoredClipStage
+from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, decide, open_scores, outdated, read_decision
 from pipelines.commands.main import main
 from pipelines.commands.score import resolve
-from pipelines.job.curate import curate
 from pipelines.job.preflight import Refused, locked
-from pipelines.job.score import score
 from pipelines.spec import Spec, parse_spec
 from pipelines.store import small_sources
 from tests.media import film, small_bikes
 from tests.pipelines.job.in_process import InProcess, in_process
-from tests.pipelines.job.jobs import content
+from tests.pipelines.job.jobs import content, end_before_decision
 from tests.pipelines.job.kill_points import before_each_change
 
 OFF = {"scores": {"motion": "off", "text": "off"}}
@@ -127,7 +126,7 @@ def test_no_kill_loses_a_score_or_has_it_measured_twice(
 
     monkeypatch.setattr(StoredClipStage, "take_up", measure)
     monkeypatch.setattr("pipelines.job.score.told", lambda *_: nullcontext())
-    monkeypatch.setattr("pipelines.job.score.finish", lambda *_, **__: None)  # tested with jobs
+    end_before_decision(monkeypatch)  # tested with jobs
     monkeypatch.setattr(
         "pipelines.job._stored_clips.measures_of_tasks",
         lambda *_, **__: {"motion_coarse": Measure("motion", "farneback")},
@@ -202,8 +201,7 @@ def test_clips_that_cannot_be_scored_say_why_and_are_tried_again(
     here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(small_sources, "SMALL", 0)  # each film in a file of its own
-    for module in ("curate", "score"):
-        monkeypatch.setattr(f"pipelines.job.{module}.finish", lambda *_, **__: None)  # tested with jobs
+    end_before_decision(monkeypatch)  # tested with jobs
     dataset = curate(job(tmp_path / "out", **OFF))
     spec = job(dataset.storage.local(), **MOTION, resources={"attempts": 2})
     (first, _), (second, _) = Counter(dataset.clips()["media_file"].to_pylist()).most_common()
@@ -228,7 +226,7 @@ def test_clips_that_cannot_be_scored_say_why_and_are_tried_again(
 def test_a_video_that_kills_its_worker_does_not_fail_those_in_its_batch(
     here: InProcess, dataset: Dataset, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pipelines.job.score.finish", lambda *_, **__: None)
+    end_before_decision(monkeypatch)
     monkeypatch.setattr("pipelines.store.unscored._FEWEST_AT_ONCE", 64)
     monkeypatch.setattr("pipelines.job._stored_clips.expensive_columns", given_by)  # so that videos share a batch
     assert len(pc.unique(dataset.clips()["media_file"])) == 1

@@ -13,11 +13,10 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.weights.versions import REVISED, second_version
+from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.decide import decide_command
-from pipelines.job.curate import curate
-from pipelines.job.score import score
 from pipelines.spec import SpecError
 from pipelines.spec.changes import resolve
 from tests.media import film_frames

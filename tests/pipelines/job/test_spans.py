@@ -16,10 +16,10 @@ from curation.cuts import detector
 from curation.dataset.entries import Entry
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs
-from pipelines.job.curate import curate
 from pipelines.spec import Spec
 from pipelines.store.commit import seconds_close
 from pipelines.trainers.run import Order, export_for

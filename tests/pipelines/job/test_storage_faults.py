@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from pipelines.api.whole_job import curate
 from pipelines.commands.main import KEPT, main
 from pipelines.job import curate as curate_module
-from pipelines.job.curate import JobFailed, curate
+from pipelines.job.curate import JobFailed
 from tests.media import film, small_bikes
 from tests.pipelines.conftest import Faults
 from tests.pipelines.job.in_process import in_process
@@ -82,7 +83,7 @@ def test_a_disk_that_is_full_at_the_end_is_told_in_one_line(tmp_path: Path, monk
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(part))
 
     monkeypatch.setattr(curate_module, "_curate_sources", lambda *_: None)
-    monkeypatch.setattr(curate_module, "compact", full)
+    monkeypatch.setattr("pipelines.job.closing.compact", full)
     result = CliRunner().invoke(main, ["curate", str(film("bikes.mp4")), "-o", str(tmp_path / "out")])
     assert result.exit_code == 1
     last = result.output.splitlines()[-1]

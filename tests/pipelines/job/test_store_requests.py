@@ -14,10 +14,10 @@ from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import as_listed
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import transaction
 from pipelines.export.shards.write import export
-from pipelines.job.curate import curate
 from pipelines.service._logs import LOG, log_so_far
 from pipelines.store.commit import Committer, compact
 from tests.object_store import counting

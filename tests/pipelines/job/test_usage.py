@@ -4,18 +4,17 @@ from dataclasses import replace
 
 import pytest
 
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import again
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.statistics_page import read_statistics
 from pipelines.dashboard.view import read_view
-from pipelines.job import curate as curate_module
-from pipelines.job.curate import curate
 from pipelines.job.status.live import Progress, describe, read_live, told
 from pipelines.report.page import write_report
 from pipelines.report.usage import NodeUsage, StageUsage, Totals, Usage, add_usage, read_usage
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import job, write_short_films
+from tests.pipelines.job.jobs import end_before_decision, job, write_short_films
 
 
 def usage_of(source_busy, sized_by, busy, **more):
@@ -64,14 +63,11 @@ def test_a_stopped_job_has_told_its_usage_and_how_to_resume(tmp_path, monkeypatc
 
 
 def test_statistics_show_an_unfinished_jobs_filters_and_the_report_keeps_the_gpu_hours(tmp_path, monkeypatch):
-    def interrupt(*_, **__):
-        raise KeyboardInterrupt
-
     rules = {"duration_s": {"min": 1.22}}
     spec = job(write_short_films(tmp_path / "videos", 2), tmp_path / "out", decision={"rules": rules})
     with in_process():
         with monkeypatch.context() as patch:
-            patch.setattr(curate_module, "finish", interrupt)
+            end_before_decision(patch, KeyboardInterrupt)
             with pytest.raises(KeyboardInterrupt):
                 curate(spec)
         page = OpenDataset("out", Dataset(spec.output))

@@ -5,10 +5,10 @@ import shutil
 import pytest
 from click.testing import CliRunner
 
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.errors import JobFailed
-from pipelines.job.curate import curate
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job, write_short_films
 

@@ -19,7 +19,7 @@ from curation.fetch.local_file import fetched
 from curation.fetch.opt_out import COLUMN, SKIP
 from curation.fetch.proxies import proxy_for
 from curation.fetch.web_files import WebFiles
-from pipelines.job.curate import curate
+from pipelines.api.whole_job import curate
 from tests.pipelines.job.described import described, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films

@@ -7,7 +7,7 @@ import pytest
 import ray
 
 from curation.cluster.connection import ClusterError
-from pipelines.job.curate import curate
+from pipelines.api.whole_job import curate
 from pipelines.job.execution import workplace
 from pipelines.job.status import live
 from pipelines.spec import Spec, parse_spec

@@ -12,11 +12,11 @@ from PIL import Image
 import clipmill
 from curation.decisions import distributions
 from pipelines.ablation.study import ablate
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
-from pipelines.job.curate import curate
 from pipelines.search import concept, towers
 from pipelines.search import concept_columns as store
 from pipelines.search.find import Finder, Question
@@ -228,7 +228,7 @@ def test_a_rare_concept_has_the_whole_axis_and_gives_an_ablation_its_subsets(tmp
 
 def test_a_dataset_whose_job_was_interrupted_loses_no_clip_to_a_concept(out, videos):
     spec = job(videos / "later", out, **EMBEDDED)
-    with patch("pipelines.job.curate.compact", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+    with patch("pipelines.job.closing.compact", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
         curate(spec, add=True)
     clipmill.open(out).concept("cab", yes=by_video(out, "clip_id")["taxi"], progress=False)
     assert likely(out, "cab") == {"taxi", "taxi2"}
@@ -244,7 +244,7 @@ def test_clips_that_are_embedded_later_get_a_value_also_after_an_interruption(vi
     clips.decide({"duration_s": {"min": 2}}, "long")
     clips.concept("hero", yes=by_video(out, "clip_id")["rabbit"], decision="long", progress=False)
     assert by_video(out, "hero_error") == {"rabbit": None, "taxi": "no_embedding"}
-    with patch("pipelines.job.score._compact", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+    with patch("pipelines.job.closing.compact", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
         clips.concept("hero", progress=False)
     clips.concept("hero", progress=False)
     assert by_video(out, "hero_error") == {"rabbit": None, "taxi": None}

@@ -20,8 +20,8 @@ from curation.decisions.rules import Rule
 from pipelines.ablation.subsets import ablate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.decisions.sets import write_set
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.choices.sets import write_set
 from pipelines.commands.main import main
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.view import read_view, write_rules

@@ -15,8 +15,8 @@ from curation.dataset.schema import CLIPS
 from curation.dataset.schema import SOURCES as SOURCE_ROWS
 from curation.dataset.segment import FinishedClip, Segment, parquet_bytes, write_segment
 from curation.scorers.duplicates import neighbours as _neighbours
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.curate import curate
 from pipelines.spec import Spec, parse_spec
 from pipelines.store import _similar
 from pipelines.store.commit import Committer, compact

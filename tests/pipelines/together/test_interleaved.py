@@ -7,13 +7,13 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
+from pipelines.api.whole_job import curate
 from pipelines.catalog import transaction as transactions
 from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands.main import main
 from pipelines.export.shards import _shard
 from pipelines.export.shards.write import export
-from pipelines.job.curate import curate
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import files_with

@@ -24,8 +24,9 @@ from curation.dataset.shard_listing import SPLITS
 from curation.dataset.versions import Hold, Versions
 from model.data.held import list_held
 from model.data.shards import member_of, open_shard
+from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.sets import stored_sets, write_set
+from pipelines.catalog.decisions.sets import stored_sets
 from pipelines.catalog.rows.journal import Edits
 from pipelines.changes.join import join
 from pipelines.changes.merging.merge import Options, merge
@@ -33,9 +34,9 @@ from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.choices.by_clip import manual_choices
 from pipelines.choices.review.marks import settle_mark
+from pipelines.choices.sets import write_set
 from pipelines.export.shards.named_versions import keep_version, release_version
 from pipelines.export.shards.write import export
-from pipelines.job.curate import curate
 from pipelines.search.examples import answers, set_answers
 from pipelines.trainers.run import Order, export_for
 from tests.examples import examples

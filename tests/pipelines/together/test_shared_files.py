@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 import clipmill
-from pipelines.job.curate import curate
+from pipelines.api.whole_job import curate
 from pipelines.job.output import locked
 from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process

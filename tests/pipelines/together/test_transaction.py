@@ -11,14 +11,14 @@ from click.testing import CliRunner
 import clipmill
 from curation.dataset.storage import Storage
 from curation.source import failed_row
+from pipelines.api.whole_job import curate
 from pipelines.catalog import transaction as transactions
-from pipelines.catalog.decisions.sets import write_set
 from pipelines.catalog.tables.unfinished import HELD, REMOVAL
 from pipelines.changes.join import join
 from pipelines.changes.removal import decisions
+from pipelines.choices.sets import write_set
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
-from pipelines.job.curate import curate
 from pipelines.job.output import locked
 from pipelines.store.commit import replace_sources
 from tests.pipelines.changes.test_merge_datasets import dataset, ids

@@ -10,11 +10,11 @@ from click.testing import CliRunner
 import clipmill
 from curation.dataset.structured_log import JsonLines
 from curation.url_secrets import without_secrets
+from pipelines.api.whole_job import curate
 from pipelines.commands.main import main
 from pipelines.errors import Refused
 from pipelines.export.shards import _samples
 from pipelines.export.shards.write import export
-from pipelines.job.curate import curate
 from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job

@@ -10,6 +10,7 @@ import math
 import shlex
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
+from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -17,14 +18,16 @@ import pyarrow.compute as pc
 
 from curation.clips.remaining import StoredClip
 from curation.dataset.schema import MIN_CLIP, SOURCES, scores_of
+from curation.dataset.steps import discard_steps
 from curation.dataset.timings import add_timings
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import rows_in_sql
+from pipelines.catalog.decisions.files import decision_parts, parts_in_sql
 from pipelines.catalog.tables.spill import insert, number, spilling
 from pipelines.catalog.words.formatting import clip_count, count, some_of
 from pipelines.catalog.words.reasons import reason_words
 from pipelines.inputs.survey import Named, Survey, survey_again
 from pipelines.job._source_flow import Items, Row, SourceFlow
+from pipelines.job.curate import Curation, first_pass, shared_pace
 from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
 from pipelines.job.lowered_minimum import NAME, read_lowered
 from pipelines.job.status.live import Progress
@@ -41,6 +44,22 @@ class _Video(NamedTuple):
 
     row: Row
     clips: list[Row]
+
+
+def add_short_shots(job: Curation) -> None:
+    """If `clips.min` was lowered, give the dataset's earlier videos the shots that were too short."""
+    shots = ShortShots(job.spec, job.dataset, job.progress, job.show)
+    if shots.are_due:
+        with shared_pace(job.named.pace, job.dataset):
+            shots.add(job.named, job.place, first_pass(job.spec, job.dataset))
+    discard_steps(job.dataset.storage)
+
+
+def sum_up_short_shots(job: Curation) -> None:
+    """Say what the decision has made of the added shots."""
+    shots = ShortShots(job.spec, job.dataset, job.progress, job.show)
+    if shots.are_due:
+        shots.conclude()
 
 
 class ShortShots:
@@ -153,8 +172,9 @@ def _summary(dataset: Dataset, decision: str, before_s: float) -> str:
         insert(con, "short", part.filter(pc.field("duration_s") < before_s - _ROUNDING_S))
     clips = number(con, "SELECT count(*) FROM short")
     said = f"short shots: added {clip_count(clips)} under {before_s:g} s; the other clips are unchanged"
-    decided = rows_in_sql(con, dataset, decision)
-    con.execute(f"CREATE TABLE dropped AS FROM {decided} SEMI JOIN short USING (clip_id) WHERE NOT keep")
+    with TemporaryDirectory(prefix="clipmill-") as folder:
+        decided = parts_in_sql(decision_parts(dataset, decision), folder)
+        con.execute(f"CREATE TABLE dropped AS FROM {decided} SEMI JOIN short USING (clip_id) WHERE NOT keep")
     if not (dropped := number(con, "SELECT count(*) FROM dropped")):
         return said
     sql = "SELECT reason FROM (SELECT unnest(reasons) AS reason FROM dropped) GROUP BY ALL ORDER BY count(*) DESC, 1"

@@ -1,0 +1,104 @@
+"""The closing steps that need no workers. Each is a function of the dataset, and can be repeated at any time."""
+
+import shlex
+
+from curation.dataset.store_cache import as_listed
+from curation.decisions.mixed_versions import mixed_version_warnings
+from pipelines.catalog.decisions.files import write_decision
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.transaction import transaction
+from pipelines.errors import JobFailed
+from pipelines.export.shards.write import export
+from pipelines.inputs.downloaded import opt_out_warnings
+from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
+from pipelines.job.saved_rules import SavedChanges
+from pipelines.job.second_pass import job_rules
+from pipelines.job.steps import Job
+from pipelines.job.verify import verify
+from pipelines.report import page
+from pipelines.store.commit import compact
+from pipelines.store.duplicates import near_duplicates_of
+
+_FEW_FILES, _FEW_OBJECTS = 10_000, 8
+
+
+def deduplicate(job: Job) -> None:
+    """Find near-duplicates, and give the dataset its canonical files."""
+    dataset = job.dataset
+
+    def tell(stage: str, done: int = 0, tasks: int = 1) -> None:
+        if tasks > 1 or not done:  # a single task is over at once
+            job.tell(f"{stage} ({done}/{tasks})" if done else stage)
+
+    def tell_clips(done: int, clips: int) -> None:
+        if done < clips:
+            tell(f"compacting ({100 * done // clips} %)")
+
+    tell("compacting")
+    few = _FEW_FILES if dataset.storage.is_local else _FEW_OBJECTS
+    if len(dataset.part_files("clips")) > few:  # deduplication opens every file several times
+        compact(dataset, show=tell_clips)
+    complete = near_duplicates_of(job.spec, dataset, show=tell)
+    tell("compacting")
+    compact(dataset, complete, show=tell_clips)
+
+
+def check_whole(job: Job) -> None:
+    """Raise JobFailed unless the dataset holds the clips that the job has counted."""
+    dataset = job.dataset
+    with as_listed():
+        job.tell("verifying")
+        verdict = verify(dataset)
+        if verdict.problems:
+            repair = f"clipmill verify {shlex.quote(str(dataset))} --repair"
+            way_out = f"Restore them, or run `{repair}` to curate them again"
+            raise JobFailed(f"{dataset} is not whole: {'; '.join(verdict.problems)}. {way_out}")
+        job.progress.clips = verdict.clips
+        job.progress.warn(opt_out_warnings(dataset))
+
+
+def decide(job: Job) -> None:
+    """Apply the rules to the stored scores, and save the job's decision."""
+    spec, dataset, progress = job.spec, job.dataset, job.progress
+    name = spec.decision.name
+    job.tell("deciding")
+    job.catalog = open_catalog(dataset)
+    with job.catalog.lock, job.showing_parts("deciding"):
+        scores = whole_scores(job.catalog, every_score=True)
+        if job.rules is None:
+            gaps = find_gaps(spec, scores)
+            fitted = without_gaps(spec, gaps)
+            with transaction(dataset):  # a person may be saving filters just now
+                changes = SavedChanges(spec, dataset, scores, gaps)
+                changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
+                record = write_decision(dataset, scores, changed, name)
+                progress.warn(changes.remember(record))
+        else:
+            gaps = Gaps()
+            record = write_decision(dataset, scores, job_rules(spec, scores, job.rules), name)
+        progress.warn(mixed_version_warnings(scores, record["rules"], str(dataset)))
+    record_left_out(dataset, gaps)
+    progress.warn(gaps.warnings(spec))
+
+
+def write_shards(job: Job) -> None:
+    """Export the kept clips as WebDataset shards, if the spec asks for them."""
+    shards, name = job.spec.shards, job.spec.decision.name
+    if (
+        not shards.write or job.spec.input.partition is not None
+    ):  # a partition's percentiles and duplicates are not final
+        return
+    job.tell("writing shards")
+    quality = None if shards.quality == "auto" else shards.quality
+    made = export(
+        job.dataset, name, shard_bytes=shards.size, shard_clips=shards.clips, layout=shards.layout, quality=quality
+    )
+    job.progress.warnings += made.get("warnings", [])
+
+
+def write_report(job: Job) -> None:
+    """Write the decision's statistics and their page."""
+    job.tell("reporting")
+    with job.showing_parts("reporting"):
+        page.write_report(job.dataset, job.spec.decision.name)
