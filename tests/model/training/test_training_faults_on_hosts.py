@@ -1,0 +1,198 @@
+"""One run on four hosts, with its shards and output on S3, meets every fault and ends without a person.
+
+`pytest -s` shows how long each restart took, beside the plain start.
+"""
+
+import json
+import re
+import shutil
+import signal
+import time
+from pathlib import Path
+
+import pytest
+
+from model.training.checkpoints.starting_point import starting_point
+from model.training.run import run
+from model.training.run_file.config_file import parse_config
+from tests.model.smallest_network import smallest_network
+from tests.model.training.training_shards import clip, write_shard
+from tests.pipelines.hosts import KEYS, STORE, Hosts, wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3000), pytest.mark.xdist_group("hosts")]
+
+STEPS = 300
+OUTAGE_S = 120
+PATIENCE_S = 900
+RUN_FILE = """
+output: {root}/run
+data: {{shards: [{root}/shards], workers: 1}}
+model: {model}
+compute: {{precision: fp32, micro_batch: 1}}
+saving: {{every: 10, validate_every: 0, log_every: 1}}
+recovery: {{bad_update: skip}}
+stages:
+  - {{preset: multi-view, tiny: true, name: a, height: 32, width: 32, frames: 4, global_batch: 4, steps: {steps},
+     trainable: '(conv_in|conv_out|add_embedding|.*(conv1|norm1|to_q))\\..*'}}
+"""
+DAMAGE = """
+import s3fs
+fs = s3fs.S3FileSystem()
+newest = max(fs.glob("data/run/01-a/checkpoints/*/manifest.json")).rpartition("/")[0]
+data = bytearray(fs.cat(f"{newest}/__1_0.distcp"))
+data[len(data) // 2 : len(data) // 2 + 65536] = bytes(65536)
+fs.pipe(f"{newest}/__1_0.distcp", bytes(data))
+print(newest)
+"""
+
+
+def lines_of(output: Path) -> list[dict]:
+    return [json.loads(line) for line in (output / "01-a/metrics.jsonl").read_text().splitlines()]
+
+
+@pytest.fixture(scope="module")
+def undisturbed(tmp_path_factory) -> Path:
+    """A folder with the shards, the starting model and the run of one process. One clip's elevation is infinite."""
+    root = tmp_path_factory.mktemp("undisturbed")
+    (root / "shards").mkdir()
+    for shard in range(4):
+        seeds = range(25 * shard, 25 * shard + 25)
+        clips = [clip(seed, size=(32, 48), elevation_deg=1e39 if seed == 7 else 10.0) for seed in seeds]
+        write_shard(root / f"shards/{shard}.tar", clips)
+    model = "{size: tiny, autoencoder: haar, image_encoder: untrained}"
+    config = parse_config(RUN_FILE.format(root=root, model=model, steps=STEPS))
+    with smallest_network():
+        starting_point(config, config.stages[0], None).save(root / "start")
+    run(parse_config(RUN_FILE.format(root=root, model=f"{{start: {root}/start}}", steps=STEPS)))
+    return root
+
+
+class OnRay:
+    title = "ray::RayTrainWorker"
+
+    def __init__(self, nodes):
+        self._head = nodes[0]
+        self._head.start_head(cpus=2)
+        for node in nodes[1:]:
+            self.join(node)
+
+    def join(self, node):
+        node.join(self._head, cpus=2)
+
+    def start(self, config):
+        return self._head.start("clipmill", "train", config, "--ray", "--address", "head:6379", "--workers", "2:4")
+
+
+class UnderTorchrun:
+    title = "-u -m model.commands.train"
+
+    def __init__(self, nodes):
+        self._nodes = nodes
+
+    def join(self, node):
+        options = ["--nnodes=2:4", "--max-restarts=1000", "--rdzv-backend=c10d", "--rdzv-endpoint=head:29400"]
+        command = ["torchrun", *options, "-m", "model.commands.train", self._config]
+        return node.start(*command, TORCH_ELASTIC_SHUTDOWN_TIMEOUT="600")
+
+    def start(self, config):
+        self._config = config
+        agents = [self.join(node) for node in self._nodes]
+        return agents[0]
+
+
+class Watcher:
+    """Follows the log of the first rank."""
+
+    def __init__(self, command, title):
+        self.command, self._title = command, title
+
+    def steps(self, since=0):
+        return [int(step) for step in re.findall(rf"step (\d+)/{STEPS} ", self.command.output[since:])]
+
+    def wait(self, condition):
+        def holds():
+            assert self.command.poll() is None, self.command.output
+            return condition()
+
+        wait_until(holds, PATIENCE_S, lambda: self.command.output, every_s=0.2)
+
+    def advance(self, steps=3):
+        """Wait until the run is so many steps beyond all that it has reached."""
+        goal = max(self.steps(), default=0) + steps
+        self.wait(lambda: goal in self.steps())
+
+    def restart_after(self, fault):
+        """Cause a fault, and return the seconds until the next step of the next attempt."""
+        since, began = len(self.command.output), time.monotonic()
+        fault()
+        self.wait(lambda: re.search(rf"(?s)resumes from step.*/{STEPS} ", self.command.output[since:]))
+        seconds = time.monotonic() - began
+        self.advance()
+        return round(seconds)
+
+    def rank_on(self, node):
+        [rank] = [each for each in node.processes(self._title) if each.children()]  # a decoding process has its title
+        return rank
+
+
+@pytest.mark.parametrize("launcher_class", [OnRay, UnderTorchrun])
+def test_a_run_ends_by_itself_with_the_losses_of_an_undisturbed_one(tmp_path, undisturbed, launcher_class):
+    with Hosts(tmp_path) as hosts:
+        environment = STORE | KEYS | {"AWS_ENDPOINT_URL": "http://store:8333"}
+        nodes = [hosts.add(name, **environment) for name in ("head", "w1", "w2", "w3")]
+        store = hosts.add("store", **environment)
+        store.start_store()
+        launcher = launcher_class(nodes)
+        for name in ("shards", "start"):
+            shutil.copytree(undisturbed / name, hosts.shared / name)
+        store.copy(hosts.shared / "shards", "s3://data/shards")
+        config = hosts.shared / "run.yaml"
+        config.write_text(RUN_FILE.format(root="s3://data", model=f"{{start: {hosts.shared}/start}}", steps=STEPS))
+
+        began = time.monotonic()
+        watcher = Watcher(launcher.start(config), launcher.title)
+        watcher.advance(1)
+        print(f"\nplain start: {time.monotonic() - began:.0f} s")
+        watcher.advance(20)
+        for node in [*nodes, nodes[1]]:
+            print(f"kill on {node.name}: {watcher.restart_after(watcher.rank_on(node).kill)} s")
+
+        watcher.rank_on(nodes[2]).children()[0].kill()
+        watcher.advance(10)
+
+        def freeze_and_damage():
+            watcher.rank_on(nodes[2]).send_signal(signal.SIGSTOP)
+            time.sleep(10)  # a checkpoint under way ends, or never does
+            store.run("python", "-c", DAMAGE)
+
+        print(f"frozen rank: {watcher.restart_after(freeze_and_damage)} s")
+
+        store.link(False)
+        time.sleep(OUTAGE_S)
+        store.link(True)
+        watcher.advance(10)
+
+        print(f"lost host: {watcher.restart_after(nodes[3].reboot)} s")
+        print(f"returned host: {watcher.restart_after(lambda: launcher.join(nodes[3]))} s")
+        assert watcher.command.wait(PATIENCE_S) == 0, watcher.command.output
+        store.copy("s3://data/run", hosts.shared / "run")
+
+    output, said = hosts.shared / "run", watcher.command.output
+    found, expected = lines_of(output), lines_of(undisturbed / "run")
+    assert [line["step"] for line in found] == list(range(1, STEPS + 1))
+    assert [line.get("loss") for line in found] == [line.get("loss") for line in expected]
+    skipped = [line["step"] for line in found if line.get("skipped")]
+    assert skipped == [line["step"] for line in expected if line.get("skipped")] != []
+    assert json.loads((output / f"01-a/skipped-step-{skipped[0]:08d}.json").read_text())[0]["sample"] == "clip0007"
+    assert "is set aside, and the run resumes from an earlier one" in said
+
+    attempts = json.loads((output / "attempts.json").read_text())["attempts"]
+    assert [each["host"] for each in attempts[:7]] == ["head", "w1", "w2", "w3", "w1", "w2", "w3"], attempts
+    assert [each["ranks"] for each in attempts] == [4] * 7 + [3, 4]
+    assert [each["outcome"] for each in attempts] == ["failed"] * 7 + ["stopped", "done"]
+    assert "does not respond" in attempts[5]["cause"]
+    assert sum(len(line.get("interruptions", ())) for line in found) == 8
+    assert 0 < found[-1]["kept_time_fraction"] < 1
+    if launcher_class is OnRay:
+        assert "Traceback" not in said
+        assert list(output.glob("ray/*/errors.log"))
