@@ -17,7 +17,7 @@ PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d"
 	$$system -c 'import ensurepip' 2>/dev/null && echo $$system || echo python3)
 TORCH ?= cpu
 GROUP := slow
-LONG_GROUPS := long-benchmarks long-walk-throughs long-models long-jobs long-datasets
+LONG_GROUPS := long-benchmarks long-walk-throughs long-models long-training long-jobs long-datasets
 VERSIONS ?= newest lowest python3.13
 export ORT_DISABLE_TELEMETRY := 1
 # Clipmill refuses a GPU that torch cannot use, so the CPU build is not shown one.

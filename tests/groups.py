@@ -33,6 +33,7 @@ LONG_BY_PATH = {
     "test_benchmarks.py": "long-benchmarks",
     "test_walk_throughs.py": "long-walk-throughs",
     "curation/": "long-models",
+    "model/training/test_training_faults_on_hosts.py": "long-training",
     "model/": "long-models",
     "pipelines/spec/": "long-jobs",
     "pipelines/inputs/": "long-jobs",

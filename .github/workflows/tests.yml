@@ -75,5 +75,5 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [long-benchmarks, long-walk-throughs, long-models, long-jobs, long-datasets, properties, sequences]
+        target: [long-benchmarks, long-walk-throughs, long-models, long-training, long-jobs, long-datasets, properties, sequences]
     steps: *steps

@@ -3,7 +3,10 @@
 import json
 import os
 import shutil
+import signal
+import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -127,6 +130,39 @@ def test_training_saves_at_its_limit_on_preemption_and_when_cancelled(slurm: Slu
     slurm.wait_for_state(job, "CANCELLED")
     assert steps() == list(range(1, saved() + 1))
     assert slurm.show("job", job)["Restarts"] == "2"
+
+
+def test_training_restarts_after_a_kill_and_a_hang_and_ends_at_a_permanent_error(slurm: Slurm) -> None:
+    shards = make_shards(slurm.folder / "shards", shards=3, clips=3, size=(32, 48))
+    config = write_config(slurm.folder / "run.yaml", slurm.folder / "run", shards, steps=10**6, every=2)
+    config.write_text(config.read_text() + "recovery: {hang_after_s: 30}\n")
+    began = time.monotonic()
+    job = slurm.submit("--nodes=2", "--ntasks-per-node=1", PROJECT / "deploy/slurm-train.sh", "run.yaml")
+    log = slurm.folder / f"clipmill-train-{job}.log"
+
+    def has_stepped(restarts: int) -> bool:
+        attempts = log.read_text().split("interrupted after step") if log.exists() else []
+        return len(attempts) > restarts and "/1000000 " in attempts[restarts]
+
+    slurm.wait(lambda: has_stepped(0))
+    print(f"\nplain start: {time.monotonic() - began:.0f} s")
+    slurm.wait(lambda: list(slurm.folder.glob("run/*/checkpoints/*/manifest.json")))
+    for restarts, (node, which) in enumerate([(1, signal.SIGKILL), (0, signal.SIGSTOP)], start=1):
+        [rank] = [each for each in slurm.nodes[node].processes("bin/clipmill train") if each.name() != "srun"]
+        began = time.monotonic()
+        rank.send_signal(which)
+        slurm.wait(partial(has_stepped, restarts))
+        print(f"{which.name}: {time.monotonic() - began:.0f} s")
+    for shard in shards.glob("*.tar"):
+        shard.write_bytes(b"")
+    slurm.wait_for_state(job, "FAILED")
+    assert slurm.show("job", job)["ExitCode"] == "1:0"
+    killed, frozen, last = json.loads((slurm.folder / "run/attempts.json").read_text())["attempts"]
+    assert (killed["host"], frozen["host"]) == ("b", "a")
+    assert "was killed" in killed["cause"]
+    assert "does not respond" in frozen["cause"]
+    assert last["saved"] == last["reached"], "both ranks saved before they gave up"
+    assert "Error: " in log.read_text()
 
 
 def test_an_array_with_a_requeued_task_and_its_merge_give_every_clip_once(slurm: Slurm) -> None:

@@ -30,9 +30,10 @@ from curation.fetch.location import file_system
 from model.data.faults import is_passing
 from model.training._output import output_folder
 from model.training.launch import failures
-from model.training.launch._ray_backend import NodeAddressConfig, PermanentError, RankOrder, run_rank
+from model.training.launch._ray_backend import NodeAddressConfig
 from model.training.launch._ray_mailbox import Arrival, Line, Link, Mailbox, Stopped
 from model.training.launch._ray_nodes import Placement, Room
+from model.training.launch._ray_rank import PermanentError, RankOrder, run_rank
 from model.training.launch.failures import Interrupted
 from model.training.launch.history import FAULTS_OF_A_BAD_HOST, Fault, History
 from model.training.launch.signals import StopRequest
@@ -162,8 +163,7 @@ class Driver:
         link = Link(self._mailbox, attempt.number, log.getEffectiveLevel())
         order = RankOrder(render(self._config), not has_gpus, self._launch, self._retries, link, self._measures)
         return TorchTrainer(
-            run_rank,
-            train_loop_config={"order": order},
+            lambda: run_rank(order),
             torch_config=NodeAddressConfig(),
             scaling_config=ScalingConfig(
                 num_workers=attempt.placement.workers,

@@ -1,0 +1,44 @@
+"""What a Ray Train worker runs."""
+
+import os
+from typing import NamedTuple
+
+from model.training.attempt import RUN_ID
+from model.training.launch._ray_backend import worker_stop
+from model.training.launch._ray_mailbox import Link, Stopped
+from model.training.launch.failures import Interrupted, is_permanent
+from model.training.reports.measure import measure_into_output
+from model.training.run import run
+from model.training.run_file.config_file import parse_config
+
+
+class PermanentError(Exception):
+    """Wraps an error that every restart would raise again."""
+
+
+class RankOrder(NamedTuple):
+    """What a worker needs to know. `text` is the run file."""
+
+    text: str
+    cpu: bool
+    launch: str
+    retries: int
+    link: Link
+    measures: bool = False
+
+
+def run_rank(order: RankOrder) -> None:
+    os.environ[RUN_ID] = order.launch
+    with order.link.opened(worker_stop):
+        try:
+            # A worker that was given no GPU may still see those of its node.
+            if order.measures:
+                measure_into_output(parse_config(order.text), cpu=order.cpu)
+            else:
+                run(parse_config(order.text), cpu=order.cpu, retries=order.retries, stop=worker_stop)
+        except Interrupted as error:
+            order.link.post(Stopped(str(error)))
+        except Exception as error:
+            if is_permanent(error):
+                raise PermanentError(error) from None
+            raise
