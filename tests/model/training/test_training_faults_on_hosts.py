@@ -39,10 +39,10 @@ DAMAGE = """
 import s3fs
 fs = s3fs.S3FileSystem()
 newest = max(fs.glob("data/run/01-a/checkpoints/*/manifest.json")).rpartition("/")[0]
-data = bytearray(fs.cat(f"{newest}/__1_0.distcp"))
+file = max(fs.glob(f"{newest}/*.distcp"), key=fs.size)
+data = bytearray(fs.cat(file))
 data[len(data) // 2 : len(data) // 2 + 65536] = bytes(65536)
-fs.pipe(f"{newest}/__1_0.distcp", bytes(data))
-print(newest)
+fs.pipe(file, bytes(data))
 """
 
 
