@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from model.training.checkpoints.starting_point import starting_point
+from model.training.launch.history import History, Record
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from tests.model.smallest_network import smallest_network
@@ -44,6 +45,21 @@ data = bytearray(fs.cat(file))
 data[len(data) // 2 : len(data) // 2 + 65536] = bytes(65536)
 fs.pipe(file, bytes(data))
 """
+DRAIN = """
+import time
+from ray._raylet import GcsClient
+from ray.core.generated.autoscaler_pb2 import DRAIN_NODE_REASON_PREEMPTION
+gcs = GcsClient(address="head:6379")
+[node] = [each for each in gcs.get_all_node_info().values() if each.node_manager_hostname == "preempted"]
+gcs.drain_node(node.node_id.hex().encode(), DRAIN_NODE_REASON_PREEMPTION, b"a test", int(1000 * (time.time() + 600)))
+"""
+
+
+def save_starting_model(root: Path) -> None:
+    model = "{size: tiny, autoencoder: haar, image_encoder: untrained}"
+    config = parse_config(RUN_FILE.format(root=root, model=model, steps=1))
+    with smallest_network():
+        starting_point(config, config.stages[0], None).save(root / "start")
 
 
 def lines_of(output: Path) -> list[dict]:
@@ -59,10 +75,7 @@ def undisturbed(tmp_path_factory) -> Path:
         seeds = range(25 * shard, 25 * shard + 25)
         clips = [clip(seed, size=(32, 48), elevation_deg=1e39 if seed == 7 else 10.0) for seed in seeds]
         write_shard(root / f"shards/{shard}.tar", clips)
-    model = "{size: tiny, autoencoder: haar, image_encoder: untrained}"
-    config = parse_config(RUN_FILE.format(root=root, model=model, steps=STEPS))
-    with smallest_network():
-        starting_point(config, config.stages[0], None).save(root / "start")
+    save_starting_model(root)
     run(parse_config(RUN_FILE.format(root=root, model=f"{{start: {root}/start}}", steps=STEPS)))
     return root
 
@@ -106,8 +119,8 @@ class Watcher:
     def __init__(self, command, title):
         self.command, self._title = command, title
 
-    def steps(self, since=0):
-        return [int(step) for step in re.findall(rf"step (\d+)/{STEPS} ", self.command.output[since:])]
+    def steps(self):
+        return [int(step) for step in re.findall(r"step (\d+)/\d+ ", self.command.output)]
 
     def wait(self, condition):
         def holds():
@@ -125,7 +138,7 @@ class Watcher:
         """Cause a fault, and return the seconds until the next step of the next attempt."""
         since, began = len(self.command.output), time.monotonic()
         fault()
-        self.wait(lambda: re.search(rf"(?s)resumes from step.*/{STEPS} ", self.command.output[since:]))
+        self.wait(lambda: re.search(r"(?s)resumes from step.*step \d+/\d+ ", self.command.output[since:]))
         seconds = time.monotonic() - began
         self.advance()
         return round(seconds)
@@ -196,3 +209,31 @@ def test_a_run_ends_by_itself_with_the_losses_of_an_undisturbed_one(tmp_path, un
     if launcher_class is OnRay:
         assert "Traceback" not in said
         assert list(output.glob("ray/*/errors.log"))
+
+
+def test_on_ray_a_bad_host_is_avoided_and_preemption_and_ctrl_c_save(tmp_path, shards):
+    with Hosts(tmp_path) as hosts:
+        head, bad, preempted = nodes = [hosts.add(name) for name in ("head", "bad", "preempted")]
+        OnRay(nodes)
+        shutil.copytree(shards, hosts.shared / "shards")
+        save_starting_model(hosts.shared)
+        config = hosts.shared / "run.yaml"
+        config.write_text(RUN_FILE.format(root=hosts.shared, model=f"{{start: {hosts.shared}/start}}", steps=10**6))
+        earlier = History(str(hosts.shared / "run"))
+        earlier.records = [Record(name, "earlier", 3, outcome="failed", host="bad") for name in "ab"]
+        earlier.write()
+        command = head.start("clipmill", "train", config, "--ray", "--address", "head:6379", "--workers", "1:3")
+        watcher = Watcher(command, OnRay.title)
+        watcher.advance(15)
+        watcher.restart_after(watcher.rank_on(bad).kill)
+        assert "bad has caused 3 failures" in command.output
+        assert not bad.processes(OnRay.title)
+        watcher.restart_after(lambda: head.run("python", "-c", DRAIN, RAY_AUTH_MODE="token"))
+        assert not preempted.processes(OnRay.title)
+        command.send_signal(signal.SIGINT)
+        assert command.wait() == 143, command.output
+    killed, drained, stopped = History(str(hosts.shared / "run")).records[2:5]
+    assert [each.ranks for each in (killed, drained, stopped)] == [3, 2, 1]
+    assert (drained.cause, drained.saved) == ("preempted is about to be shut down", drained.reached)
+    assert (stopped.cause, stopped.saved) == ("SIGINT", stopped.reached)
+    assert command.output.endswith(f"stopped at step {stopped.saved.step} of a, saved; run again to resume\n")

@@ -37,7 +37,7 @@ def test_ranks_meet_where_host_names_are_on_loopback(tmp_path, shards, launcher)
             first = head.start(*train, RANK="0", **group)
             worker.run(*train, RANK="1", **group)
             assert first.wait() == 0, first.output
-        assert list(hosts.shared.glob("run/*/checkpoints/step-00000002/__1_0.distcp"))
+        assert list(hosts.shared.glob("run/*/checkpoints/step-00000002/__1_*.distcp"))
 
 
 def test_the_link_between_two_hosts_carries_the_counted_bytes_and_the_losses_are_those_of_one_rank(tmp_path, shards):
