@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -43,6 +44,8 @@ def process_group(*, threads: int, cpu: bool = False) -> Iterator[Ranks]:
     Args:
         cpu: leave the GPUs alone.
     """
+    # The lowest torch that we support lacks its successor, and every rank would print this at every start.
+    warnings.filterwarnings("ignore", message=".*all_gather_into_tensor` is deprecated")
     if threads:
         torch.set_num_threads(threads)
     device = torch.device("cpu") if cpu else default_device(int(os.environ.get("LOCAL_RANK", "0")))
