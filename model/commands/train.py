@@ -94,9 +94,11 @@ def run_command(
     """Train every stage of CONFIG, or resume it."""
     if on_ray and (problem := why_not_head(address or os.environ.get("RAY_ADDRESS", ""))):
         raise click.ClickException(problem)
-    logging.basicConfig(
-        level=logging.WARNING if quiet else logging.INFO, format="%(asctime)s %(message)s", datefmt="%H:%M:%S"
-    )
+    console = logging.StreamHandler()
+    # A store's client announces itself in every decoding process.
+    console.addFilter(lambda record: record.name.startswith("clipmill") or record.levelno >= logging.WARNING)
+    level = logging.WARNING if quiet else logging.INFO
+    logging.basicConfig(level=level, format="%(asctime)s %(message)s", datefmt="%H:%M:%S", handlers=[console])
     is_first_rank = os.environ.get("RANK", "0") == "0"
     if is_first_rank:
         logging.getLogger("clipmill.train").info("starting %s: loading PyTorch", config)

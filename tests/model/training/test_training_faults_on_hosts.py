@@ -11,25 +11,29 @@ import time
 from pathlib import Path
 
 import pytest
+import torch
 
+from model.data.latents import autoencoder_hash, pack_latents
+from model.tasks import VideoModel
 from model.training.checkpoints.starting_point import starting_point
 from model.training.launch.history import History, Record
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
+from model.training.stage_data.latents_check import AUTOENCODER
 from tests.model.smallest_network import smallest_network
 from tests.model.training.training_shards import clip, write_shard
 from tests.pipelines.hosts import KEYS, STORE, Hosts, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3000), pytest.mark.xdist_group("hosts")]
 
-STEPS = 300
+STEPS = 200
 OUTAGE_S = 120
 PATIENCE_S = 900
 RUN_FILE = """
 output: {root}/run
 data: {{shards: [{root}/shards], workers: 1}}
 model: {model}
-compute: {{precision: fp32, micro_batch: 1}}
+compute: {{precision: fp32, micro_batch: 1, checkpointing: none}}
 saving: {{every: 10, validate_every: 0, log_every: 1}}
 recovery: {{bad_update: skip}}
 stages:
@@ -51,7 +55,7 @@ from ray._raylet import GcsClient
 from ray.core.generated.autoscaler_pb2 import DRAIN_NODE_REASON_PREEMPTION
 gcs = GcsClient(address="head:6379")
 [node] = [each for each in gcs.get_all_node_info().values() if each.node_manager_hostname == "preempted"]
-gcs.drain_node(node.node_id.hex().encode(), DRAIN_NODE_REASON_PREEMPTION, b"a test", int(1000 * (time.time() + 600)))
+gcs.drain_node(node.node_id.hex(), DRAIN_NODE_REASON_PREEMPTION, "a test", int(1000 * (time.time() + 600)))
 """
 
 
@@ -68,14 +72,18 @@ def lines_of(output: Path) -> list[dict]:
 
 @pytest.fixture(scope="module")
 def undisturbed(tmp_path_factory) -> Path:
-    """A folder with the shards, the starting model and the run of one process. One clip's elevation is infinite."""
+    """A folder with the shards, the starting model and the run of one process. One sample overflows the loss."""
     root = tmp_path_factory.mktemp("undisturbed")
     (root / "shards").mkdir()
     for shard in range(4):
-        seeds = range(25 * shard, 25 * shard + 25)
-        clips = [clip(seed, size=(32, 48), elevation_deg=1e39 if seed == 7 else 10.0) for seed in seeds]
+        seeds = range(20 * shard, 20 * shard + 20)
+        clips = [clip(seed, size=(32, 48), elevation_deg=10.0) for seed in seeds]
         write_shard(root / f"shards/{shard}.tar", clips)
     save_starting_model(root)
+    huge, ends = torch.full((4, 48, 8, 8), 1e30), torch.zeros((2, 32, 32, 3), dtype=torch.uint8)
+    facts = clip(0, frames=4, size=(32, 32), elevation_deg=10.0)[2]
+    facts[AUTOENCODER] = autoencoder_hash(VideoModel.load(root / "start").autoencoder)
+    write_shard(root / "shards/4.tar", [("huge", pack_latents(huge, 0 * huge, ends, 12), facts, "")], "latents")
     run(parse_config(RUN_FILE.format(root=root, model=f"{{start: {root}/start}}", steps=STEPS)))
     return root
 
@@ -196,7 +204,7 @@ def test_a_run_ends_by_itself_with_the_losses_of_an_undisturbed_one(tmp_path, un
     assert [line.get("loss") for line in found] == [line.get("loss") for line in expected]
     skipped = [line["step"] for line in found if line.get("skipped")]
     assert skipped == [line["step"] for line in expected if line.get("skipped")] != []
-    assert json.loads((output / f"01-a/skipped-step-{skipped[0]:08d}.json").read_text())[0]["sample"] == "clip0007"
+    assert json.loads((output / f"01-a/skipped-step-{skipped[0]:08d}.json").read_text())[0]["sample"] == "huge"
     assert "is set aside, and the run resumes from an earlier one" in said
 
     attempts = json.loads((output / "attempts.json").read_text())["attempts"]
