@@ -6,6 +6,9 @@ from typing import Literal
 Mark = Literal[".", ","]
 """A decimal mark."""
 
+EXACT_FLOATS = 2**53
+"""From here on, neighbouring integers can be the same float64."""
+
 _SPACES = " \xa0\u202f\u2009'\u2019"  # they group thousands with either mark
 
 
@@ -21,6 +24,11 @@ _PLAIN = {
     ".": str.maketrans("\u2212", "-", f",{_SPACES}"),
     ",": str.maketrans("\u2212,", "-.", f".{_SPACES}"),
 }
+
+
+def is_large_integer(value: object) -> bool:
+    """Return whether this is an integer that must not become a float."""
+    return isinstance(value, int) and abs(value) >= EXACT_FLOATS
 
 
 def read_number(text: str, mark: Mark) -> int | float | None:

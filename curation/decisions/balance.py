@@ -21,6 +21,7 @@ import pyarrow.compute as pc
 
 from curation.decisions.by_part import ClipSet, Scores, most_first, reusable, value_counts
 from curation.decisions.clip_ids import clip_numbers
+from curation.decisions.large_integers import rounding_errors
 from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance
@@ -35,7 +36,7 @@ NO_EMBEDDING = -1
 _DEFAULT_MOST = 256
 _SHOWN_VALUES = 20
 _MANUAL, _PRUNED = -1, 1  # of `tier`
-_BEST_FIRST = "tier, value, number, place"
+_BEST_FIRST = "tier, value, rest, number, place"
 _TURN = f"""CASE WHEN tier = {_MANUAL} THEN 0 ELSE
     (row_number() OVER (PARTITION BY cluster ORDER BY {_BEST_FIRST}) - 0.5::DOUBLE) / sqrt(size) END"""
 _BY_CLUSTER = f"""drawn JOIN (SELECT cluster, count(*) AS size FROM drawn GROUP BY 1) USING (cluster)
@@ -263,6 +264,7 @@ def _drawn(
     return {
         "tier": pruned.where[rows].view(np.int8) - manual.where[rows].view(np.int8),
         "value": _values(part, column, sign)[rows],
+        "rest": sign * rounding_errors(part, column)[rows],
         "number": clip_numbers(part)[rows],
         "place": part.start + rows,
         "us": part.durations_us[rows].astype(np.int64),

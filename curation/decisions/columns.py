@@ -53,6 +53,7 @@ class Column(schema.Score):
     inputs: tuple[str, ...] = ()  # of `formula`, for a column that is not stored
     formula: Callable[..., np.ndarray] | None = None
     reads_lists: bool = False  # `formula` takes a table with the inputs, in place of an array of numbers for each
+    is_int64: bool = False  # see `curation.decisions.large_integers`
 
     @property
     def reads(self) -> tuple[str, ...]:
@@ -71,6 +72,11 @@ class Column(schema.Score):
 def precision(score: schema.Score | None) -> Any:
     """The NumPy type in which values and bounds are compared."""
     return np.float64 if isinstance(score, Column) and score.wide else np.float32
+
+
+def has_integers(score: schema.Score | None) -> bool:
+    """Return whether a column is stored as 64-bit integers."""
+    return isinstance(score, Column) and score.is_int64
 
 
 def _bits_per_pixel(size: np.ndarray, width: np.ndarray, height: np.ndarray, frames: np.ndarray) -> np.ndarray:
@@ -189,7 +195,8 @@ def _column(field: pa.Field) -> Column | None:
         return Column(field.name, "label", unit, doc, labels=BOOLEAN if field.type == pa.bool_() else (), words=words)
     if pa.types.is_integer(field.type) or pa.types.is_floating(field.type):
         # Seconds are pts * time_base: rounded to float32, 1.9999999999999998 satisfies `min: 2`.
-        return Column(field.name, "number", unit, doc, wide=field.type != pa.float32() and unit != "s", words=words)
+        wide = field.type != pa.float32() and unit != "s"
+        return Column(field.name, "number", unit, doc, wide=wide, words=words, is_int64=field.type == pa.int64())
     return None
 
 

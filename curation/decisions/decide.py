@@ -23,12 +23,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset import schema
+from curation.dataset.numbers import EXACT_FLOATS
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.by_part import ClipSet, Scores, Sorted, as_set, lasting, reusable
 from curation.decisions.clip_ids import ODD, clip_numbers
-from curation.decisions.columns import Column, precision
+from curation.decisions.columns import Column, has_integers, precision
 from curation.decisions.copies import was_compared
+from curation.decisions.large_integers import integer_at
 from curation.decisions.masking import OVERLAYS
 from curation.decisions.part_scores import PartScores
 from curation.decisions.ranks import ranks_within
@@ -103,6 +105,8 @@ def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None
         low, high = rule.min, rule.max
         for is_lowest, column, place in _percentiles(rule, score, ranked):
             cut = ranked(column).at(place)
+            if has_integers(score) and abs(cut) >= EXACT_FLOATS:
+                cut = integer_at(scores, column, place, cut, None if within is None else as_set(scores, within))
             if is_lowest:
                 low = cut if low is None else max(low, cut)
             else:

@@ -221,8 +221,8 @@ def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
     if is_added and scores.by_name[column].unit == "probability":  # a rare concept lies in the tail
         low, high = 0.0, 1.0
     if bound is not None:
-        low = min([low, *(b for b in (bound.low, bound.high) if b is not None)])
-        high = max([high, *(b for b in (bound.low, bound.high) if b is not None)])
+        low = min([low, *(float(b) for b in (bound.low, bound.high) if b is not None)])
+        high = max([high, *(float(b) for b in (bound.low, bound.high) if b is not None)])
     if low >= 0 and low < 0.25 * high:
         low = 0.0
     if not high > low:
@@ -238,7 +238,7 @@ def _fixed_axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
     if bound is None or axis.span is None:
         return axis
     low, high = axis.span
-    threshold = max((each for each in (bound.low, bound.high) if each is not None), default=-np.inf)
+    threshold = max((float(each) for each in (bound.low, bound.high) if each is not None), default=-np.inf)
     if values.at(values.count - 1) <= high or not high < threshold < np.inf:
         return axis
     return _axis(scores, column, replace(bound, low=None, high=threshold + _PAST_THRESHOLD * (threshold - low)))

@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.numbers import is_large_integer
 from curation.decisions.columns import BUILT_IN, Column, precision
 from curation.decisions.rules import Rule
 
@@ -46,6 +47,8 @@ def breaks(rule: Rule, row: Mapping[str, Any]) -> bool:
         return False
     if rule.min is None and rule.max is None:
         return isinstance(value, str | bool) and bool(refused(rule, pa.array([value]))[0])
+    if is_large_integer(value):
+        return (rule.min is not None and value < rule.min) or (rule.max is not None and value > rule.max)
     kind = precision(score)
     with np.errstate(over="ignore"):
         values = np.asarray(value, kind).ravel()

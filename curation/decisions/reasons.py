@@ -28,6 +28,7 @@ from curation.decisions.by_part import ClipSet, Scores, as_set, at_places, clips
 from curation.decisions.clip_ids import with_ids
 from curation.decisions.columns import OTHER, UNCROPPED, WITHOUT_COLUMN, Column, precision
 from curation.decisions.copies import Contest, contest_of, worse_copies
+from curation.decisions.large_integers import clips_beyond, needs_integers
 from curation.decisions.masking import MAX_OF_FACE, OVERLAYS
 from curation.decisions.matching import refused
 from curation.decisions.part_scores import PartScores, score_of
@@ -245,10 +246,14 @@ def _tests(
     scores: Scores, score: Score, rule: Rule, low: float | None, high: float | None
 ) -> Iterator[tuple[str, str, Callable[[np.ndarray], np.ndarray]]]:
     """Each way to break a rule with these bounds: its word, the column that it looks at, and which values break it."""
-    if low is not None:
-        yield "below", low_column(score, rule.frames), partial(np.greater, precision(score)(low))
-    if high is not None:
-        yield "above", high_column(score, rule.frames), partial(np.less, precision(score)(high))
+    for side, bound, column_of, breaks in (
+        ("below", low, low_column, np.greater),
+        ("above", high, high_column, np.less),
+    ):
+        if bound is not None and needs_integers(score, bound):
+            yield side, "place", clips_beyond(scores, score.name, side, int(bound))
+        elif bound is not None:
+            yield side, column_of(score, rule.frames), partial(breaks, precision(score)(bound))
     if score.kind != "label":
         return
     labels = scores.labels[score.name]

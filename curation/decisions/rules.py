@@ -40,6 +40,7 @@ from typing import Any, Literal, get_args
 from curation.clips.delivery import MAX_LOSS
 from curation.dataset import schema
 from curation.dataset.as_written import number, shown
+from curation.dataset.numbers import is_large_integer
 from curation.decisions.columns import BOOLEAN, BUILT_IN, Column, suggested
 from curation.decisions.masking import MAX_AREA, OVERLAYS
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT, Balance, read_balance
@@ -167,7 +168,7 @@ def _number(value: Any, where: str) -> float:
         raise RulesError(f"{where}: {shown(value)} is not a number")
     if abs(value) > _LARGEST:
         raise RulesError(f"{where}: the number is too large; scores go up to {_LARGEST:.2g}")
-    return float(value)
+    return value if is_large_integer(value) else float(value)
 
 
 LABELS_OF = {score.name: score.labels for score in schema.SCORES if score.labels}
@@ -298,7 +299,8 @@ def parse_rule(name: str, spec: Any, *, on_error: OnError = "drop", scores: Iter
             raise RulesError(f"{where}: give either range, or min and max")
         low, high = _number(span[0], f"{where}.range[0]"), _number(span[1], f"{where}.range[1]")
     if low is not None and high is not None and low > high:
-        raise RulesError(f"{where}: the lower bound {low:g} lies above the upper bound {high:g}: nothing would be kept")
+        lower, upper = (each if is_large_integer(each) else f"{each:g}" for each in (low, high))
+        raise RulesError(f"{where}: the lower bound {lower} lies above the upper bound {upper}: nothing would be kept")
     lowest = read_share(spec["drop_lowest"], f"{where}.drop_lowest") if "drop_lowest" in spec else None
     highest = read_share(spec["drop_highest"], f"{where}.drop_highest") if "drop_highest" in spec else None
     if (lowest or 0) + (highest or 0) >= 1:

@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.numbers import EXACT_FLOATS
 from curation.decisions.columns import BUILT_IN, RESERVED, filterable, is_joined
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.corrected_columns import fitting, read_column_values, write_column_values
@@ -49,10 +50,13 @@ class Joined:
     clips: int
     unknown: int  # rows whose clip_id the dataset does not have
     cleared: dict[str, int]  # by custom score, the clips whose value was computed from one that is now replaced
+    rounded: tuple[str, ...] = ()  # columns of floats that are too large to tell neighbouring ids apart
 
     def warnings(self) -> list[str]:
-        """A line for each score that has to be computed again."""
-        return [
+        """A line for each score that has to be computed again, and for each column that may have lost digits."""
+        way_out = "if these are ids, join them as 64-bit integers or as text"
+        lines = [f"{name} has floats of 16 or more digits, which are rounded; {way_out}" for name in self.rounded]
+        return lines + [
             f"{name} is cleared in {clips} clips, as its input has changed; run its scorer again"
             for name, clips in self.cleared.items()
         ]
@@ -129,7 +133,14 @@ class JoinedTable:
         before = self._dependent_scores()
         compact(dataset, Change(self._for_file, self._fields), show=show)
         _write_corrected(dataset, self._corrected, self._names)
-        return Joined(tuple(self._names), self._matched, clips, unknown, dict(before - self._dependent_scores()))
+        cleared = dict(before - self._dependent_scores())
+        return Joined(tuple(self._names), self._matched, clips, unknown, cleared, self._rounded_columns())
+
+    def _rounded_columns(self) -> tuple[str, ...]:
+        """pandas makes floats of integers beside a missing value, and a CSV reader of those beyond 63 bits."""
+        floats = [field.name for field in self._fields if pa.types.is_floating(field.type)]
+        sql = 'SELECT count(*) FROM given WHERE isfinite("{0}"::DOUBLE) AND abs("{0}"::DOUBLE) >= {1}'
+        return tuple(name for name in floats if number(self._con, sql.format(name, EXACT_FLOATS)))
 
     def _for_file(self, contents: FileContents) -> Complete:
         """A corrected clip's stored row takes the value that the clip has now, also if the table does not list it."""
@@ -288,12 +299,12 @@ def _scalars(name: str, values: pa.ChunkedArray) -> pa.ChunkedArray:
     try:
         if kind in (pa.bool_(), pa.float32()):
             return values.cast(kind)
-        if types.is_integer(kind):
+        if types.is_integer(kind) or (types.is_decimal(kind) and kind.scale == 0):
             return values.cast(pa.int64())
         if types.is_floating(kind) or types.is_decimal(kind):
             return values.cast(pa.float64())
         if kind in (pa.string(), pa.large_string(), pa.string_view()) or types.is_temporal(kind):
             return values.cast(pa.string())
     except pa.ArrowException as error:
-        raise DatasetError(f"column {name!r}: {error}") from None
+        raise DatasetError(f"column {name!r}: {error}; convert it to text") from None
     raise DatasetError(f"column {name!r} holds {kind}; only numbers, text and booleans can be joined: leave it out")

@@ -288,5 +288,5 @@ def _value_of(score: Score, row: dict[str, Any]) -> Any:
 def _shown(value: Any) -> str:
     """A value for a tile. Whole numbers, such as a height, are not rounded."""
     value = float(value) if isinstance(value, np.floating) else value
-    whole = isinstance(value, float) and value.is_integer()
-    return f"{value:.0f}" if whole else formatting.score(value)
+    whole = type(value) is int or (isinstance(value, float) and value.is_integer())
+    return str(int(value)) if whole else formatting.score(value)

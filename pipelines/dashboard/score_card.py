@@ -11,8 +11,9 @@ import pyarrow as pa
 from nicegui import ui
 
 from curation.dataset import schema
+from curation.dataset.numbers import EXACT_FLOATS, is_large_integer
 from curation.decisions.by_part import Scores
-from curation.decisions.columns import OTHER
+from curation.decisions.columns import OTHER, has_integers
 from curation.decisions.decide import as_compared
 from curation.decisions.matching import refused
 from curation.decisions.reasons import Bound
@@ -146,6 +147,9 @@ class ScoreCard:
     async def _typed(self, key: str, event: Any) -> None:
         value: float | None = event.value
         self._is_dragged = False
+        if key in ("min", "max") and has_integers(self.score) and abs(value or 0) >= EXACT_FLOATS:
+            ui.notify("a browser rounds so large a number; put it into a rules file, or a condition", type="warning")
+            return
         if key in ("min", "max"):
             side = {"min": "drop_lowest", "max": "drop_highest"}[key]
             await self._set(replace(self.rule, **{key: value, side: None}))  # type: ignore[arg-type]
@@ -274,4 +278,4 @@ class ScoreCard:
             if share is not None:
                 numbers[key] = float(write_share(share).removesuffix("%"))
         for key, number in numbers.items():
-            self.fields[key].value = number
+            self.fields[key].value = None if is_large_integer(number) else number  # the card's words have its digits

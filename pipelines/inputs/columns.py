@@ -9,7 +9,7 @@ from typing import Any
 
 from curation.dataset.entries import CAPTION, MISSING
 from curation.dataset.list_layout import plain_name
-from curation.dataset.numbers import Mark, read_number
+from curation.dataset.numbers import Mark, is_large_integer, read_number
 from curation.dataset.schema import CLIPS
 from curation.decisions.columns import BUILT_IN, RESERVED
 
@@ -47,6 +47,7 @@ class Columns:
         self._names: dict[str, str | None] = {}
         self._types: dict[str, str | None] = {}
         self._marks: dict[str, _Marks] = defaultdict(_Marks)
+        self._with_large_integers: set[str] = set()
         self._say = say
         self.commas: list[str] = []
         """After `types`: the columns in which 1,234 is a fraction and 1.234 is not."""
@@ -81,6 +82,10 @@ class Columns:
                 types[name] = "number" if mark in marks.open else types[name]
                 if mark == ",":
                     self.commas.append(name)
+        for name in sorted(self._with_large_integers):
+            if types[name] == "number":
+                self._say(f"the column {name} is text, because it has fractions and integers that a float would round")
+                types[name] = "text"
         return {name: kind for name, kind in sorted(types.items()) if kind}
 
     def _mark(self, name: str, marks: _Marks, elsewhere: set[Mark]) -> Mark | None:
@@ -106,6 +111,8 @@ class Columns:
         comma = point if text.isdecimal() else read_number(text, ",")
         if point is None and comma is None:
             return None if text in MISSING else "boolean" if text in ("true", "false") else "text"
+        if is_large_integer(point):
+            self._with_large_integers.add(name)
         if point != comma:
             marks = self._marks[name]
             marks.has_semicolons |= has_semicolons

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 import numpy as np
 import pyarrow as pa
 
+from curation.dataset.numbers import EXACT_FLOATS
 from curation.decisions.by_part import ClipSet
 from curation.decisions.clip_ids import with_ids
 from curation.decisions.crop import limit_of
@@ -209,8 +210,13 @@ class Clips:
         return clip_columns.table(snapshot, selected.places, wanted)
 
     def to_pandas(self, columns: Sequence[str] | None = None) -> pd.DataFrame:
-        """`to_arrow` as a pandas DataFrame."""
-        return self.to_arrow(columns).to_pandas()
+        """`to_arrow` as a pandas DataFrame. Integers that floats would round get the type `Int64` beside nulls."""
+        table = self.to_arrow(columns)
+        frame = table.to_pandas()
+        for name, values in zip(table.column_names, table.columns, strict=True):
+            if values.type == pa.int64() and values.null_count and (frame[name].abs() >= EXACT_FLOATS).any():
+                frame[name] = values.to_pandas(integer_object_nulls=True).astype("Int64")
+        return frame
 
     def connect(self) -> duckdb.DuckDBPyConnection:
         """A new DuckDB connection whose view `clips` has the stored columns of these clips, in no order."""

@@ -2,16 +2,18 @@
 
 import re
 from collections.abc import Sequence
+from decimal import Decimal
 from difflib import get_close_matches
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.numbers import EXACT_FLOATS
 from curation.dataset.schema import Score
 from curation.decisions.by_part import ClipSet, Scores, select_clips
 from curation.decisions.clip_ids import with_ids
-from curation.decisions.columns import BOOLEAN, Column, precision
+from curation.decisions.columns import BOOLEAN, Column, has_integers, precision
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import judged_score, passing_and_breaking
 from curation.decisions.rules import Rule
@@ -72,6 +74,8 @@ def satisfying(scores: Scores, edits: Edits, condition: str, crop: bool) -> Clip
 def _with_number(scores: Scores, score: Score, sign: str, value: str, condition: str) -> ClipSet:
     """`=`, `>=` and `<=` select the clips that pass such a rule, and `<` and `>` those that break it."""
     number = float(_number(value, precision(score), condition))
+    if has_integers(score) and abs(number) >= EXACT_FLOATS:
+        number = int(Decimal(value))
     low = number if sign in ("=", ">=", "<") else None
     high = number if sign in ("=", "<=", ">") else None
     passing, breaking = passing_and_breaking(scores, score, Rule(score.name, min=low, max=high))

@@ -9,6 +9,8 @@ import pyarrow as pa
 
 from curation.dataset.schema import clip_caption
 from curation.decisions.by_part import ClipSet, Scores, at_places
+from curation.decisions.columns import has_integers
+from curation.decisions.large_integers import stored_integers
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound
 from curation.decisions.score_table import high_column
@@ -122,6 +124,8 @@ def sort_key(scores: Scores, edits: Edits, sort: str, crop: bool = False) -> Sor
     if name in ("edited", "tag"):
         raise DatasetError(f"clips cannot be sorted by {name}, only filtered")
     if name != CAPTION and (numbers := number_column(scores, name, crop)):
+        if has_integers(scores.by_name.get(numbers)):
+            return SortKey(stored_integers, numbers, descending)
         return SortKey.of_column(numbers, descending)
     column = CAPTION if name == CAPTION else column_of(scores, name).column
     return SortKey(texts_in, Text.of(column, edits), descending)
@@ -149,7 +153,8 @@ def shown_values(result: Answer, sort: str, places: np.ndarray) -> list[Any] | N
         return []
     if name in ("", CAPTION):
         return None if result.likeness is None else [result.likeness.get(place, np.nan) for place in places.tolist()]
-    if numbers := number_column(scores, name, result.crop):
+    numbers = number_column(scores, name, result.crop)
+    if numbers and not has_integers(scores.by_name.get(numbers)):
         return list(values_at(scores, places, [numbers]).column(0).to_numpy())
     return list(scores.take_rows(places, [column_of(scores, name).column]).column(0).to_pylist())
 

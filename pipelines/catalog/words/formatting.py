@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterable
 from typing import Any, TypeGuard
 
+from curation.dataset.numbers import is_large_integer
 from curation.dataset.schema import BY_HAND
 
 _NAMED = 8
@@ -61,7 +62,9 @@ def percent(share: float | None) -> str:
 
 
 def value(number: float | None) -> str:
-    """A score with three significant digits."""
+    """A score with three significant digits. A 64-bit id has all its digits, so that it can be copied."""
+    if is_large_integer(number):
+        return str(number)
     if not _is_number(number):
         return "–"
     return f"{number:z.3g}" if abs(number) < 999.5 else count(number)  # which .3g would write as 1e+03

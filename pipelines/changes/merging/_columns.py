@@ -86,7 +86,14 @@ class Combiner:
         """A part's rows with the common columns. `conformed` alone would clear a column of another type."""
         for name in set(table.column_names).difference(CLIPS.names):
             field = self.schema.field(name)
-            table = table.set_column(table.schema.get_field_index(name), field, table[name].cast(field.type, False))
+            values = table[name].cast(field.type, False)
+            is_rounded = (table[name].type, field.type) == (pa.int64(), pa.float64())
+            if is_rounded and not values.cast(pa.int64(), False).equals(table[name]):
+                raise Refused(
+                    f"the column {name} has 64-bit integers in one part and floats in another, which would round them; "
+                    "join it again as integers or as text"
+                )
+            table = table.set_column(table.schema.get_field_index(name), field, values)
         return conformed(table, self.schema)
 
     def combined(self, clips: pa.Table, members: pa.ChunkedArray, copies: pa.Table, earlier: pa.Table) -> pa.Table:
