@@ -13,7 +13,7 @@ import json
 import re
 import tempfile
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -162,10 +162,17 @@ class Dataset:
     def compaction(self) -> dict[str, list[str]] | None:
         """The compaction of `clips/` that has been decided on and not been finished, if there is one."""
         try:
-            plan: dict[str, list[str]] = json.loads(self.storage.read(COMPACTION))
+            return self.read_record(COMPACTION, "delete it after a backup of clips/, and run `clipmill verify`")
         except FileNotFoundError:
             return None
-        return plan
+
+    def read_record(self, name: str, way_out: str, kind: type = dict) -> Any:
+        """Return a JSON file of this kind. Raises FileNotFoundError, or DatasetError with the way out."""
+        data = self.storage.read(name)
+        with suppress(ValueError):
+            if isinstance(record := json.loads(data), kind):
+                return record
+        raise DatasetError(f"{self.storage.url(name)} is damaged; restore it, or {way_out}")
 
     def read_table(self, name: str, columns: list[str] | None = None) -> pa.Table:
         """One Parquet file of the dataset."""

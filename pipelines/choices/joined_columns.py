@@ -4,7 +4,6 @@ They are written into `clips/` by a compaction, so every reader sees them, and l
 split or joined clip has no row there, and gets its values in `edits/columns.parquet`.
 """
 
-import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
@@ -64,7 +63,9 @@ class Joined:
 
 def columns_joined_here(merged: Dataset) -> set[str]:
     """Return the columns that were joined to a merged dataset itself, and not only to its parts."""
-    return set(json.loads(merged.storage.read(JOINED_HERE))) if merged.storage.exists(JOINED_HERE) else set()
+    if not merged.storage.exists(JOINED_HERE):
+        return set()
+    return set(merged.read_record(JOINED_HERE, "delete it, and join those columns again", list))
 
 
 def follow_footage(dataset: Dataset) -> list[str]:

@@ -51,7 +51,7 @@ def finish_writes(catalog: Catalog) -> None:
     """Carry out a change that was interrupted, if there is one."""
     storage = catalog.dataset.storage
     try:
-        saved = json.loads(storage.read(WRITES))
+        saved = catalog.dataset.read_record(WRITES, "delete it, and make your last manual change again")
     except FileNotFoundError:
         return
     if "fields" in saved:

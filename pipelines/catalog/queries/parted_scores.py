@@ -163,7 +163,8 @@ class PartedScores(Scores):
         for file in files:
             stamps = [(name, self._stamp(name)) for name in file.names if name]
             states.append(state_of(stamps, file.uncommitted, extra_columns, file.corrections and corrections_stamp))
-        whole = state_of(states, [item for item in self._stamps.items() if item[0].startswith("sources/")])
+        sources = [item for item in self._stamps.items() if item[0].startswith("sources/")]
+        whole = state_of(list(map(part_cache.without_code, states)), sources)
         if stores:
             part_cache.sweep(storage, {whole, *states})
         self.results = PartCache(storage.uri, whole, stores=stores)

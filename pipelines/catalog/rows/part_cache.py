@@ -2,10 +2,12 @@
 
 The most recent ones are in memory. Those of a large dataset are also stored with it:
 
-    cache/decisions/STATE-CALL
+    cache/decisions/STATE.CODE-CALL
+    cache/installs/CODE-DATE            an install with this code has opened the dataset on that day
 
-STATE changes with the file, its corrections and the code; CALL with the function and its arguments. An entry is JSON
-or an Arrow file, never a pickle: opening somebody's dataset must not run their code. Any may be deleted at any time.
+STATE changes with the file and its corrections, CODE with any of our source, CALL with the function and its arguments.
+An entry is JSON or an Arrow file, never a pickle: opening somebody's dataset must not run their code. Any may be
+deleted at any time.
 """
 
 import base64
@@ -17,6 +19,7 @@ from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import is_dataclass
+from datetime import UTC, datetime, timedelta
 from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -33,6 +36,8 @@ from curation.decisions.results import Call, Missing, Results
 from curation.decisions.results import digest_of as digest_of
 
 _FOLDER = "cache/decisions"
+_INSTALLS = "cache/installs"
+_UNUSED = timedelta(days=14)  # then the entries of another install go, such as those from before an upgrade
 _PACKAGES = ("curation", "pipelines")
 _ARRAY = "\0array"  # no label or message has this key
 _ARROW = b"ARROW1"  # how an Arrow file begins
@@ -160,8 +165,13 @@ def _size_of(value: Any) -> int:
 
 
 def state_of(*values: Any) -> str:
-    """The STATE of a file that these values describe. With the code in it, `sweep` drops what other releases left."""
-    return digest_of(_code(), *values)
+    """The STATE.CODE of a file that these values describe."""
+    return f"{digest_of(*values)}.{_code()}"
+
+
+def without_code(state: str) -> str:
+    """Return the part of a state that is the same in every install."""
+    return state.partition(".")[0]
 
 
 def reused(storage: Storage, state: str, call: Call, compute: Callable[[], Any]) -> Any:
@@ -170,13 +180,31 @@ def reused(storage: Storage, state: str, call: Call, compute: Callable[[], Any])
 
 
 def sweep(storage: Storage, states: Collection[str] = ()) -> None:
-    """Delete the entries of all other states, and what killed writers have left."""
+    """Delete the entries of all other states, those of installs that are not used any more, and leftovers."""
     with suppress(OSError):
-        spent = [f"{_FOLDER}/{name}" for name in storage.names(_FOLDER) if name.partition("-")[0] not in states]
+        codes = _recent_codes(storage) if states else ()
+        wanted = {*states, *(f"{without_code(state)}.{code}" for state in states for code in codes)}
+        spent = [f"{_FOLDER}/{name}" for name in storage.names(_FOLDER) if name.partition("-")[0] not in wanted]
         if storage.is_local:  # another program's subfolder would stop `remove_all`
             spent = [name for name in spent if not Path(storage.path(name)).is_dir()]
         if spent:
             storage.remove_all(spent)
+
+
+def _recent_codes(storage: Storage) -> set[str]:
+    """Note that this install uses the dataset, and return the codes of all that have lately."""
+    today, noted = datetime.now(UTC).date(), storage.list(_INSTALLS)
+    if (own := f"{_code()}-{today}") not in noted:
+        with suppress(OSError):  # a takedown must sweep a full disk too
+            storage.write(f"{_INSTALLS}/{own}", b"")
+    codes = set()
+    for name in noted:
+        code, _, day = name.partition("-")
+        if day < str(today - _UNUSED):
+            storage.remove(f"{_INSTALLS}/{name}")
+        else:
+            codes.add(code)
+    return codes
 
 
 @cache

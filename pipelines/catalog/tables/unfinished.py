@@ -3,7 +3,7 @@
 import json
 from typing import NamedTuple
 
-from curation.dataset import versions
+from curation.dataset import parts, versions
 from pipelines.catalog.dataset import Dataset, DatasetError
 
 REMOVAL = versions.REMOVAL
@@ -25,10 +25,16 @@ class Held(NamedTuple):
 
 
 def read_held(dataset: Dataset) -> Held | None:
+    """A damaged file is taken to say that all is still to do. Only a merge changes the clips of a merged dataset."""
     try:
-        return Held(**json.loads(dataset.storage.read(HELD)))
+        held = Held(**json.loads(dataset.storage.read(HELD)))
     except (FileNotFoundError, NotADirectoryError):
         return None
+    except (ValueError, TypeError):
+        held = None
+    if held is None or held.command not in (JOB, MERGE):
+        return Held(MERGE if dataset.storage.exists(parts.NAME) else JOB)
+    return held
 
 
 def check_finished(dataset: Dataset) -> None:

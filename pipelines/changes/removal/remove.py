@@ -166,7 +166,8 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
         return
     token = _at_work.set(_at_work.get() | {canonical_uri(storage)})
     try:
-        failures = _finish(dataset, json.loads(storage.read(JOURNAL)), show)
+        journal = dataset.read_record(JOURNAL, "delete it, and run the same `clipmill remove` again")
+        failures = _finish(dataset, journal, show)
     finally:
         _at_work.reset(token)
     if failures:

@@ -331,13 +331,23 @@ def test_a_correction_during_a_compaction_reaches_the_decision_later(tmp_path: P
     assert read_decision(Dataset(tmp_path), "default")["clips"]["kept"] == before["clips"]["kept"] + 1
 
 
-def test_the_cache_drops_the_entries_of_other_code(large: Path) -> None:
-    with patch.object(part_cache, "_code", lambda: "an earlier release"):
-        open_clips(large).decide(FIXED)
-    earlier = set((large / "cache/decisions").iterdir())
-    open_clips(large).decide(FIXED)
-    assert earlier
-    assert earlier.isdisjoint((large / "cache/decisions").iterdir())
+def test_two_installs_keep_each_others_entries_until_one_is_unused_or_the_clips_change(large: Path) -> None:
+    def entries() -> set[Path]:
+        return set((large / "cache/decisions").iterdir())
+
+    with patch.object(part_cache, "_code", lambda: "other"):
+        PartedScores(Dataset(large), Edits(Dataset(large))).score("motion.coarse")
+    theirs = entries()
+    PartedScores(Dataset(large), Edits(Dataset(large))).score("motion.coarse")
+    assert len(entries()) == 2 * len(theirs) > 0
+    min(large.glob("clips/*.parquet")).touch()
+    PartedScores(Dataset(large), Edits(Dataset(large)))
+    assert 0 < len(entries() & theirs) < len(theirs)
+    (note,) = large.glob("cache/installs/other-*")
+    note.rename(note.with_name("other-2020-01-01"))
+    PartedScores(Dataset(large), Edits(Dataset(large)))
+    assert entries()
+    assert entries().isdisjoint(theirs)
 
 
 def test_a_manifest_cannot_name_other_files(large: Path) -> None:

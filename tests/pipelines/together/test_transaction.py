@@ -13,7 +13,8 @@ from curation.dataset.storage import Storage
 from curation.source import failed_row
 from pipelines.api.whole_job import curate
 from pipelines.catalog import transaction as transactions
-from pipelines.catalog.tables.unfinished import HELD, REMOVAL
+from pipelines.catalog.dataset import COMPACTION
+from pipelines.catalog.tables.unfinished import HELD, REMOVAL, WRITES
 from pipelines.changes.join import join
 from pipelines.changes.removal import decisions
 from pipelines.choices.sets import write_set
@@ -26,6 +27,7 @@ from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.together.numbered_videos import write_video
 from tests.pipelines.together.test_shared_files import take_spans
+from tests.synthetic import make_dataset
 from tests.test_imports import imported, modules
 
 CHOICES = ("decisions", "edits", "sets")
@@ -83,6 +85,26 @@ def test_only_the_transaction_takes_the_locks():
     """The two others lock to make an id once, and for the service's folder."""
     users = {name for name in modules() if "pipelines.catalog.tables.locks" in imported(name)}
     assert users == {"pipelines.catalog.transaction", "pipelines.catalog.tables.identity", "pipelines.job.output"}
+
+
+@pytest.mark.parametrize("content", ["", "[]", '{"command": 1}'])
+def test_a_damaged_record_of_held_choices_is_finished_like_a_whole_one(tmp_path, content):
+    root = make_dataset(tmp_path / "data", clips=4, media=False)
+    storage = Storage(root)
+    storage.write(HELD, content.encode())
+    assert len(clipmill.open(root)) == 4
+    with transactions.transaction(clipmill.open(root).dataset, tables=True):
+        assert not storage.exists(HELD)
+
+
+@pytest.mark.parametrize("name", [WRITES, REMOVAL, COMPACTION])
+def test_an_empty_plan_is_named_with_the_way_out(tmp_path, name):
+    root = make_dataset(tmp_path / "data", clips=4, media=False)
+    clipmill.open(root).decide({})
+    Storage(root).write(name, b"")
+    refused = CliRunner().invoke(main, ["export", str(root)], catch_exceptions=False)
+    assert refused.exit_code == 2
+    assert f"{name} is damaged; restore it, or delete it" in refused.output
 
 
 def test_a_writer_that_knows_nothing_of_choices_leaves_them_with_their_frames(tmp_path):
