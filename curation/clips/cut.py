@@ -31,6 +31,7 @@ from curation.video.telecine import Weaver
 
 _SKIPPING_CODECS = ("h264", "hevc")  # whose decoders may be told by the packet what to leave out
 _SEEK_OVER_FRAMES = 2000  # reading fewer takes no time worth saving
+_RUN_UP_FRAMES = 1000  # of a second try: several GOPs, and little enough for a video with many damaged clips
 _SOUND_LAG_S = 5  # sound that lies this far behind its picture in the file is given up
 
 
@@ -112,6 +113,7 @@ class _Pass:
         self.next_span = 0
         self._cropped = Cropper(info.crop)
         self._decoding = False  # the decoder is inside a range
+        self.is_second_try = self.has_met_damage = False
         self._begun = False  # a listed packet was read
         self._unlisted = False  # the packet before this one shows no frame of the film
 
@@ -213,8 +215,11 @@ class _Pass:
         try:
             frames: list[VideoFrame] = self.decoder.decode(packet)
         except av.error.FFmpegError:
+            self.has_met_damage = True
             return  # a damaged packet: the frames that are then missing fail their clips
+        self.has_met_damage |= packet is not None and packet.is_corrupt
         for frame in frames:
+            self.has_met_damage |= frame.is_corrupt
             at = frame.pts if frame.pts is not None else frame.dts
             number = self.number_of.get(at) if at is not None else None
             if number is None:
@@ -275,12 +280,14 @@ class _Pass:
             scan = clip.scan if clip.frames == job.span.frames else "detelecined"
             return replace(clip, span=span, scan=scan)
         except (ClipError, av.error.FFmpegError, ValueError) as error:
+            pictures = self.pictures and replace(self.pictures, spans=[self.pictures.spans[job.index]])
             if job.layout.copied and self.mode == "smart" and broken is None:
                 # This stream's packets do not go together with ours, or not with a decoder that begins at a key frame.
                 # Re-encoding the whole clip works where anything does.
-                pictures = self.pictures and replace(self.pictures, spans=[self.pictures.spans[job.index]])
                 return next(_Pass(self.info, [span], "exact", self.threads, pictures).run())
             if isinstance(error, ClipError):
+                if error.reason == "missing_frames" and (again := self._with_run_up(span, pictures)):
+                    return again
                 return ClipFailure(span, error.reason, str(error))
             frames = f"frames {span.start_frame} to {span.end_frame}"
             return ClipFailure(span, "cannot_write", f"{self.info.path}: {frames} cannot be written ({error})")
@@ -288,6 +295,20 @@ class _Pass:
             if self.sound is not None:
                 upcoming = self.open[0].start_s if self.open else job.end_s
                 self.sound.forget_before(min(upcoming, job.end_s))
+
+    def _with_run_up(self, span: ClipSpan, pictures: Pictures | None) -> EncodedClip | None:
+        """Try a clip again from well before it, since its keyframe may not decode alone.
+
+        After damage a decoder smears the frames that follow, so then the clip stays lost.
+        """
+        if self.is_second_try or self.mode == "keyframe":
+            return None
+        keyframe = self.info.keyframe.copy()
+        keyframe[max(1, span.start_frame - _RUN_UP_FRAMES) : span.end_frame] = False
+        slow = _Pass(replace(self.info, keyframe=keyframe), [span], "exact", self.threads, pictures)
+        slow.is_second_try = True
+        clip = next(slow.run())
+        return clip if isinstance(clip, EncodedClip) and not slow.has_met_damage else None
 
     def _sound_of(self, job: Job) -> Sound | None:
         try:

@@ -64,10 +64,17 @@ class _HevcPps:
 
 
 class Headers:
-    """Reads the packets of one stream, and keeps their parameter sets."""
+    """Reads the packets of one stream, and keeps their parameter sets.
+
+    Attributes:
+        needs_earlier_sets: the stream has changed its parameter sets, and the last packet did not repeat them.
+    """
 
     def __init__(self, codec: str, extradata: bytes | None) -> None:
         self._codec, self._extradata = codec, extradata
+        self.needs_earlier_sets = False
+        self._first_sets: set[bytes] = set()
+        self._have_sets_changed = False
         self._length_size: int | None = None
         self._h264_sps: dict[int, _Sps] = {}
         self._h264_sps_ids: dict[int, int] = {}  # by PPS id
@@ -85,9 +92,17 @@ class Headers:
                 self._length_size = bitstream.length_size(self._codec, extradata)
                 sets = bitstream.parameter_sets(self._codec, extradata)
             nals = [*sets, *bitstream.split(packet, self._length_size)]
+            self._note_sets(nals)
             return self._h264(nals) if self._codec == "h264" else self._hevc(nals)
         except (ValueError, LookupError):
             return None
+
+    def _note_sets(self, nals: list[bytes]) -> None:
+        kinds = bitstream.PARAMETER_SETS[self._codec]
+        sets = {nal.rstrip(b"\0") for nal in nals if bitstream.nal_type(self._codec, nal) in kinds}
+        self._first_sets = self._first_sets or sets
+        self._have_sets_changed |= not sets <= self._first_sets
+        self.needs_earlier_sets = self._have_sets_changed and not sets
 
     def _h264(self, nals: list[bytes]) -> Header | None:
         slices = []

@@ -2,6 +2,9 @@
 
 With intra refresh, an encoder spreads each keyframe over a run of frames, a strip in each, and flags the first of them:
 a recovery point (ITU-T H.264, D.2.8). Decoding may start there, but gives nothing until the run has ended.
+
+Where videos were joined without re-encoding, later parts bring their own parameter sets. A decoder that starts at a
+keyframe which does not repeat them would use those of the file's header.
 """
 
 from itertools import pairwise
@@ -55,7 +58,7 @@ class Keyframes:
         self.projection = self.projection or projection_of_messages(header.messages)
         if packet.is_keyframe and header.refresh == 0:
             self._refreshing = []
-            return True
+            return not self._headers.needs_earlier_sets
         if header.frame_num is not None:
             if packet.is_keyframe and header.refresh:
                 self._refreshing.append((time, header.frame_num, header.refresh))

@@ -196,7 +196,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     from pipelines.errors import Refused
     from pipelines.job.status.caption_summary import flawed_caption_lines
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
-    from pipelines.job.status.losses import dropped_lines, no_clip_lines
+    from pipelines.job.status.losses import dropped_lines, lost_footage_lines, no_clip_lines
     from pipelines.job.status.progress import retry_advice, source_totals, summary, total_failure
     from pipelines.report.disk_use import disk_use
 
@@ -218,7 +218,13 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
         console.print(table)
         console.print()
     for lines in filter(
-        None, (flawed_caption_lines(dataset), no_clip_lines(dataset), dropped_lines(dataset, spec.decision.name))
+        None,
+        (
+            flawed_caption_lines(dataset),
+            no_clip_lines(dataset),
+            lost_footage_lines(dataset),
+            dropped_lines(dataset, spec.decision.name),
+        ),
     ):
         click.echo("\n".join(lines) + "\n")
     if not decided["rules"] and (preview := clean_preview(dataset)):

@@ -1,4 +1,4 @@
-"""The lines of a job's summary that say what is not in its result: dropped clips, and videos without a clip."""
+"""The lines of a job's summary that say what is not in its result: dropped clips, and lost videos or footage."""
 
 import shlex
 from typing import Any
@@ -13,10 +13,12 @@ from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.words.filters import drops
-from pipelines.catalog.words.formatting import clip_count, count
+from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.catalog.words.reasons import no_clip_words
 
 _NAMED_VIDEOS = 10
+_HAS_CLIPS = pc.field("clips").is_valid() & (pc.field("clips") > 0)
+_ON_ERRORS_PAGE = "the dashboard's Errors page lists them"
 
 
 def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
@@ -37,16 +39,34 @@ def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
 
 def no_clip_lines(dataset: Dataset) -> list[str]:
     """The videos of a finished dataset that gave no clip, each with its reason; the first few where there are many."""
+    number, named = _videos_where(dataset, ~_HAS_CLIPS)
+    return _listed(number, "gave no clip", {row["source_uri"]: no_clip_words(row) for row in named}, _ON_ERRORS_PAGE)
+
+
+def lost_footage_lines(dataset: Dataset) -> list[str]:
+    """The same for the videos that gave clips, but lost others to an error."""
+    number, named = _videos_where(dataset, _HAS_CLIPS & (pc.field("lost_error_s") > 0))
+    said = {row["source_uri"]: f"{clock(row['lost_error_s'])} ({row['reason']})" for row in named}
+    return _listed(number, "lost footage to an error", said, "see `lost_error_s` in sources/")
+
+
+def _videos_where(dataset: Dataset, condition: pc.Expression) -> tuple[int, list[dict[str, Any]]]:
+    """Return their number, and the rows of the first few."""
     number, named = 0, list[dict[str, Any]]()
     for name in dataset.source_files():
-        is_empty = pc.equal(dataset.source_part(name, ["clips"])["clips"].fill_null(0), 0)
-        number += (more := pc.sum(is_empty).as_py() or 0)
+        more = len(dataset.source_part(name, ["clips", "lost_error_s"]).filter(condition))
+        number += more
         if more and len(named) < _NAMED_VIDEOS:
-            named += dataset.source_part(name, SOURCES.names).filter(is_empty)[: _NAMED_VIDEOS - len(named)].to_pylist()
+            rows = dataset.source_part(name, SOURCES.names).filter(condition)
+            named += rows[: _NAMED_VIDEOS - len(named)].to_pylist()
+    return number, named
+
+
+def _listed(number: int, fate: str, said: dict[str, str], where: str) -> list[str]:
     if not number:
         return []
-    lines = [f"{count(number)} {'video' if number == 1 else 'videos'} gave no clip:"]
-    lines += [f"  {file_name(row['source_uri'])}: {no_clip_words(row)}" for row in named]
+    lines = [f"{count(number)} {'video' if number == 1 else 'videos'} {fate}:"]
+    lines += [f"  {file_name(uri)}: {words}" for uri, words in said.items()]
     if number > _NAMED_VIDEOS:
-        lines.append(f"  and {count(number - _NAMED_VIDEOS)} more; the dashboard's Errors page lists them")
+        lines.append(f"  and {count(number - _NAMED_VIDEOS)} more; {where}")
     return lines

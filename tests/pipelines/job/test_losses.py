@@ -4,6 +4,7 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
+from curation.clips.assemble import ClipError, Job
 from pipelines.api.whole_job import score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.missing_captions import caption_command
@@ -29,6 +30,20 @@ def test_the_summary_says_why_clips_were_dropped_and_which_videos_gave_none(vide
     said = CliRunner().invoke(main, ["curate", str(videos), "-o", str(tmp_path / "out"), *changes]).output
     assert "1 video gave no clip:\n  notes.mp4: " in said
     assert "Dropped 1 of 3 clips:\n       1  start s too high\n" in said
+
+
+def test_the_summary_names_a_video_that_lost_one_clip_to_an_error(videos, tmp_path, monkeypatch):
+    finish = Job.finish
+
+    def fail_first(job, *arguments):
+        if job.span.start_frame == 0:
+            raise ClipError("missing_frames", "they are gone")
+        return finish(job, *arguments)
+
+    monkeypatch.setattr(Job, "finish", fail_first)
+    options = ["-o", str(tmp_path / "out"), "--set=clips={min: 1 s, max: 2 s}"]
+    said = CliRunner().invoke(main, ["curate", str(videos), *options]).output
+    assert "1 video lost footage to an error:\n  a.mp4: 2.0 s (missing_frames)" in said
 
 
 def test_the_command_that_an_export_names_captions_only_the_kept_clips_in_steps(videos, tmp_path):
