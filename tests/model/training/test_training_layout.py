@@ -1,11 +1,13 @@
 """The layout of a stage follows its hardware, the run file overrides it, and the device has the last word."""
 
 import logging
+from collections import Counter
 from dataclasses import replace
 
 import pytest
 import torch
 from click.testing import CliRunner
+from torch._subclasses.fake_tensor import FakeTensorMode
 
 from model.commands.train import train
 from model.network.attention import TemporalTransformerBlock
@@ -17,6 +19,7 @@ from model.training.step.cost import Shape
 from model.training.step.hardware import Hardware
 from model.training.step.layout import choose_layout
 from model.training.step.workload import Workload
+from tests.benchmarks.gpu_memory import svd_xt
 from tests.model.training.training_configs import FEW, small_run, written
 
 GIB = 2**30
@@ -134,3 +137,38 @@ def test_a_stage_of_images_neither_shards_nor_runs_the_temporal_layers(tmp_path,
     run(replace(inexact(config, precision="bf16"), model=replace(config.model, text_encoder="words")))
     assert kinds == {"Parameter"}
     assert list(tmp_path.glob("*/samples/*.mp4"))
+
+
+@pytest.mark.long
+def test_each_stage_trains_compiled_with_its_autoencoder_and_evaluates_uncompiled(tmp_path, shards, monkeypatch):
+    from diffusers import AutoencoderKL
+
+    AutoencoderKL(block_out_channels=(8,), norm_num_groups=4).save_pretrained(tmp_path / "vae")
+    calls, compiled, compile_module = Counter(), [], torch.nn.Module.compile
+
+    def counted(module, **options):
+        def backend(graph, inputs):
+            return lambda *args: calls.update([(id(module), torch.is_grad_enabled())]) or graph(*args)
+
+        compiled.append(module)
+        compile_module(module, backend=backend, **options)
+
+    monkeypatch.setattr(torch.nn.Module, "compile", counted)
+    stages = (f"preset: image-to-video-{size}, height: 8, width: 8, frames: 2, {FEW}" for size in (320, 576))
+    config = inexact(small_run(tmp_path / "run", shards, *stages, validate=2), compile=True, precision="bf16")
+    run(replace(config, model=replace(config.model, autoencoder=str(tmp_path / "vae"))))
+    encoders = [module for module in compiled if type(module).__name__ == "Encoder"]
+    assert len(encoders) == 2
+    assert all(calls[id(module), False] for module in encoders)
+    blocks = [module for module in compiled if module not in encoders]
+    assert all(calls[id(module), True] and not calls[id(module), False] for module in blocks)
+
+
+@pytest.mark.long
+def test_a_lora_of_the_published_network_still_fits_a_card_of_24_gb():
+    config = parse_config("{output: x, data: {shards: [x]}, stages: [{preset: camera-zooming, frames: 25}]}")
+    workload = Workload.of(config.stages[0], svd_xt(FakeTensorMode(allow_non_fake_inputs=True)))
+    layout = choose_layout(config, workload, Hardware((1,), 23 * GIB, 8, 165.2))
+    print(layout, layout.memory)
+    assert (layout.compute.micro_batch, layout.compute.encode_chunk) == (1, 4)
+    assert layout.memory.total < 19 * GIB
