@@ -266,8 +266,9 @@ def validate_command(
 def _measure(config: str, path: Path, ray_ranks: int | None, address: str | None, gpus: bool | None) -> None:
     if ray_ranks and (problem := why_not_head(address or os.environ.get("RAY_ADDRESS", ""))):
         raise click.ClickException(problem)
+    from model.training.launch.on_ray import measure_on_ray
     from model.training.reports.bottleneck import report_lines
-    from model.training.reports.measure import measure, measure_on_ray
+    from model.training.reports.measure import measure
     from model.training.run_file.config_file import from_anywhere, load_config
 
     def act() -> None:

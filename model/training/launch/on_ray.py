@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
+import secrets
 import signal
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from typing import Any
 
 from curation.cluster.connection import ClusterError, cluster, is_running_here, local_cpus
+from model.training._output import output_folder, read_file
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError
@@ -59,6 +63,16 @@ def ray_train(
         config, cores = with_cores(config, live_nodes(), most, gpus=gpus)
         each = {"CPU": float(cores)} | ({"GPU": 1.0} if gpus else {})
         Driver(config, least=workers, most=most, each=each, retries=retries, stop=stop, measures=measures).run()
+
+
+def measure_on_ray(config: TrainConfig, *, ranks: int, gpus: bool | None, address: str | None) -> dict[str, Any]:
+    """Start the ranks of `validate --measure` on a Ray cluster, and return their report."""
+    from model.training.reports.measure import REPORT, scratch_run
+
+    with scratch_run(config, secrets.token_hex(4)) as scratch:
+        ray_train(scratch, workers=ranks, gpus=gpus, address=address, retries=0, measures=True)
+        report: dict[str, Any] = json.loads(read_file(output_folder(scratch.output) / REPORT))
+    return report
 
 
 @contextmanager

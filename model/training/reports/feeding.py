@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
+import shlex
 import time
 from typing import NamedTuple
 
@@ -49,9 +50,10 @@ def cores_line(layout: Layout, cost: SampleCost) -> str:
 
 def ways_to_feed(stage: StageConfig) -> str:
     """Return the advice for a stage that waits for its samples, the cheapest change first."""
+    export = shlex.join(["clipmill", "export", "--size", f"{stage.width}x{stage.height}"])
     ways = [
         "give each rank more cores and `data.workers`",
-        f"export smaller clips (`clipmill export --size {stage.width}x{stage.height}`)",
+        f"export smaller clips (`{export}`)",
         "or train on latents (`clipmill train precompute`)",
     ]
     if stage.frames == 1 and stage.image_frames == "any":

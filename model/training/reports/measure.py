@@ -24,9 +24,8 @@ import torch.distributed as dist
 
 from model.data.loader import load_batches
 from model.tasks.video_model import VideoModel
-from model.training._output import file_sizes, output_folder, read_file, remove_empty_folders, remove_files, write_file
+from model.training._output import file_sizes, output_folder, remove_empty_folders, remove_files, write_file
 from model.training.checkpoints.starting_point import starting_point
-from model.training.launch.on_ray import ray_train
 from model.training.launch.ranks import Ranks, process_group
 from model.training.reports.bottleneck import Links, Measurement, StageTimes, describe_machines
 from model.training.reports.feeding import sample_cost
@@ -37,7 +36,7 @@ from model.training.stage import StageTrainer
 from model.training.step.hardware import Hardware
 
 log = logging.getLogger("clipmill.train")
-_REPORT = "report.json"
+REPORT = "report.json"
 _WARM_UP, _TIMED = 2, 3  # steps; the first ones make the optimizer's state, and tune kernels
 _GPU_MESSAGE, _CPU_MESSAGE = 2**26, 2**20  # numbers in float32, of the order of one unit's gradients
 
@@ -57,7 +56,7 @@ def measure(config: TrainConfig, *, cpu: bool = False) -> dict[str, Any] | None:
         names = [secrets.token_hex(4)]
         dist.broadcast_object_list(names, src=0, group=ranks.control)
         stages, previous = [], None
-        with _scratch_run(config, names[0], removes=ranks.first) as scratch:
+        with scratch_run(config, names[0], removes=ranks.first) as scratch:
             for number, stage in enumerate(config.stages, start=1):
                 stages.append(_measure_stage(scratch, number, previous, ranks))
                 gc.collect()
@@ -69,22 +68,14 @@ def measure(config: TrainConfig, *, cpu: bool = False) -> dict[str, Any] | None:
         return Measurement(describe_machines(hardware, ranks.device), links, stages).report()
 
 
-def measure_on_ray(config: TrainConfig, *, ranks: int, gpus: bool | None, address: str | None) -> dict[str, Any]:
-    """Start the ranks on a Ray cluster, and return their report. Raises what `measure` does."""
-    with _scratch_run(config, secrets.token_hex(4)) as scratch:
-        ray_train(scratch, workers=ranks, gpus=gpus, address=address, retries=0, measures=True)
-        report: dict[str, Any] = json.loads(read_file(output_folder(scratch.output) / _REPORT))
-    return report
-
-
 def measure_into_output(config: TrainConfig, *, cpu: bool) -> None:
-    """What a rank of `measure_on_ray` does."""
+    """Measure, and write the report into the output, where a driver on another machine finds it."""
     if (report := measure(config, cpu=cpu)) is not None:
-        write_file(output_folder(config.output) / _REPORT, json.dumps(report).encode())
+        write_file(output_folder(config.output) / REPORT, json.dumps(report).encode())
 
 
 @contextmanager
-def _scratch_run(config: TrainConfig, name: str, *, removes: bool = True) -> Iterator[TrainConfig]:
+def scratch_run(config: TrainConfig, name: str, *, removes: bool = True) -> Iterator[TrainConfig]:
     """Yield the run with an output inside its own, so on the same store, which is gone after the block."""
     output = output_folder(config.output)
     was_there, scratch = output.exists(), output / f".measure-{name}"
