@@ -47,7 +47,8 @@ def rehearse(passes: Passes, layout: Layout, ranks: Ranks) -> Layout | None:
     if failure is None:
         one_pass.run(iter([one_pass.blank_batch()]))  # collects the gradients that FSDP2 still holds
         passes.gradients.begin_step()
-        torch._dynamo.config.suppress_errors = True  # a later shape that fails runs uncompiled, with torch's warning
+        # A later shape that fails runs uncompiled, with torch's warning.
+        torch._dynamo.config.suppress_errors = layout.compute.compile
         return None
     if not failure.is_memory:
         log.warning("%s: compiling failed on rank %d, so it runs uncompiled: %s", name, failure.rank, failure.message)
