@@ -33,7 +33,7 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment_copies import keep_copy, read_copy
 from curation.dataset.store_cache import Entry, Listings
 from curation.fetch.location import file_system, local_uri
-from curation.fetch.store_errors import describe_failure, is_refusal
+from curation.fetch.store_errors import describe_failure
 
 TEMPORARY_PREFIX = ".tmp-"
 """Names that a killed writer may leave behind; no reader looks at them and `remove_leftovers` deletes them."""
@@ -465,8 +465,7 @@ class Storage:
             store_cache.forget_listings()  # a listed file may have gone, and the caller may look again
             raise
         except Exception as error:
-            kind = PermissionError if is_refusal(error) else OSError
-            raise kind(f"{self.url(name)}: {describe_failure(error)}") from error
+            raise OSError(f"{self.url(name)}: {describe_failure(error)}") from error
 
 
 def _by_folder(objects: dict[str, Entry]) -> dict[str, dict[str, Entry]]:

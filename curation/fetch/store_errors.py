@@ -12,7 +12,7 @@ def describe_failure(error: Exception) -> str:
     return str(error).strip().partition("\n")[0] or type(error).__name__
 
 
-def is_refusal(error: Exception) -> bool:
+def is_refusal(error: BaseException | None) -> bool:
     """Return whether a client's own exception says that the credentials are missing or wrong."""
     is_missing = type(error).__name__ in _MISSING_CREDENTIALS
     return is_missing or getattr(error, "error_code", None) in _AZURE_REFUSALS or getattr(error, "code", None) == 401

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 from curation.dataset.shard_listing import VersionError
+from curation.fetch.store_errors import is_refusal
 
 log = logging.getLogger("clipmill.train")
 _Result = TypeVar("_Result")
@@ -28,7 +29,7 @@ def is_passing(error: BaseException) -> bool:
     """Return whether the same read or write may work later, without anybody's help."""
     if not isinstance(error, OSError) or isinstance(error, (*_PERMANENT_KINDS, VersionError)):
         return False
-    return error.errno not in _PERMANENT_CODES
+    return error.errno not in _PERMANENT_CODES and not is_refusal(error.__cause__)
 
 
 def pauses() -> Iterator[float]:

@@ -23,7 +23,7 @@ from model.tasks.video_model import VideoModel
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder
 from model.training.checkpoints._publish import publish, scratch_for
-from model.training.checkpoints.manifest import CheckpointProblem, PassingCheckpointProblem, parse_manifest
+from model.training.checkpoints.manifest import CheckpointProblem, Manifest, PassingCheckpointProblem, parse_manifest
 from model.training.checkpoints.results import LOADED_FIRST, kind_of, record_result
 from model.training.checkpoints.results import LORA as LORA
 from model.training.checkpoints.results import MODEL as MODEL
@@ -61,14 +61,20 @@ def _write_result(trainer: StageTrainer, weights: dict[str, torch.Tensor], desti
             _save(trainer, weights, scratch / "result")
             publish(scratch / "result", destination, last=LOADED_FIRST[kind])
             if destination == trainer.folder / kind:
-                manifest = parse_manifest(trainer.checkpoints.folder, trainer.step)
-                record_result(trainer.folder, manifest, scratch / "result")
+                record_result(trainer.folder, _manifest_of(trainer), scratch / "result")
     except (OSError, SafetensorError, CheckpointError) as error:
         problem = PassingCheckpointProblem if is_passing(error) else CheckpointProblem
         raise problem(
             f"the result of {trainer.stage.name} could not be written to {destination}: {error}. Its checkpoints are "
             f"untouched: check the free space there and in {tempfile.gettempdir()} (TMPDIR), and run again"
         ) from error
+
+
+def _manifest_of(trainer: StageTrainer) -> Manifest:
+    """The checkpoint has the settings that the weights were trained with, also if they are exported again later."""
+    if trainer.checkpoints.saved_step == trainer.step:
+        return parse_manifest(trainer.checkpoints.folder, trainer.step)
+    return Manifest(trainer.step, trainer.settings(), 0, {})
 
 
 def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path) -> None:
