@@ -25,10 +25,13 @@ from curation.decisions.large_integers import rounding_errors
 from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance
-from curation.decisions.score_table import ScoreTable, low_column, text
+from curation.decisions.score_table import low_column, text
 from curation.decisions.videos import run_videos, runs_of
+from curation.moved import former
 from curation.scorers.duplicates import clusters as _clusters
 from curation.scorers.duplicates.groups import clip_vectors
+
+__getattr__ = former(__name__, "curation.decisions._released")
 
 QUALITY = ("aesthetic", "niqe", "sharpness")
 """What `best` is by default: the first of these that the dataset has."""
@@ -126,14 +129,6 @@ def _values(part: PartScores, column: str | None, sign: int) -> np.ndarray:
     return np.zeros(part.clips, np.float32) if column is None else sign * part.column(column) + 0.0
 
 
-def best_first(scores: ScoreTable, balance: Balance) -> np.ndarray:
-    """All places, the best clip first; clips without the score come last. Ids break ties, as a shuffle would."""
-    best = _best_column(scores, balance)
-    return np.asarray(
-        scores.once(("best first", best), lambda: np.lexsort((clip_numbers(scores), _values(scores, *best))))
-    )
-
-
 def _embedded(scores: Scores) -> tuple[str, int]:
     """The model of most embeddings, and how many clips have one of it: those of two models cannot be compared."""
 
@@ -195,11 +190,6 @@ def _sample(part: PartScores, model: str, last: np.uint64) -> list[tuple[np.ndar
     numbers = clip_numbers(part)
     wanted = _has_model(part, model) & (numbers <= last)
     return [(numbers[places], vectors) for places, vectors in _vectors(part, wanted)]
-
-
-def clusters_of(scores: ScoreTable, balance: Balance) -> np.ndarray:
-    """The cluster of every clip, or NO_EMBEDDING: (clips,)."""
-    return _clusters_in(scores, _fitted(scores, balance))
 
 
 def _clusters_in(part: PartScores, fitted: Fitted | None) -> np.ndarray:

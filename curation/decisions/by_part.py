@@ -2,7 +2,7 @@
 
 `Scores` is what decisions, statistics, selections and pages need of a dataset. It calls a function `f(part, ...)` on
 the `PartScores` of each part, and keeps only the result. A dataset's parts are its files, and each call is a task
-(`pipelines.catalog.queries.parted_scores`). A `ScoreTable` is clips of any origin as one part in memory.
+(`pipelines.catalog.queries.parted_scores`).
 """
 
 from __future__ import annotations

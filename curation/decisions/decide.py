@@ -13,7 +13,6 @@ Scores are stored as float32, so bounds are compared as float32 too: a stored 0.
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cache
 from typing import Any
@@ -50,8 +49,11 @@ from curation.decisions.reasons import (
 from curation.decisions.rules import Rule, Rules, RulesError
 from curation.decisions.sampling_rules import COPIES
 from curation.decisions.score_columns import over_blocks
-from curation.decisions.score_table import ScoreTable, high_column, low_column
+from curation.decisions.score_table import high_column, low_column
 from curation.decisions.trims import trims
+from curation.moved import former
+
+__getattr__ = former(__name__, "curation.decisions._released")
 
 TABLE: pa.Schema = pa.schema(
     [
@@ -219,19 +221,6 @@ class Marked:
     def has(self, reason: Reason) -> np.ndarray:
         """Which clips have this reason: bool (clips,)."""
         return (self.masks & self.masks.dtype.type(1 << reason.bit)) != 0
-
-
-@contextmanager
-def marked(scores: ScoreTable, bounds: Sequence[Bound]) -> Iterator[Marked]:
-    """Compute the mask of every clip once, for as long as several questions are asked about the same bounds."""
-    found = reasons(scores, bounds)
-    made = masks(scores, found)
-    keeps = keeps_of(found, made)
-    scores.with_columns("marked_scores", **({} if made.dtype.hasobject else {"mask": made}), keep=keeps.view(np.uint8))
-    try:
-        yield Marked(tuple(found), made, keeps, "marked_scores")
-    finally:
-        scores.con.unregister("marked_scores")
 
 
 _DENSE_BITS = 16  # up to here every combination of reasons has a place in a table

@@ -12,12 +12,15 @@ import pyarrow as pa
 from curation.dataset import schema
 from curation.decisions.by_part import ClipSet, Scores, Sorted, Spaced, reusable
 from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN
-from curation.decisions.decide import Marked, judge
+from curation.decisions.decide import judge
 from curation.decisions.part_scores import PartScores, score_of
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.results import digest_of
 from curation.decisions.score_columns import over_blocks
-from curation.decisions.score_table import QUANTILES, TOP, ScoreTable, high_column, low_column
+from curation.decisions.score_table import QUANTILES, TOP, high_column, low_column
+from curation.moved import former
+
+__getattr__ = former(__name__, "curation.decisions._released")
 
 BINS = 48
 FEW, FAR = 200, 10  # see `histogram`
@@ -47,16 +50,6 @@ def shown_column(score: schema.Score, bound: Bound | None) -> str:
     return high_column(score, bound.rule.frames) if bound.high is not None else low_column(score, bound.rule.frames)
 
 
-def score_summary(
-    scores: ScoreTable, score: schema.Score, bounds: Sequence[Bound], marks: Marked, *, fixed_axis: bool = False
-) -> dict[str, Any]:
-    """One score: how many have it, its errors and models, its distribution before and after the decision.
-
-    `fixed_axis`: the histogram's axis follows from the values alone, so that it stays while a bound moves.
-    """
-    return score_summaries(scores, [score], bounds, ClipSet.of(marks.keeps), fixed_axis=fixed_axis)[score.name]
-
-
 def score_summaries(
     scores: Scores,
     described: Sequence[schema.Score],
@@ -66,8 +59,9 @@ def score_summaries(
     fixed_axis: bool = False,
     past_outliers: bool = False,
 ) -> dict[str, dict[str, Any]]:
-    """`score_summary` of several scores, by name, in the same passes over the parts.
+    """By name, how many clips have each score, its errors and models, and its distribution before and after.
 
+    `fixed_axis`: a histogram's axis follows from the values alone, so that it stays while a bound moves.
     `past_outliers`: a fixed axis reaches a little past a threshold that lies among the outliers of its last bin.
     """
     judged = {each.name: judged_score(scores, each.name, any(bound.crop for bound in bounds)) for each in described}
@@ -200,19 +194,14 @@ def _labels(names: Sequence[str], counts: _Counts) -> dict[str, Any]:
     }
 
 
-def histogram(scores: ScoreTable, column: str, marks: Marked, bound: Bound | None) -> dict[str, Any]:
-    """Counts in BINS equal bins from the smallest value to the 99.5th percentile, stretched to contain the bounds.
+def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
+    """Return BINS equal bins from the smallest value to the 99.5th percentile, stretched to contain the bounds.
 
     The last bin also holds whatever lies above it: `beyond` says how many clips those are. Of fewer than FEW clips one
     is half a percent already: there the axis ends at the highest value, unless that lies FAR times as far out. From
     ROUNDED_FROM clips on, the ends are rounded outwards, so that new clips seldom move them and counts can be reused.
     The axis of a concept, or of a user's other probability, runs from 0 to 1.
     """
-    axis = _axis(scores, column, bound)
-    return _histogram(axis, _count_axis(scores, marks.keeps, axis))
-
-
-def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
     values = scores.ranked(column)
     low, high, highest = (values.at(_rank(values, share)) for share in (0.0, TOP, 1.0))
     if scores.clips < FEW and highest - low <= FAR * (high - low):

@@ -21,17 +21,17 @@ import pyarrow as pa
 from curation.dataset import schema
 from curation.decisions.by_part import ClipSet, Scores, clips_where, stored_rows
 from curation.decisions.caption_words import caption_flaws, caption_origins, caption_statistics
-from curation.decisions.decide import Marked, Outcome, judge, trims_of
+from curation.decisions.decide import Outcome, judge, trims_of
 from curation.decisions.distributions import correlations, described_scores, score_summaries
 from curation.decisions.other_columns import other_columns
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit
-from curation.decisions.score_table import (
-    ScoreTable,
-)
 from curation.decisions.source_table import COSTS, LOSSES
 from curation.decisions.source_table import open_sources as open_sources
 from curation.decisions.videos import PER_VIDEO, clips_of_sources, counted_runs
+from curation.moved import former
+
+__getattr__ = former(__name__, "curation.decisions._released")
 
 FORMATS = {"duration_s": "duration", "short_side": "resolution", "rate_fps": "frame rate"}
 """The plain columns that always get a histogram, with their titles."""
@@ -226,11 +226,6 @@ def joint(result: Outcome) -> dict[str, Any]:
         "clips": clips.astype(np.int64).tolist(),
         "seconds": (us / 1e6).tolist(),
     }
-
-
-def clips_per_source(scores: ScoreTable, marks: Marked) -> dict[str, Any]:
-    """The paper's figure 2: how many sources have 0, 1, 2-3, 4-7, ... clips, before and after the decision."""
-    return _clips_per_source(scores, ClipSet.of(marks.keeps))
 
 
 def _clips_per_source(scores: Scores, kept: ClipSet) -> dict[str, Any]:

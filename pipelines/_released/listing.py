@@ -6,15 +6,16 @@ from dataclasses import dataclass, field
 import numpy as np
 import pyarrow as pa
 
+from curation.decisions._released import ScoreTable
 from curation.decisions.by_part import ClipSet
 from curation.decisions.decide import Marked
 from curation.decisions.reasons import Bound
-from curation.decisions.score_table import ScoreTable
 from curation.decisions.videos import clips_of_sources
 from pipelines.catalog.queries.clip_list import ClipList
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import CAPTION, Edits
 from pipelines.catalog.words.filters import ANY_OF as ANY_OF
+from pipelines.choices.review.doubt import Doubts, Evidence, doubts_in
 from pipelines.search.find import Found, Question
 from pipelines.selection.by_verdict import named_reasons
 from pipelines.selection.conditions import column_of
@@ -104,3 +105,8 @@ def by_part(snapshot: Snapshot, places: np.ndarray) -> Iterator[np.ndarray]:
     """The places in pieces that fit in memory. In the dataset's own order, each piece is one part's."""
     clips = ClipList.of(snapshot.parts, places)
     return (ClipList(snapshot.parts, clips.clips) if is_ascending(places) else clips).batches(_PIECE_ROWS)
+
+
+def doubts(scores: ScoreTable, bounds: Sequence[Bound], marks: Marked, video: np.ndarray) -> Doubts:
+    """Return the doubts about these verdicts. `video` numbers each clip's video from 0."""
+    return doubts_in(scores, Evidence.of(scores, bounds), marks, video)

@@ -8,8 +8,8 @@ from typing import Any, cast
 
 import duckdb
 
+from curation.decisions._released import ScoreTable
 from curation.decisions.rules import parse_rules
-from curation.decisions.score_table import ScoreTable
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.catalog.queries.cache import Catalog

@@ -8,7 +8,7 @@ from typing import Protocol
 import numpy as np
 
 from curation.dataset.storage import Storage
-from curation.decisions.score_table import ScoreTable
+from curation.decisions._released import ScoreTable
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.duplicates.groups import clip_vectors
 from pipelines._released.opening import ClipTable

@@ -21,7 +21,7 @@ from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import LAST_FILTERS, Bound, judged_score
 from curation.decisions.rules import Rule, Rules, parse_rules
-from curation.decisions.score_table import ScoreTable, high_column, low_column
+from curation.decisions.score_table import high_column, low_column
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
@@ -216,7 +216,7 @@ class OpenDataset:
         return found
 
     def score_summaries(self, bounds: Sequence[Bound], more: Sequence[str] = ()) -> dict[str, dict[str, Any]]:
-        """`curation.decisions.distributions.score_summary` of every score, on axes that do not move with the bounds;
+        """`curation.decisions.distributions.score_summaries` of all scores, on axes that do not move with the bounds;
         also of the plain columns that have a bound or are in `more`."""
         return distributions.slider_summaries(self.parts, bounds, more)
 
@@ -352,14 +352,14 @@ class OpenDataset:
         found = self.rows(places_of_ids(self.parts, [clip_id]).tolist())
         return found[0] if found else None
 
-    # --- for released programs: all clips in memory ---
+    # --- for released programs: all clips in a `ScoreTable` ---
 
     @property
-    def scores(self) -> ScoreTable:
+    def scores(self) -> Any:
         """The snapshot's scores. Raises DatasetError or SchemaError."""
         return self.snapshot.all_scores
 
-    def reopen(self) -> ScoreTable:
+    def reopen(self) -> Any:
         """`refresh`, which returns `scores`."""
         return self._advance().all_scores
 

@@ -18,7 +18,6 @@ from curation.dataset.storage import Storage
 from curation.decisions.by_part import Scores, reusable
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
-from curation.decisions.score_table import ScoreTable
 from curation.moved import former
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.embedding.scorer import FRAMES
@@ -48,7 +47,10 @@ class HasFiles(Protocol):
 
 def as_scores(clips: Scores | HasFiles) -> Scores:
     """Return the clips in the form that a search reads."""
-    return clips if isinstance(clips, Scores) else ScoreTable(clips.files, scores=())
+    if isinstance(clips, Scores):
+        return clips
+    in_memory: Scores = former(__name__, "curation.decisions._released")("ScoreTable")(clips.files, scores=())
+    return in_memory
 
 
 def model_of(scores: Scores | HasFiles) -> str | None:

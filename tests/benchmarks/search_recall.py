@@ -24,8 +24,8 @@ from PIL import Image
 from curation.dataset.column_writer import write_batches
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
+from curation.decisions._released import ScoreTable
 from curation.decisions.clip_set import ClipSet
-from curation.decisions.score_table import ScoreTable
 from curation.scorers.concepts.calibration import Phrases
 from curation.scorers.concepts.classifier import Classifier, Description, fit
 from curation.weights.registry import Choice, choose, load, load_texts, name_of

@@ -33,9 +33,10 @@ from curation.decisions import decide as decisions
 from curation.decisions import presets
 from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, merged
+from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
-from curation.decisions.score_table import SchemaError, ScoreTable, text
+from curation.decisions.score_table import SchemaError, text
 from curation.decisions.split import COLUMN
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
@@ -223,7 +224,7 @@ def write_decision(
 
 def save(dataset: Dataset, scores: Scores, bounds: Sequence[Bound], name: str) -> dict[str, Any]:
     """Save what bounds say of every clip. Returns the record. The caller is in a transaction."""
-    if isinstance(scores, ScoreTable) or not is_large(dataset):
+    if isinstance(scores, PartScores) or not is_large(dataset):  # a released table is its own only part
         schema, rows = decided_rows(scores, bounds)
     else:
         schema, rows = MANIFEST, iter(pa.Table.from_pylist(write_parts(scores, bounds), MANIFEST).to_batches())

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from itertools import chain
+from typing import Any
 
 import duckdb
 import numpy as np
@@ -17,8 +18,9 @@ from curation.dataset.column_writer import write_batches
 from curation.dataset.extra_columns import with_free_names
 from curation.dataset.footers import read_footer
 from curation.dataset.schema import SCORES
-from curation.decisions.score_table import ScoreTable, connect, view_clips
+from curation.decisions.score_table import connect, view_clips
 from curation.decisions.source_table import open_sources
+from curation.moved import former
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import ClipPart, joined_parts
@@ -61,10 +63,11 @@ class LocalTables:
             rows = [read_footer(path).metadata.num_rows for path in self._clips] or [0]
         return ClipTable(con, self._clips, np.cumsum([0, *rows]))
 
-    def score_table(self, only: Collection[str] | None, sources: pa.Table | None) -> ScoreTable:
-        """Return the clips in memory. `only`: the built-in scores to read now. `sources`: instead of the dataset's."""
+    def score_table(self, only: Collection[str] | None, sources: pa.Table | None) -> Any:
+        """Return a released `ScoreTable`. `only`: the built-in scores to read now. `sources`: not the dataset's."""
+        score_table = former(__name__, "curation.decisions._released")("ScoreTable")
         with readable(self._dataset):
-            table = ScoreTable(self._clips, scores=None if only is None else [s for s in SCORES if s.name in only])
+            table = score_table(self._clips, scores=None if only is None else [s for s in SCORES if s.name in only])
             table.joined_parts = joined_parts(self._parts)
             open_sources(
                 table.con, current_source_files(self._dataset, self._folder.name) if sources is None else sources

@@ -15,7 +15,6 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.score_table import ScoreTable
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.decisions.sets import read_set
 from pipelines.catalog.queries.local_tables import ClipTable as ClipTable
@@ -105,25 +104,25 @@ class Snapshot:
 
         return self.once("local tables", copy)
 
-    # --- for released programs: all clips in memory, with one connection that needs `lock` ---
+    # --- for released programs: all clips in a `ScoreTable`, with one connection that needs `lock` ---
 
     @property
-    def scores(self) -> ScoreTable:
+    def scores(self) -> Any:
         """The scores, each read when a rule or query first names it."""
         return self.once("scores", partial(self.read_scores, only=()))
 
     @property
-    def all_scores(self) -> ScoreTable:
+    def all_scores(self) -> Any:
         """The same with every score read."""
         self._kept["scores"] = scores = self.once("all scores", self.read_scores)
         return scores
 
     @property
-    def table(self) -> ClipTable | ScoreTable:
+    def table(self) -> Any:
         """The clips without their scores."""
         return self.scores if "scores" in self._kept else self.once("table", self.read_table)
 
-    def read_scores(self, only: Collection[str] | None = None) -> ScoreTable:
+    def read_scores(self, only: Collection[str] | None = None) -> Any:
         """A table that is not kept, with the built-in scores named in `only` read, by default with all scores."""
         table = self._local_tables.score_table(only, self.sample.sources() if self.sample else None)
         table.sets = partial(read_set, self.dataset, edits=self.edits)

@@ -13,8 +13,11 @@ from curation.decisions.by_part import Scores
 from curation.decisions.decide import Marked
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, judged_score, read_for
-from curation.decisions.score_table import ScoreTable, high_column, low_column
+from curation.decisions.score_table import high_column, low_column
+from curation.moved import former
 from pipelines.catalog.words.reasons import reason_words
+
+__getattr__ = former(__name__, "pipelines._released.listing")
 
 _SCORES = ("overlay_area", "continuity", "text_area", "frame_drift", "crop_loss", "trim_loss")
 # Of a kept clip. Each cue is from 0 to 1.
@@ -68,11 +71,6 @@ class Evidence(NamedTuple):
     def columns_read(self) -> list[str]:
         """Return all its value columns."""
         return [*self.columns.values(), *(each.column for each in self.thresholds)]
-
-
-def doubts(scores: ScoreTable, bounds: Sequence[Bound], marks: Marked, video: np.ndarray) -> Doubts:
-    """Return the doubts about these verdicts. `video` numbers each clip's video from 0."""
-    return doubts_in(scores, Evidence.of(scores, bounds), marks, video)
 
 
 def doubts_in(part: PartScores, evidence: Evidence, marks: Marked, video: np.ndarray) -> Doubts:

@@ -4,7 +4,6 @@ import math
 import random
 from typing import Any
 
-import duckdb
 import pyarrow as pa
 import pytest
 import yaml
@@ -12,10 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset import schema
+from curation.decisions.by_part import Scores
 from curation.decisions.decide import TABLE, decided, resolve, summary
 from curation.decisions.rules import RulesError, parse_rules
-from curation.decisions.score_table import ScoreTable
 from tests.any_data import ANY
+from tests.curation.decisions.stored_scores import stored_scores
+from tests.examples import examples
 
 _VALUES = st.one_of(st.none(), st.sampled_from([0.0, 0.25, 0.5, 1.0, math.nan]), st.floats(-2, 2, width=32))
 _CLIPS = st.lists(
@@ -52,26 +53,23 @@ _RULES = st.fixed_dictionaries(
 )
 
 
-def table(con: duckdb.DuckDBPyConnection, clips: list[dict[str, Any]]) -> ScoreTable:
-    """In place of the one that the connection had before."""
+def table(clips: list[dict[str, Any]]) -> Scores:
     empty = dict.fromkeys(schema.CLIPS.names)
     rows = [
         empty | {"clip_id": f"c{number:03d}", "source_id": "s"} | clip for number, clip in enumerate([_SCORED, *clips])
     ]
-    con.execute("DROP VIEW IF EXISTS clips")
-    return ScoreTable(pa.Table.from_pylist(rows, schema.CLIPS), con=con)
+    return stored_scores(pa.Table.from_pylist(rows, schema.CLIPS))
 
 
-def kept(scores: ScoreTable, rules: dict[str, Any]) -> set[str]:
+def kept(scores: Scores, rules: dict[str, Any]) -> set[str]:
     rows = pa.Table.from_batches(decided(scores, resolve(scores, parse_rules(rules))), TABLE).to_pylist()
     return {row["clip_id"] for row in rows if row["keep"]}
 
 
+@examples(15)
 @given(_CLIPS, _RULES)
-def test_every_clip_is_kept_or_dropped_and_counted_once(
-    con: duckdb.DuckDBPyConnection, clips: list[dict[str, Any]], rules: dict[str, Any]
-) -> None:
-    scores = table(con, clips)
+def test_every_clip_is_kept_or_dropped_and_counted_once(clips: list[dict[str, Any]], rules: dict[str, Any]) -> None:
+    scores = table(clips)
     said = summary(scores, resolve(scores, parse_rules(rules)))
     assert said["clips"]["kept"] == len(kept(scores, rules))
     assert said["clips"]["kept"] + said["clips"]["dropped"] == scores.clips
@@ -80,25 +78,26 @@ def test_every_clip_is_kept_or_dropped_and_counted_once(
         assert rule["clips"]["scored"] + rule["clips"]["unscored"] == scores.clips
 
 
+@examples(15)
 @given(_CLIPS, _RULES, st.randoms(use_true_random=False))
 def test_the_order_of_rules_changes_no_clip(
-    con: duckdb.DuckDBPyConnection, clips: list[dict[str, Any]], rules: dict[str, Any], shuffled: random.Random
+    clips: list[dict[str, Any]], rules: dict[str, Any], shuffled: random.Random
 ) -> None:
-    scores, names = table(con, clips), list(rules)
+    scores, names = table(clips), list(rules)
     shuffled.shuffle(names)
     assert kept(scores, {name: rules[name] for name in names}) == kept(scores, rules)
 
 
+@examples(15)
 @given(_CLIPS, _RULES, st.floats(-1, 1), st.floats(0, 1), st.sampled_from(["motion.coarse", "text_area"]))
 def test_a_stricter_threshold_never_keeps_more(
-    con: duckdb.DuckDBPyConnection,
     clips: list[dict[str, Any]],
     rules: dict[str, Any],
     bound: float,
     more: float,
     name: str,
 ) -> None:
-    scores = table(con, clips)
+    scores = table(clips)
     assert kept(scores, rules | {name: {"min": bound + more}}) <= kept(scores, rules | {name: {"min": bound}})
     assert kept(scores, rules | {name: {"max": bound - more}}) <= kept(scores, rules | {name: {"max": bound}})
     small, large = sorted(round(99 * abs(each)) for each in (bound, more))

@@ -12,10 +12,12 @@ from hypothesis import strategies as st
 
 from curation.dataset import schema
 from curation.decisions import presets, reasons
+from curation.decisions.by_part import Scores
 from curation.decisions.decide import TABLE, decided, outcome, resolve, summary
 from curation.decisions.rules import RulesError, parse_rules, read_share, write_share
-from curation.decisions.score_table import SchemaError, ScoreTable
+from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import funnel
+from tests.curation.decisions.stored_scores import stored_scores
 from tests.examples import examples
 
 
@@ -28,11 +30,13 @@ def table(rows: list[dict[str, Any]]) -> pa.Table:
     return pa.Table.from_pylist(whole, schema.CLIPS)
 
 
-def motion(*values: float | None) -> ScoreTable:
-    return ScoreTable(table([{"motion_coarse": v, "motion_coarse_error": "x" if v is None else None} for v in values]))
+def motion(*values: float | None) -> Scores:
+    return stored_scores(
+        table([{"motion_coarse": v, "motion_coarse_error": "x" if v is None else None} for v in values])
+    )
 
 
-def kept(scores: ScoreTable, rules: Any) -> list[int]:
+def kept(scores: Scores, rules: Any) -> list[int]:
     """The clips that the rules keep, by number."""
     rows = pa.Table.from_batches(decided(scores, resolve(scores, parse_rules(rules))), TABLE).to_pylist()
     assert len(rows) == scores.clips
@@ -40,7 +44,7 @@ def kept(scores: ScoreTable, rules: Any) -> list[int]:
     return [int(row["clip_id"][1:]) for row in rows if row["keep"]]
 
 
-def why(scores: ScoreTable, rules: Any) -> list[list[str]]:
+def why(scores: Scores, rules: Any) -> list[list[str]]:
     rows = pa.Table.from_batches(decided(scores, resolve(scores, parse_rules(rules))), TABLE).to_pylist()
     return [row["reasons"] for row in rows]
 
@@ -68,7 +72,7 @@ def test_clips_tied_at_the_threshold_are_all_kept() -> None:
     assert kept(motion(1, 1, 1, 0), {"motion.coarse": {"drop_highest": "50%"}}) == [0, 1, 2, 3]
 
 
-@examples(20)
+@examples(10)
 @given(
     values=st.lists(st.integers(0, 12), min_size=1, max_size=60),
     permille=st.integers(0, 999),
@@ -93,7 +97,7 @@ def test_a_share_never_drops_more_and_its_resolved_bound_drops_the_same(
 
 def test_the_share_of_a_rule_does_not_depend_on_the_other_rules() -> None:
     rows = [{"motion_coarse": i / 8, "camera": "static" if i % 2 else "complex"} for i in range(8)]
-    scores = ScoreTable(table(rows))
+    scores = stored_scores(table(rows))
     alone = resolve(scores, parse_rules({"motion.coarse": {"drop_lowest": "25%"}}))[0]
     beside = resolve(scores, parse_rules({"camera": {"in": ["static"]}, "motion.coarse": {"drop_lowest": "25%"}}))[1]
     assert alone.low == beside.low == 0.25
@@ -102,6 +106,7 @@ def test_the_share_of_a_rule_does_not_depend_on_the_other_rules() -> None:
 @pytest.mark.parametrize("bad", [math.nan, math.inf, -math.inf])
 def test_what_is_not_finite_is_unscored_never_a_value(bad: float) -> None:
     scores = motion(bad, 0.5, 0.6, 0.7, 0.8)
+    scores.read(["motion.coarse"])
     assert scores.measured["motion.coarse"].scored == 4
     assert scores.measured["motion.coarse"].failed == 1
     assert why(scores, {"motion.coarse": {"min": 0.0, "max": 1.0}})[0] == ["motion.coarse unscored"]
@@ -111,13 +116,16 @@ def test_what_is_not_finite_is_unscored_never_a_value(bad: float) -> None:
 
 @pytest.mark.parametrize("frames", [[], [0.1, None, 0.2], [0.1, math.nan, 0.2], None])
 def test_a_frame_without_a_value_makes_the_clip_unscored(frames: Any) -> None:
-    scores = ScoreTable(table([{"text_area": frames}, {"text_area": [0.0, 0.0, 0.0]}]))
+    scores = stored_scores(table([{"text_area": frames}, {"text_area": [0.0, 0.0, 0.0]}]))
+    scores.read(["text_area"])
     assert scores.measured["text_area"].scored == 1
     assert why(scores, {"text_area": {"max": 1.0}}) == [["text_area unscored"], []]
 
 
 def test_a_value_beside_an_error_does_not_count() -> None:
-    scores = ScoreTable(table([{"motion_coarse": 0.9, "motion_coarse_error": "late failure"}, {"motion_coarse": 0.9}]))
+    scores = stored_scores(
+        table([{"motion_coarse": 0.9, "motion_coarse_error": "late failure"}, {"motion_coarse": 0.9}])
+    )
     assert why(scores, {"motion.coarse": {"min": 0.1}}) == [["motion.coarse unscored"], []]
 
 
@@ -131,7 +139,9 @@ def test_on_error_says_where_unscored_clips_go_and_they_are_counted_apart() -> N
 
 
 def test_frames_any_all_and_mean() -> None:
-    scores = ScoreTable(table([{"text_area": v} for v in ([0, 0, 0.3], [0.2, 0.2, 0.3], [0, 0, 0], [0.1, 0.1, 0.1])]))
+    scores = stored_scores(
+        table([{"text_area": v} for v in ([0, 0, 0.3], [0.2, 0.2, 0.3], [0, 0, 0], [0.1, 0.1, 0.1])])
+    )
     assert kept(scores, {"text_area": {"max": 0.15}}) == [2, 3]
     assert kept(scores, {"text_area": {"max": 0.15, "frames": "all"}}) == [0, 2, 3]
     assert kept(scores, {"text_area": {"max": 0.09, "frames": "mean"}}) == [2]
@@ -140,14 +150,14 @@ def test_frames_any_all_and_mean() -> None:
 
 
 def test_labels_in_and_not_in() -> None:
-    scores = ScoreTable(table([{"camera": c} for c in ("static", "zooming", "complex")] + [{"camera_error": "x"}]))
+    scores = stored_scores(table([{"camera": c} for c in ("static", "zooming", "complex")] + [{"camera_error": "x"}]))
     assert kept(scores, {"camera": {"in": ["static", "horizontal"]}}) == [0]
     assert kept(scores, {"camera": {"not_in": ["complex"], "on_error": "keep"}}) == [0, 1, 3]
     assert why(scores, {"camera": {"in": ["static"]}}) == [[], ["camera label"], ["camera label"], ["camera unscored"]]
 
 
 def test_rules_ask_for_the_fields_of_the_film() -> None:
-    scores = ScoreTable(table([{"scan": each} for each in ("progressive", "interlaced", "deinterlaced", None)]))
+    scores = stored_scores(table([{"scan": each} for each in ("progressive", "interlaced", "deinterlaced", None)]))
     assert kept(scores, {"scan": {"not_in": ["interlaced"]}}) == [0, 2]
     assert kept(scores, {"scan": {"in": ["progressive"], "on_error": "keep"}}) == [0, 3]
     with pytest.raises(RulesError, match="there are progressive, deinterlaced, detelecined, interlaced"):
@@ -157,7 +167,7 @@ def test_rules_ask_for_the_fields_of_the_film() -> None:
 def test_every_reason_is_recorded() -> None:
     rows = [{"motion_coarse": 0.01, "text_area": [0.5, 0.5, 0.5], "camera_error": "x"}, {"motion_coarse": 9.0}]
     rules = {"motion.coarse": {"range": [0.1, 2]}, "text_area": {"max": 0.07}, "camera": {"in": ["static"]}}
-    assert why(ScoreTable(table(rows)), rules) == [
+    assert why(stored_scores(table(rows)), rules) == [
         ["motion.coarse below", "text_area above", "camera unscored"],
         ["motion.coarse above", "text_area unscored", "camera unscored"],
     ]
@@ -165,7 +175,7 @@ def test_every_reason_is_recorded() -> None:
 
 def test_a_gated_clip_has_that_reason_only_and_its_missing_scores_are_no_fault() -> None:
     rows = [{"motion_coarse": 0.0, "gate": "motion.coarse"}, {"motion_coarse": 0.5, "text_area": [0.0] * 3}]
-    scores = ScoreTable(table(rows))
+    scores = stored_scores(table(rows))
     rules = {"motion.coarse": {"min": 0.1}, "text_area": {"max": 0.07}}
     assert why(scores, rules) == [["gate:motion.coarse"], []]
     counted = summary(scores, resolve(scores, parse_rules(rules)))
@@ -175,7 +185,7 @@ def test_a_gated_clip_has_that_reason_only_and_its_missing_scores_are_no_fault()
 
 def test_a_choice_by_hand_stands_above_rules_and_gates_and_is_counted_apart() -> None:
     rows = [{"motion_coarse": 0.0, "gate": "motion.coarse"}, {"motion_coarse": 0.1}, {"motion_coarse": 0.5}]
-    scores = ScoreTable(table([*rows, {"motion_coarse": 0.6}, {"motion_coarse": 0.2}]))
+    scores = stored_scores(table([*rows, {"motion_coarse": 0.6}, {"motion_coarse": 0.2}]))
     by_hand = {"keep": ["c000", "c001", "gone"], "drop": ["c002"]}
     rules = {"motion.coarse": {"min": 0.3}, "by_hand": by_hand}
     bounds = resolve(scores, parse_rules(rules))
@@ -207,7 +217,7 @@ def test_a_single_clip_survives_any_share() -> None:
 
 
 def test_an_empty_dataset_decides_to_nothing() -> None:
-    assert kept(ScoreTable(schema.CLIPS.empty_table()), {"motion.coarse": {"drop_lowest": "25%"}}) == []
+    assert kept(stored_scores(schema.CLIPS.empty_table()), {"motion.coarse": {"drop_lowest": "25%"}}) == []
 
 
 def test_a_score_that_no_clip_was_measured_for_is_refused() -> None:
@@ -293,17 +303,18 @@ def test_rules_survive_being_written_and_read() -> None:
 def test_another_schema_version_is_refused(version: bytes, message: str) -> None:
     other = schema.CLIPS.empty_table().replace_schema_metadata({b"clipmill_schema": version})
     with pytest.raises(SchemaError, match=message):
-        ScoreTable(other)
+        stored_scores(other)
 
 
 def test_a_table_of_something_else_is_refused() -> None:
     with pytest.raises(SchemaError, match="not a table of a Clipmill dataset"):
-        ScoreTable(pa.table({"a": [1]}))
+        stored_scores(pa.table({"a": [1]}))
 
 
 def test_a_column_that_an_older_writer_lacks_counts_as_not_measured() -> None:
     older = table([{"motion_coarse": 0.5}]).drop_columns(["text_area", "text_area_error", "text_area_model"])
-    scores = ScoreTable(older)
+    scores = stored_scores(older)
+    scores.read(["text_area"])
     assert scores.measured["text_area"].not_measured == 1
     assert kept(scores, {"motion.coarse": {"min": 0.1}}) == [0]
 

@@ -1,107 +1,20 @@
-"""Score columns in memory: read right from any files, and every count and rank exact, also over many blocks."""
+"""Score columns of many clips: every count and rank exact, also over many blocks."""
 
-import math
-from collections.abc import Sequence
-from pathlib import Path
-from typing import Any
-
+import duckdb
 import numpy as np
 import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from curation.dataset import schema
-from curation.decisions.decide import marked, outcome, resolve
+from curation.decisions.by_part import Scores
+from curation.decisions.decide import outcome, resolve
 from curation.decisions.rules import parse_rules
-from curation.decisions.score_columns import ROWS, Ranked, over_blocks, spread
-from curation.decisions.score_table import ScoreTable
-
-KNOWN = tuple(each for each in schema.SCORES if each.name in ("motion.coarse", "camera", "text_area"))
-NAN, INF = math.nan, math.inf
-
-
-def rows_of(values: Sequence[tuple[Any, Any, Any, Any]]) -> pa.Table:
-    """Clips with (motion, camera, text areas, gate); an error stands where a value is the exception's text."""
-    rows = []
-    for i, (motion, camera, areas, gate) in enumerate(values):
-        row = dict.fromkeys(schema.CLIPS.names) | {"clip_id": f"{i:032x}", "source_id": "a", "duration_s": 1.5 + i}
-        failed = motion == "failed"
-        row |= {
-            "motion_coarse": None if failed else motion,
-            "motion_coarse_error": "odd: one frame" if failed else None,
-        }
-        rows.append(row | {"camera": camera, "text_area": areas, "gate": gate})
-    return pa.Table.from_pylist(rows, schema.CLIPS)
-
-
-def test_only_finite_numbers_are_values_whatever_file_they_come_from(tmp_path: Path) -> None:
-    first = rows_of([(0.5, "zooming", [0.1, 0.3], None), (NAN, "horizontal", [0.2], None), ("failed", None, [], None)])
-    second = rows_of(
-        [
-            (INF, "static", [0.1, None], "black"),
-            (None, "horizontal", [0.3, NAN, 0.1], None),
-            (-1.0, "zooming", [0.7, 0.1, 0.4], None),
-        ]
-    )
-    for number, table in enumerate((first, second)):
-        pq.write_table(table, tmp_path / f"part-{number}.parquet")
-    with_fewer = second.drop_columns(["watermark", "watermark_error", "watermark_model"])
-    pq.write_table(with_fewer, tmp_path / "part-1.parquet")  # as an older clipmill wrote it
-    table = ScoreTable([str(tmp_path / f"part-{number}.parquet") for number in (0, 1)], scores=KNOWN)
-    columns = table.columns
-    np.testing.assert_array_equal(columns.values["motion.coarse"], np.float32([0.5, NAN, NAN, NAN, NAN, -1]))
-    np.testing.assert_array_equal(columns.values["text_area|low"], np.float32([0.1, 0.2, NAN, NAN, NAN, 0.1]))
-    np.testing.assert_array_equal(columns.values["text_area|high"], np.float32([0.3, 0.2, NAN, NAN, NAN, 0.7]))
-    np.testing.assert_array_almost_equal(columns.values["text_area|mean"], np.float32([0.2, 0.2, NAN, NAN, NAN, 0.4]))
-    assert [["", *columns.labels["camera"]][code] for code in columns.values["camera"]] == [
-        "zooming", "horizontal", "", "static", "horizontal", "zooming",
-    ]  # fmt: skip
-    assert columns.gates == ["black"]
-    assert columns.gate.tolist() == [0, 0, 0, 1, 0, 0]
-    assert columns.us.tolist() == [1.5e6, 2.5e6, 3.5e6, 1.5e6, 2.5e6, 3.5e6]
-    measured = table.measured["motion.coarse"]
-    assert (measured.scored, measured.failed, measured.not_measured) == (2, 3, 1)
-    assert table.provenance(KNOWN[0]).examples == {"odd": "odd: one frame"}
-    assert table.con.execute('SELECT count("motion.coarse"), sum("motion.coarse") FROM scores').fetchall() == [
-        (2, -0.5)
-    ]
-
-
-def test_rows_are_those_of_the_files_with_their_embeddings_or_without(tmp_path: Path) -> None:
-    clips = rows_of([(float(i), "static", [0.1], None) for i in range(6)])
-    vectors = pa.array([np.float16([i, 1]) for i in range(6)], pa.list_(pa.float16()))
-    clips = clips.set_column(clips.column_names.index("embedding"), "embedding", vectors)
-    paths = [str(tmp_path / f"part-{number}.parquet") for number in (0, 1)]
-    for number, path in enumerate(paths):
-        pq.write_table(clips.slice(3 * number, 3), path)
-    wanted = [clips.slice(i, 1).to_pylist()[0] | {"place": i} for i in (4, 0, 2)]
-    for source in (paths, clips):
-        table = ScoreTable(source, scores=KNOWN)
-        whole, short = table.rows([4, 9, 0, 2]), table.rows([4, 9, 0, 2], embeddings=False)
-        assert [{name: row[name] for name in wanted[0]} for row in whole] == wanted
-        large = ("embedding", "copy_signature")
-        assert short == [{name: each for name, each in row.items() if name not in large} for row in whole]
-
-
-@given(
-    st.lists(st.one_of(st.sampled_from([0.0, -0.0, 0.5, NAN]), st.floats(width=32, allow_nan=True)), max_size=60),
-    st.integers(1, 5),
-)
-def test_ranks_are_those_of_the_sorted_values(values: list[float], step: int) -> None:
-    column = np.array([NAN if math.isinf(value) else value for value in values], np.float32)
-    ordered = np.sort(column[~np.isnan(column)])
-    ranked = Ranked(column, (0.0, 0.5, 1.0), step)
-    assert ranked.count == len(ordered)
-    assert [ranked.at(place) for place in range(len(ordered))] == ordered.tolist()
-    for bound in ordered:
-        assert ranked.below(bound) == (ordered < bound).sum()
-        assert ranked.above(bound) == (ordered > bound).sum()
+from curation.decisions.score_columns import ROWS, over_blocks, spread
+from tests.curation.decisions.stored_scores import stored_scores
 
 
 @pytest.fixture(scope="module")
-def many() -> ScoreTable:
+def clips() -> pa.Table:
     """More clips than several blocks hold, so that threads share them."""
     rng = np.random.default_rng(1)
     n = 4 * ROWS + 12_345
@@ -117,35 +30,35 @@ def many() -> ScoreTable:
         "camera": pa.array(camera),
     }
     arrays = [columns[f.name] if f.name in columns else pa.nulls(n, f.type) for f in schema.CLIPS]
-    return ScoreTable(pa.Table.from_arrays(arrays, schema=schema.CLIPS), scores=KNOWN)
+    return pa.Table.from_arrays(arrays, schema=schema.CLIPS)
 
 
-def test_counts_over_many_blocks_are_what_duckdb_says(many: ScoreTable) -> None:
+@pytest.fixture(scope="module")
+def many(clips: pa.Table) -> Scores:
+    return stored_scores(clips)
+
+
+def test_counts_over_many_blocks_are_what_duckdb_says(clips: pa.Table, many: Scores) -> None:
     rules = parse_rules({"motion.coarse": {"drop_lowest": "25%", "max": 1.5}, "camera": {"not_in": ["horizontal"]}})
     bounds = resolve(many, rules)
     motion = f"motion_coarse >= {bounds[0].low}::FLOAT AND motion_coarse <= 1.5::FLOAT"
     condition = f"gate IS NULL AND {motion} AND camera != 'horizontal'"
-    clips, seconds = many.con.execute(f"SELECT count(*), sum(duration_s) FROM clips WHERE {condition}").fetchall()[0]
+    table = duckdb.from_arrow(clips.select(["gate", "motion_coarse", "camera", "duration_s"]))
+    count, seconds = table.filter(condition).aggregate("count(*), sum(duration_s)").fetchall()[0]
     kept = outcome(many, bounds).kept
-    assert kept[0] == clips
+    assert kept[0] == count
     assert kept[1] == pytest.approx(seconds, abs=1e-6)
-    ordered = np.sort(np.asarray(many.columns.values["motion.coarse"]))
-    ordered = ordered[~np.isnan(ordered)]
+    ordered = np.sort(clips["motion_coarse"].drop_null().to_numpy())
     assert bounds[0].low == pytest.approx(float(ordered[len(ordered) // 4]))
-    with marked(many, bounds) as marks:
-        assert many.con.execute(f"SELECT sum(keep) FROM {marks.relation}").fetchall() == [(clips,)]
-        for reason in marks.reasons:
-            bits = int(np.count_nonzero(marks.has(reason)))
-            assert bits == outcome(many, bounds).total(outcome(many, bounds).has([reason]))[0]
 
 
 def test_more_reasons_than_a_table_has_bits_give_the_same_counts(
-    many: ScoreTable, monkeypatch: pytest.MonkeyPatch
+    clips: pa.Table, many: Scores, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bounds = resolve(many, parse_rules({"motion.coarse": {"min": 0.2, "max": 1.0}, "camera": {"in": ["static"]}}))
     dense = outcome(many, bounds)
     monkeypatch.setattr("curation.decisions.decide._DENSE_BITS", 0)
-    grouped = outcome(many, bounds)
+    grouped = outcome(stored_scores(clips), bounds)  # `many` has kept its answer
     for name in ("masks", "clips", "us"):
         np.testing.assert_array_equal(getattr(dense, name), getattr(grouped, name))
 

@@ -1,7 +1,6 @@
 """The sums close, what could not be scored stands apart, and every count agrees with counting by hand."""
 
 import json
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,13 +12,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset import schema
+from curation.decisions.by_part import Scores
 from curation.decisions.caption_words import captions, origins
 from curation.decisions.decide import decided, outcome, resolve
 from curation.decisions.rules import parse_rules
-from curation.decisions.score_table import ScoreTable, connect
-from curation.decisions.source_table import open_sources
+from curation.decisions.score_table import connect, view_clips
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
 from curation.source import failed_row
+from pipelines.catalog.dataset import Dataset
+from tests.curation.decisions.stored_scores import open_scores, stored_scores
 from tests.examples import examples
 from tests.synthetic import make_dataset
 
@@ -36,21 +37,17 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def scores(folder: Path) -> Iterator[ScoreTable]:
-    table = ScoreTable([str(path) for path in sorted((folder / "clips").iterdir())])
-    open_sources(table.con, [str(path) for path in sorted((folder / "sources").iterdir())])
-    yield table
-    table.con.close()
-    del table.con  # what outlives the interpreter's last test is reported as a leak
+def scores(folder: Path) -> Scores:
+    return open_scores(folder)
 
 
 @pytest.fixture(scope="module")
-def found(scores: ScoreTable) -> dict[str, Any]:
+def found(scores: Scores) -> dict[str, Any]:
     return statistics(scores, resolve(scores, parse_rules(RULES)))
 
 
 @pytest.fixture(scope="module")
-def rows(folder: Path, scores: ScoreTable) -> list[dict[str, Any]]:
+def rows(folder: Path, scores: Scores) -> list[dict[str, Any]]:
     """The clips with their reasons, joined without DuckDB."""
     reasons = pa.Table.from_batches(decided(scores, resolve(scores, parse_rules(RULES)))).to_pylist()
     by_id = {row["clip_id"]: row["reasons"] for row in reasons}
@@ -70,19 +67,17 @@ def test_seconds_in_equal_seconds_lost_plus_seconds_kept(found: dict[str, Any]) 
 
 
 def test_a_missing_second_shows_as_unaccounted(folder: Path) -> None:
-    table = ScoreTable([str(path) for path in sorted((folder / "clips").iterdir())])
     sources = pq.read_table(folder / "sources/part-00000.parquet").to_pylist()
     sources[0]["duration_s"] += 2.5
-    open_sources(table.con, pa.Table.from_pylist(sources, schema.SOURCES))
+    table = stored_scores(Dataset(folder).clips(), pa.Table.from_pylist(sources, schema.SOURCES))
     assert statistics(table, [])["funnel"]["unaccounted_s"] == pytest.approx(2.5, abs=1e-4)
 
 
 def test_the_seconds_of_a_film_that_failed_came_in_and_were_lost(folder: Path) -> None:
-    table = ScoreTable([str(path) for path in sorted((folder / "clips").iterdir())])
     sources = pq.read_table(folder / "sources/part-00000.parquet").to_pylist()
     films = sum(row["duration_s"] or 0.0 for row in sources)
     sources.append(failed_row("/films/damaged.mp4", "damaged_frames", "all of it", duration_s=30.0))
-    open_sources(table.con, pa.Table.from_pylist(sources, schema.SOURCES))
+    table = stored_scores(Dataset(folder).clips(), pa.Table.from_pylist(sources, schema.SOURCES))
     funnel = statistics(table, [])["funnel"]
     seconds = {step["step"]: step["seconds"] for step in funnel["steps"]}
     assert seconds["sources"] == pytest.approx(films + 30.0, abs=1e-4)
@@ -124,13 +119,7 @@ def test_among_few_clips_the_axis_reaches_the_highest_unless_it_lies_far_out(
         row["motion_coarse"], row["motion_coarse_error"] = (highest if i == 15 else i / 10), None
 
     root = make_dataset(tmp_path / "few", clips=16, media=False, change=change)
-    table = ScoreTable([str(path) for path in (root / "clips").iterdir()])
-    open_sources(table.con, [str(path) for path in (root / "sources").iterdir()])
-    try:
-        axis = statistics(table, [])["scores"]["motion.coarse"]["histogram"]
-    finally:
-        table.con.close()
-        del table.con
+    axis = statistics(open_scores(root), [])["scores"]["motion.coarse"]["histogram"]
     assert axis["high"] == pytest.approx(end)
     assert axis["beyond"] == (highest > end)
     assert sum(axis["clips"]) == 16
@@ -208,8 +197,7 @@ def test_statistics_are_plain_json_without_nan(found: dict[str, Any]) -> None:
 
 
 def test_an_empty_dataset_has_statistics_too() -> None:
-    table = ScoreTable(schema.CLIPS.empty_table())
-    open_sources(table.con, schema.SOURCES.empty_table())
+    table = stored_scores(schema.CLIPS.empty_table())
     found = statistics(table, resolve(table, parse_rules(RULES)))
     assert found["yield"]["kept_share"] is None
     json.dumps(found, allow_nan=False)
@@ -223,8 +211,7 @@ def test_degenerate_columns_give_statistics(values: list[float | None]) -> None:
         | {"motion_coarse_error": None if v is not None else "broken"}
         for i, v in enumerate(values)
     ]
-    table = ScoreTable(pa.Table.from_pylist(rows, schema.CLIPS))
-    open_sources(table.con, schema.SOURCES.empty_table())
+    table = stored_scores(pa.Table.from_pylist(rows, schema.CLIPS))
     found = statistics(table, resolve(table, parse_rules({"motion.coarse": {"drop_lowest": "50%"}})))
     json.dumps(found, allow_nan=False)
     scored = [v for v in values if v is not None]
@@ -252,7 +239,7 @@ def test_whatever_the_clips_drops_and_kept_add_up(clips: list[Any], low: float, 
         | {"motion_coarse_error": "x" if m is None else None, "camera_error": "x" if c is None else None}
         for i, (m, c, us, g) in enumerate(clips)
     ]
-    table = ScoreTable(pa.Table.from_pylist(rows, schema.CLIPS))
+    table = stored_scores(pa.Table.from_pylist(rows, schema.CLIPS))
     rules = parse_rules({"rules": {"motion.coarse": {"min": low}, "camera": {"in": ["static"]}}, "on_error": on_error})
     result = outcome(table, resolve(table, rules))
     first = [result.total(result.has(result.of(step))) for step in result.steps]
@@ -264,7 +251,7 @@ def test_whatever_the_clips_drops_and_kept_add_up(clips: list[Any], low: float, 
 
 
 def test_the_funnel_of_every_source_adds_up_to_the_whole(
-    scores: ScoreTable, found: dict[str, Any], rows: list[dict[str, Any]]
+    scores: Scores, found: dict[str, Any], rows: list[dict[str, Any]]
 ) -> None:
     bounds = resolve(scores, parse_rules(RULES))
     sources = pa.Table.from_batches(per_source(scores, bounds), PER_SOURCE).to_pylist()
@@ -294,8 +281,9 @@ def test_origins_of_captions_say_who_wrote_them_what_failed_and_what_was_not_mer
     merged = blank | {"caption_merged": "a dog", "caption_merged_model": "llm"}
     failed = blank | {"caption_merged_error": "no_caption", "caption_merged_model": "llm"}
     rows = [merged, failed, *[merged | {"merge_fallback": reason} for reason in ("same", "new_facts", "same")]]
-    table = ScoreTable(pa.Table.from_pylist(rows, schema.CLIPS))
-    assert origins(table.con, ["caption_spatial", "caption_merged"]) == {
+    con = connect()
+    view_clips(con, pa.Table.from_pylist(rows, schema.CLIPS))
+    assert origins(con, ["caption_spatial", "caption_merged"]) == {
         "caption_merged": {
             "models": {"llm": 5},
             "errors": [{"reason": "no_caption", "clips": 1, "example": "no_caption"}],

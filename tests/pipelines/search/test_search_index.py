@@ -15,8 +15,8 @@ import clipmill
 from curation.dataset.column_writer import write_batches
 from curation.dataset.segment import parquet_bytes, parquet_options
 from curation.dataset.storage import Storage
+from curation.decisions._released import ScoreTable
 from curation.decisions.clip_set import ClipSet
-from curation.decisions.score_table import ScoreTable
 from curation.scorers.concepts.calibration import unit
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.parted_scores import PartedScores
