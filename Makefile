@@ -9,6 +9,7 @@
 #   make sequences     the same for the state machine that changes datasets
 #   make test-long     those, a two-node cluster whose processes are killed, and
 #                      large models from the Hugging Face hub; each of LONG_GROUPS is a target too
+#   make coverage      the lines and branches that no test of CI reaches (test-results/coverage/)
 #   make format        apply the code style
 #   TORCH=cuda make …  set up with the CUDA build of torch instead of the CPU build
 
@@ -17,6 +18,7 @@ PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d"
 	$$system -c 'import ensurepip' 2>/dev/null && echo $$system || echo python3)
 TORCH ?= cpu
 GROUP := slow
+COVERED := quick,slow
 LONG_GROUPS := long-benchmarks long-walk-throughs long-models long-training long-jobs long-datasets
 VERSIONS ?= newest lowest python3.13
 export ORT_DISABLE_TELEMETRY := 1
@@ -52,7 +54,7 @@ AZURITE_VERSION := 3.35.0
 AZURITE := .venv/azurite-$(AZURITE_VERSION)/node_modules/.bin/azurite-blob
 ACTIONLINT := .venv/actionlint/bin/actionlint
 
-.PHONY: demo test test-groups test-install test-long $(LONG_GROUPS) properties sequences system models lint lint-workflow types tests fast format setup clean
+.PHONY: demo test test-groups test-install test-long $(LONG_GROUPS) properties sequences coverage system models lint lint-workflow types tests fast format setup clean
 
 setup: $(READY) ; @:
 
@@ -137,6 +139,13 @@ properties: setup system models
 
 sequences: setup system models
 	@$(NEW_EXAMPLES) --dist load $(STATE_MACHINE)
+
+# Tracing slows the tests, so they get more time. The report is written also if some of them fail.
+coverage: setup system models
+	@rm -rf test-results/coverage
+	@$(TESTING) $(BIN)/coverage run -m pytest -n 2 --dist loadgroup --max-worker-restart 0 --timeout 1200 --group $(COVERED); \
+	failed=$$?; $(BIN)/coverage combine -q && $(BIN)/coverage html -q -d test-results/coverage/html && \
+	$(BIN)/coverage report && exit $$failed
 
 format: setup
 	@$(BIN)/ruff check --fix .

@@ -58,5 +58,10 @@ def test_the_workflow_runs_every_group_and_every_target_of_ci():
     assert sorted(re.findall(r"GROUP=(\w+)", " ".join(targets))) == sorted(SLOW)
     in_script = re.findall(r"^make (?!setup)([\w-]+)", (TESTS.parent / ".ci/run").read_text(), re.M)
     assert {target.split()[0] for target in targets} == set(in_script)
-    assert workflow["jobs"]["night"]["strategy"]["matrix"]["target"] == [*LONG_GROUPS, "properties", "sequences"]
+    assert workflow["jobs"]["night"]["strategy"]["matrix"]["target"] == [
+        *LONG_GROUPS,
+        "properties",
+        "sequences",
+        "coverage",
+    ]
     assert f"LONG_GROUPS := {' '.join(LONG_GROUPS)}\n" in (TESTS.parent / "Makefile").read_text()

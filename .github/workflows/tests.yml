@@ -1,4 +1,4 @@
-# The targets of .ci/run as parallel jobs for every change, the CPU image, and the long tests at night.
+# The targets of .ci/run as parallel jobs for every change, the CPU image, and the long tests and coverage at night.
 name: tests
 
 on:
@@ -75,5 +75,5 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [long-benchmarks, long-walk-throughs, long-models, long-training, long-jobs, long-datasets, properties, sequences]
+        target: [long-benchmarks, long-walk-throughs, long-models, long-training, long-jobs, long-datasets, properties, sequences, coverage]
     steps: *steps
