@@ -40,7 +40,8 @@ def read(name: str) -> dict[str, Any]:
 
 def versions(name: str) -> list[dict[str, Any]]:
     """The preset as each release had it, oldest first, and at last as it is now. Raises RulesError."""
-    released = read_yaml((files("curation.decisions") / "released_presets.yaml").read_bytes())
+    parent = __name__.rpartition(".")[0]
+    released = read_yaml((files(parent) / "released_presets.yaml").read_bytes())
     return [*released.get(name, {}).values(), read(name)]
 
 
