@@ -16,9 +16,9 @@ from unittest import mock
 import numpy as np
 import pytest
 import yaml
-from pipelines.job.spec import read_spec
 
 from pipelines.job.curate import curate
+from pipelines.job.spec import read_spec
 from pipelines.job.status.live import Progress
 from tests.model.training.training_shards import encode, moving_square
 from tests.released.answers import of_dataset, of_shards, run

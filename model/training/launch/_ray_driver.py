@@ -62,6 +62,10 @@ class _RayAttempt:
     error: BaseException | None = None
     has_room_since: float | None = None
 
+    @property
+    def hosts(self) -> set[str]:
+        return {rank.host for rank in self.ranks.values()}
+
 
 class Driver:
     """Runs one launch on the Ray that is connected.
@@ -87,8 +91,10 @@ class Driver:
         self._config, self._least, self._each, self._retries, self._stop = config, least, each, retries, stop
         self._room = Room(least, most, each)
         self._launch = secrets.token_hex(8)
-        self._mailbox = ray.remote(num_cpus=0, **pinned_to(this_node()))(Mailbox).remote()
+        options = {"num_cpus": 0, "max_restarts": -1, "max_task_retries": -1} | pinned_to(this_node())
+        self._mailbox = ray.remote(**options)(Mailbox).remote()
         self._outages = 0
+        self._proven_hosts: set[str] = set()  # those of attempts that met no permanent error
 
     def run(self) -> None:
         """Return when the run is done.
@@ -112,6 +118,7 @@ class Driver:
             elif self._stop.is_asked():
                 raise Interrupted(attempt.stopped.message)
             else:
+                self._proven_hosts |= attempt.hosts
                 log.warning("saved, and starting again: %s", attempt.stop.reason or "a rank got a signal")
         raise Interrupted("stopped between two attempts; run again to resume")
 
@@ -215,9 +222,11 @@ class Driver:
         """Return when it is time for the next attempt, or raise why there is none."""
         assert attempt.error is not None
         errors = _errors_by_rank(attempt.error)
-        for error in errors.values():
-            if isinstance(error, PermanentError):
-                raise error.args[0]
+        refusals = {rank: error.args[0] for rank, error in errors.items() if isinstance(error, PermanentError)}
+        if refusals:
+            self._after_refusal(attempt, refusals)
+            return
+        self._proven_hosts |= attempt.hosts
         cause = getattr(attempt.error, "controller_failure", attempt.error)
         if isinstance(cause, OSError) and not is_passing(cause):  # Ray Train's notes cannot be written
             raise cause
@@ -239,6 +248,19 @@ class Driver:
         if failed.host and history.faults_by_host()[failed.host] >= FAULTS_OF_A_BAD_HOST:
             self._room.set_aside(failed.host, failed.cause)
         self._stop.wait(pause_s)
+
+    def _after_refusal(self, attempt: _RayAttempt, refusals: Mapping[int, Exception]) -> None:
+        """Raise a permanent error, unless it is that of one newcomer, such as a node that lacks a mount."""
+        error = next(iter(refusals.values()))
+        hosts = {attempt.ranks[rank].host for rank in refusals if rank in attempt.ranks}
+        if len(hosts) != 1 or not self._proven_hosts or hosts <= self._proven_hosts:
+            raise error
+        host = hosts.pop()
+        log.warning("%s cannot take part: %s", host, failures.describe(error))
+        history = History(self._config.output)
+        history.close_failed(self._launch, attempt.placement.workers, Fault("", failures.describe(error), host))
+        if not self._room.set_aside(host, failures.describe(error)):
+            raise error
 
     def _fault(self, attempt: _RayAttempt, errors: Mapping[int, BaseException], cause: BaseException) -> Fault:
         """Say what Ray has seen. The errors of ranks that only lost another one come last."""

@@ -53,13 +53,15 @@ class Room:
         """Note that so many were not to be had, as when another run holds some."""
         self._ceiling = (self._least + workers) // 2
 
-    def set_aside(self, host: str, reason: str) -> None:
-        """Avoid a host for a while, and for longer each time."""
+    def set_aside(self, host: str, reason: str) -> bool:
+        """Avoid a host for a while, and for longer each time. Returns False if the run cannot do without it."""
         for node in self._nodes:
             if node.host == host:
                 self._health.set_aside(Scope(node.id, _TRAINING), Fault.UNRELIABLE, reason)
-        if any(node.host == host and node.id in self.placement().avoided for node in self._nodes):
+        is_avoided = any(node.host == host and node.id in self.placement().avoided for node in self._nodes)
+        if is_avoided:
             log.warning("%s is set aside for now", host)
+        return is_avoided
 
     def is_alive(self, node_id: str) -> bool:
         return any(node.id == node_id for node in self._nodes)

@@ -69,6 +69,8 @@ class Attempt:
                 dist.barrier(self._ranks.control)  # the first rank takes the store with it
             except Interrupted:
                 self._finish("stopped", self.stop.reason or "another rank was asked to stop")
+                with suppress(RuntimeError):  # it has saved, whatever becomes of the others now
+                    dist.barrier(self._ranks.control)
                 raise
             except Exception as error:
                 if failures.is_from_another_rank(error) and self._ranks.world > 1:

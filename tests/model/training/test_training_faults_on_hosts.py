@@ -219,10 +219,10 @@ def test_a_run_ends_by_itself_with_the_losses_of_an_undisturbed_one(tmp_path, un
         assert list(output.glob("ray/*/errors.log"))
 
 
-def test_on_ray_a_bad_host_is_avoided_and_preemption_and_ctrl_c_save(tmp_path, shards):
+def test_on_ray_bad_hosts_are_avoided_and_preemption_and_ctrl_c_save(tmp_path, shards):
     with Hosts(tmp_path) as hosts:
         head, bad, preempted = nodes = [hosts.add(name) for name in ("head", "bad", "preempted")]
-        OnRay(nodes)
+        launcher = OnRay(nodes)
         shutil.copytree(shards, hosts.shared / "shards")
         save_starting_model(hosts.shared)
         config = hosts.shared / "run.yaml"
@@ -238,10 +238,16 @@ def test_on_ray_a_bad_host_is_avoided_and_preemption_and_ctrl_c_save(tmp_path, s
         assert not bad.processes(OnRay.title)
         watcher.restart_after(lambda: head.run("python", "-c", DRAIN, RAY_AUTH_MODE="token"))
         assert not preempted.processes(OnRay.title)
+        bare = hosts.add("bare")
+        bare.run("mount", "-t", "tmpfs", "none", hosts.shared / "start")
+        launcher.join(bare)
+        watcher.wait(lambda: "bare is set aside" in command.output)
+        watcher.advance()
         command.send_signal(signal.SIGINT)
         assert command.wait() == 143, command.output
-    killed, drained, stopped = History(str(hosts.shared / "run")).records[2:5]
-    assert [each.ranks for each in (killed, drained, stopped)] == [3, 2, 1]
+    killed, drained, *_, stopped = History(str(hosts.shared / "run")).records[2:]
+    assert (killed.ranks, drained.ranks) == (3, 2)
+    assert "bare cannot take part: " in command.output
     assert (drained.cause, drained.saved) == ("preempted is about to be shut down", drained.reached)
     assert (stopped.cause, stopped.saved) == ("SIGINT", stopped.reached)
     assert command.output.endswith(f"stopped at step {stopped.saved.step} of a, saved; run again to resume\n")
