@@ -244,6 +244,7 @@ class StageTrainer:
         with traced(self.folder, self.step + 1) if is_traced else nullcontext():
             result, norm = self.update(loader)
         seconds = time.perf_counter() - started
+        result.waited_s = min(result.waited_s, seconds)  # another rank may have waited while this one was saving
         self._data_wait.add_step(seconds, result.waited_s)
         values = {"loss": float(result.losses.mean()), "grad_norm": norm, "learning_rate": self.learning_rate()}
         if result.is_skipped:
