@@ -85,6 +85,7 @@ def test_the_trainer_and_its_loader_get_our_packages(tmp_path: Path) -> None:
     command(tmp_path, *CURATE)
     stage = "{preset: image-to-video-320, tiny: true, height: 32, width: 32, frames: 4, steps: 1, global_batch: 1}"
     run_file = f"output: run\ndata: {{shards: [out/shards/default], workers: 1}}\nstages: [{stage}]\n"
+    run_file += "model: {size: tiny, autoencoder: haar, image_encoder: untrained}\ncompute: {precision: fp32}\n"
     (tmp_path / "run.yaml").write_text(run_file)
     command(tmp_path, "train", "run.yaml")
     assert list(tmp_path.glob("run/*/model"))
