@@ -11,6 +11,7 @@ import pyarrow as pa
 import ray
 
 from curation import gpu
+from curation.dataset import attempts
 from curation.scoring.prefetch import Prefetch
 from workers import watchdog
 from workers.child import why_not_started
@@ -44,7 +45,12 @@ class Worker:
     _weights: Sequence[Any] = ()
 
     def configure(
-        self, devices: str | None, counts_clips: bool, markers: Sequence[str] = (), weights: Sequence[Any] = ()
+        self,
+        devices: str | None,
+        counts_clips: bool,
+        markers: Sequence[str] = (),
+        weights: Sequence[Any] = (),
+        attempt: attempts.Attempt | None = None,
     ) -> str:
         """Prepare for `load`, and return its node.
 
@@ -53,7 +59,10 @@ class Worker:
             counts_clips: the next stage gathers batches, and so must know how many clips a segment has.
             markers: it works only while it sees these files, by which it recognises the job's dataset.
             weights: those of its models, which it downloads if its node lacks them.
+            attempt: what it writes counts only until the driver revokes this.
         """
+        if attempt is not None:
+            attempts.begin(attempt)
         if devices is not None:
             os.environ["CUDA_VISIBLE_DEVICES"] = devices
         self._counts_clips, self._has_gpu = counts_clips, devices is not None

@@ -3,7 +3,8 @@
 The steps after scoring use it (packing, deduplication, shards, trainer folders). Their functions read and write the
 storage themselves and return little, so no media passes through the driver. A task whose worker dies runs again, so a
 function must be safe to repeat. One that raises is tried once more on another node, if there is one. So is one that
-a much slower node holds while other CPUs are idle.
+a much slower node holds while other CPUs are idle. An attempt that was given up can write nothing more
+(`curation.dataset.attempts`).
 """
 
 import math
@@ -15,11 +16,12 @@ from collections.abc import Callable, Collection, Generator, Iterable, Iterator,
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain, islice
 from statistics import median
 from typing import Any, NamedTuple, TypeVar
 
+from curation.dataset.attempts import TASKS, Attempt, Revoked, Run, writing_as
 from curation.dataset.storage import Storage
 from curation.machine import cpu_count
 from workers.node_check import NotShared, marked, unseen
@@ -52,6 +54,7 @@ _SETTLE_S = 1.0
 _SHARE_S = 2.0  # between two looks at the job's share of the cluster
 _MOST_CPUS = 8  # of one task; a larger one would wait long for room on a shared cluster
 _SLOW, _SLOW_S = 4.0, 30.0  # a task is late after so many times the usual time, and so many seconds
+_DEATHS = 4  # of the workers of one task, as with Ray's own retries
 _USUAL = 1000  # the last tasks, whose median is the usual time
 _NODES_OF_TASKS = b"clipmill-tasks"  # in Ray's key-value store; Ray itself tells them only through its dashboard
 
@@ -142,7 +145,7 @@ class _Capacity(NamedTuple):
     memory_bytes: int
 
 
-class _Attempt(NamedTuple):
+class _Outcome(NamedTuple):
     node: str
     host: str
     seconds: float
@@ -154,8 +157,10 @@ class _Task:
     """One call. `failures` are those of its earlier attempts, and the last of them is final if it has no `result`."""
 
     call: tuple[Any, ...]
+    attempt: Attempt = field(default_factory=Attempt)
     result: Any = None
-    failures: tuple[_Attempt, ...] = ()
+    deaths: int = 0
+    failures: tuple[_Outcome, ...] = ()
     submitted_at: float = 0.0
     avoided: Collection[str] = ()
     memory_bytes: int = 0
@@ -175,14 +180,16 @@ class _RayTasks:
         self._nodes, unfit = _capacities(), trust.unfit()
         largest = max((size.cpus for node, size in self._nodes.items() if node not in unfit), default=1)
         self._width = max(1, int(min(_share() // number, largest, _MOST_CPUS))) if number else 1
-        self._remote = ray.remote(num_cpus=self._width, num_returns=2)(_call)
+        # Ray's own retries would begin while the lost attempt may still write.
+        self._remote = ray.remote(num_cpus=self._width, num_returns=2, max_retries=0)(_call)
+        self._run = Run(trust.markers, TASKS)
         self._running: dict[Any, _Task] = {}
         self._seconds: deque[float] = deque(maxlen=_USUAL)
         self._fastest_s: dict[str, float] = {}  # by node
 
     def results(self, calls: Iterator[tuple[Any, ...]]) -> Iterator[Any]:
         import ray
-        from ray.exceptions import RayError
+        from ray.exceptions import ObjectLostError, RayError
 
         ordered: deque[_Task] = deque()
         try:
@@ -196,17 +203,31 @@ class _RayTasks:
                     return
                 if not ordered[0].is_over:
                     self._wait(is_idle=len(self._running) < at_once)
-                elif (first := ordered.popleft()).result is not None:
-                    yield ray.get(first.result)
-                elif error := first.failures[-1].error:
-                    raise error
+                elif ordered[0].result is not None:
+                    try:
+                        result = ray.get(ordered[0].result)
+                    except ObjectLostError as error:  # with its node
+                        self._repeat_lost(ordered[0], error)
+                        continue
+                    ordered.popleft()
+                    yield result
+                elif failure := ordered.popleft().failures[-1].error:
+                    raise failure
         except RayError as error:
             raise OSError(f"a Ray worker died repeatedly; is memory short? ({str(error).splitlines()[0]})") from error
         finally:
+            self._end()
+
+    def _end(self) -> None:
+        import ray
+
+        try:
             if self._running and ray.is_initialized():
                 # Ray still runs a task that is cancelled right after its submission, and its answer aborts the driver.
                 for status in ray.wait(list(self._running), num_returns=len(self._running), timeout=_SETTLE_S)[1]:
-                    ray.cancel(status, force=True)  # the next run must find nobody writing
+                    ray.cancel(status, force=True)
+        finally:
+            self._run.close()
 
     def _has_node_beyond(self, nodes: Collection[str]) -> bool:
         return bool(self._nodes_beyond(nodes))
@@ -229,7 +250,8 @@ class _RayTasks:
             avoided |= suspects
         task.avoided, task.memory_bytes = avoided, self._memory_request(avoided)
         remote = self._remote.options(memory=task.memory_bytes, **avoiding(avoided))
-        status, task.result = remote.remote(self._function, task.call, self._width, self._trust.markers)
+        task.attempt, task.is_over = self._run.attempt(), False
+        status, task.result = remote.remote(self._function, task.call, self._width, self._trust.markers, task.attempt)
         self._running[status] = task
         task.submitted_at, task.is_cancelled = time.monotonic(), False
 
@@ -246,22 +268,42 @@ class _RayTasks:
             task = self._running.pop(status)
             try:
                 self._settle(task, ray.get(status))
-            except RayError:
-                if not task.is_cancelled:
-                    raise
-                self._submit(task)  # only now, so that two attempts never write at once
+            except RayError as error:
+                self._repeat_lost(task, error)
 
-    def _settle(self, task: _Task, attempt: _Attempt) -> None:
-        if attempt.error is None:
+    def _repeat_lost(self, task: _Task, error: Exception) -> None:
+        """Run a task again whose attempt was cancelled or has died, or raise the error. Two never write at once."""
+        from ray.exceptions import OutOfMemoryError, RayTaskError
+
+        was_crowded_out = isinstance(error, OutOfMemoryError) and bool(self._running)
+        task.deaths += not (task.is_cancelled or was_crowded_out)
+        if task.deaths >= _DEATHS or (isinstance(error, RayTaskError) and not task.is_cancelled):
+            raise error
+        self._run.revoke(task.attempt.name)
+        self._nodes = _capacities()
+        self._submit(task)
+
+    def _has_lost_its_run(self, task: _Task) -> bool:
+        """Return whether another command has revoked the run of this task. Then a new one is open."""
+        if not self._run.is_open():
+            self._run.close()
+            self._run = Run(self._trust.markers, TASKS)
+        return task.attempt.runs != self._run.attempt().runs
+
+    def _settle(self, task: _Task, outcome: _Outcome) -> None:
+        if isinstance(outcome.error, Revoked) and self._has_lost_its_run(task):
+            self._submit(task)
+            return
+        if outcome.error is None:
             for failure in task.failures:
                 self._blame(
                     failure.node, f"{failure.host} gets no tasks for a while; one succeeded elsewhere: {failure.error}"
                 )
-            self._seconds.append(attempt.seconds)
-            self._fastest_s[attempt.node] = min(attempt.seconds, self._fastest_s.get(attempt.node, math.inf))
+            self._seconds.append(outcome.seconds)
+            self._fastest_s[outcome.node] = min(outcome.seconds, self._fastest_s.get(outcome.node, math.inf))
             task.is_over = True
             return
-        task.failures, task.result, self._nodes = (*task.failures, attempt), None, _capacities()
+        task.failures, task.result, self._nodes = (*task.failures, outcome), None, _capacities()
         is_confirmed = sum(not isinstance(failure.error, NotShared) for failure in task.failures) > 1
         if is_confirmed or not self._has_node_beyond(self._excluded(task)):
             task.is_over = True
@@ -320,8 +362,8 @@ def avoiding(nodes: Collection[str]) -> dict[str, Any]:
 
 
 def _call(
-    function: Callable[..., _T], call: tuple[Any, ...], cpus: int, markers: Sequence[str]
-) -> tuple[_Attempt, _T | None]:
+    function: Callable[..., _T], call: tuple[Any, ...], cpus: int, markers: Sequence[str], attempt: Attempt
+) -> tuple[_Outcome, _T | None]:
     import ray
     from ray.experimental import internal_kv as store
 
@@ -332,11 +374,13 @@ def _call(
     try:
         if problem := unseen(markers):
             raise NotShared(problem)
-        result = function(*call)
+        with writing_as(attempt):
+            result = function(*call)
         if problem := unseen(markers):
             raise NotShared(problem)
     except Exception as error:  # the driver raises it, unless another node does better
-        return _Attempt(node, host, time.monotonic() - began, error), None
+        problem = unseen(markers) if isinstance(error, Revoked) else None  # as when its folder is unmounted
+        return _Outcome(node, host, time.monotonic() - began, NotShared(problem) if problem else error), None
     finally:
         store._internal_kv_del(context.get_task_id(), namespace=_NODES_OF_TASKS)
-    return _Attempt(node, host, time.monotonic() - began, None), result
+    return _Outcome(node, host, time.monotonic() - began, None), result

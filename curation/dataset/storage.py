@@ -6,6 +6,7 @@ cleaned up after it. What is streamed is made on this machine first, because clo
 the half. Nothing here appends or rewrites in place.
 
 A local change is on the disk when its call returns, so a power cut leaves what a killed process would.
+A Ray worker's changes are made only while its attempt is current (`curation.dataset.attempts`).
 """
 
 import errno
@@ -16,7 +17,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from contextvars import copy_context
 from functools import cache, partial
 from inspect import signature
@@ -28,6 +29,7 @@ import pyarrow as pa
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset import store_cache
+from curation.dataset._fence import check_all, fence_for
 from curation.dataset._sync import make_folder, sync, sync_folder
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment_copies import keep_copy, read_copy
@@ -216,8 +218,8 @@ class Storage:
                     raise
                 self._write_local(name, data)
         else:
-            with self._changing(name):
-                self.fs.pipe_file(self.path(name), data := bytes(data))
+            with self._changing(name), self._putting(self.path(name)) as path:
+                self.fs.pipe_file(path, data := bytes(data))
             keep_copy(self.url(name), data)
 
     def _write_local(self, name: str, data: bytes | memoryview) -> None:
@@ -309,14 +311,16 @@ class Storage:
         final = self.path(name)
         folder, _, leaf = final.rpartition("/")
         temporary = f"{folder}/{TEMPORARY_PREFIX}{uuid.uuid4().hex[:12]}-{leaf}"
-        if self.is_local:
-            make_folder(folder)
+        fence = fence_for(self.fs, final) if self.is_local else None
         try:
-            yield temporary
-            if self.is_local and not leaf.startswith(TEMPORARY_PREFIX):  # no later run reads a scratch file
-                sync(temporary)
-            with self._changing(name):
-                self._move(temporary, final)
+            with fence.staging() if fence else nullcontext(temporary) as temporary:
+                if self.is_local:
+                    make_folder(folder)
+                yield temporary
+                if self.is_local and not leaf.startswith(TEMPORARY_PREFIX):  # no later run reads a scratch file
+                    sync(temporary)
+                with self._changing(name):
+                    self._move(temporary, final)
         except BaseException as error:
             with suppress(Exception):  # what cannot be deleted now either is a leftover
                 self.fs.rm_file(temporary)
@@ -352,21 +356,26 @@ class Storage:
         """Copy a file, atomically. S3 does that by itself. Raises FileNotFoundError, or another OSError."""
         self.fs.invalidate_cache()
         if hasattr(self.fs, "call_s3"):
-            with self._changing(old):
-                self.fs.cp_file(self.path(old), self.path(new))
+            with self._changing(old), self._putting(self.path(new)) as path:
+                self.fs.cp_file(self.path(old), path)
             return
         with self.new_file(new) as file:
             self.download(old, file.name)
 
     def rename(self, old: str, new: str) -> None:
-        """Move a file, replacing what is there. Killed on an object store, it may leave both names."""
+        """Move a file, replacing what is there. Killed on an object store, it may leave both names.
+
+        No task may do this, since only a check keeps a revoked attempt from it.
+        """
+        check_all()
         with self._changing(old):
             self._move(self.path(old), self.path(new))
 
     def _move(self, old: str, new: str) -> None:
         """An object goes by way of this machine: Azure copies in the background, and `new` is empty meanwhile."""
         if self.is_local:
-            os.replace(old, new)
+            fence = fence_for(self.fs, new)
+            (fence.move if fence else os.replace)(old, new)
             for folder in dict.fromkeys(map(os.path.dirname, (new, old))):
                 sync_folder(folder)
             return
@@ -378,7 +387,27 @@ class Storage:
     def _upload(self, file: str, path: str) -> None:
         """Azure's file system, and no other, replaces an object only when it is told to."""
         options = {"overwrite": True} if "abfs" in self.fs.protocol else {}
-        self.fs.put_file(file, path, **options)
+        with self._putting(path) as target:
+            self.fs.put_file(file, target, **options)
+
+    @contextmanager
+    def _putting(self, path: str) -> Iterator[str]:
+        """Give the path to upload an object to. That of a worker is in its attempt's folder, and is then copied."""
+        if (fence := fence_for(self.fs, path)) is None:
+            yield path
+            return
+        with fence.staging() as staged:
+            yield staged
+            fence.check()
+            self.fs.cp_file(staged, path)
+
+    def _delete(self, path: str, delete: Callable[[str], object]) -> None:
+        if self.is_local and (fence := fence_for(self.fs, path)):
+            with fence.staging() as staged:
+                fence.move(path, staged)
+        else:
+            check_all()
+            delete(path)
 
     def make_folder(self, folder: str = "") -> None:
         """Create a local folder, by default the root, if it is missing."""
@@ -395,7 +424,7 @@ class Storage:
         if self._is_listed(name) and self._entries(name.rpartition("/")[0]).pop(name.rpartition("/")[2], None) is None:
             return
         with suppress(FileNotFoundError), self._faults(name):
-            self.fs.rm_file(self.path(name))
+            self._delete(self.path(name), self.fs.rm_file)
             if sync:
                 self.sync(os.path.dirname(name))
 
@@ -414,6 +443,7 @@ class Storage:
         """s3fs's own `rm` does not report the objects that the store has refused to delete."""
         if not hasattr(self.fs, "call_s3"):
             return False
+        check_all()
         bucket = self.fs.split_path(self.base)[0]
         objects = [{"Key": self.fs.split_path(self.path(name))[1]} for name in names]
         with suppress(OSError), self._faults(names[0]):  # not every store has this request
@@ -425,14 +455,14 @@ class Storage:
         """Delete a folder with all that is in it; no error when it is already gone."""
         if self.exists(folder):
             with suppress(FileNotFoundError), self._changing(folder):
-                self.fs.rm(self.path(folder), recursive=True)
+                self._delete(self.path(folder), partial(self.fs.rm, recursive=True))
             self.sync(os.path.dirname(folder))
 
     def remove_leftovers(self, folder: str) -> None:
         """Delete the temporary files that killed writers left in `folder`."""
         for name in [name for name in self.names(folder) if name.startswith(TEMPORARY_PREFIX)]:
             with suppress(FileNotFoundError), self._faults(folder):
-                self.fs.rm_file(self.path(f"{folder}/{name}".lstrip("/")))
+                self._delete(self.path(f"{folder}/{name}".lstrip("/")), self.fs.rm_file)
 
     def pause_s(self, usual_s: float, began: float) -> float:
         """Between two writes of a job's progress. A store bills each, so there it grows with the job's age."""

@@ -15,6 +15,7 @@ import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
 
+from curation.dataset.attempts import revoke_runs
 from curation.dataset.store_cache import afresh, as_listed
 from pipelines import hooks
 from pipelines.catalog.dataset import Dataset, check_is_dataset
@@ -98,6 +99,7 @@ def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
 
 
 def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:
+    revoke_runs(dataset.storage)  # a killed command can have left workers behind
     finish_compaction(dataset)  # also without a plan, to delete the files that were staged for one
     if dataset.storage.exists(REMOVAL):
         show("finishing an interrupted removal")

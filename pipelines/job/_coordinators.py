@@ -14,6 +14,7 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, NamedTuple
+from uuid import uuid4
 
 import pyarrow as pa
 import ray
@@ -21,7 +22,9 @@ from ray.exceptions import RayError, RayTaskError
 
 from curation.cluster.health_record import HealthRecord, Scope, Verdict
 from curation.cluster.view import live_nodes, pinned_to, this_node
+from curation.dataset.attempts import ACTORS, revoke_runs
 from curation.dataset.schema import SOURCES
+from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed
 from pipelines.inputs.survey import Pending
@@ -145,6 +148,7 @@ class _Share:
     start: StartExecutor
     handle: Any = None
     node: str | None = None
+    run_kind: str = ACTORS
     held: dict[str, Pending] = field(default_factory=dict)
     has_last: bool = False
     deaths: int = 0
@@ -190,9 +194,10 @@ class Coordinators:
             for share in self._shares:
                 if share.handle is not None:
                     ray.kill(share.handle)  # and with it its workers
+            revoke_runs(Storage(self._output), ACTORS)
 
     def _start(self, share: _Share) -> None:
-        share.node = self._node_for(share)
+        share.node, share.run_kind = self._node_for(share), f"{ACTORS}-{uuid4().hex[:8]}"
         actor = self._actor.options(**pinned_to(share.node))
         share.handle, share.has_last = actor.remote(share.start, self._resources, self._output), False
         self._ask(share, _LEAST_BACKLOG)
@@ -226,7 +231,8 @@ class Coordinators:
         """The job's share is divided equally among the coordinators that still run."""
         running = [each for each in self._shares if not each.is_done]
         grant = self._membership.negotiate(joint_claim([each.claim for each in running]))
-        return grant._replace(share=part_of(grant.share, running.index(share), len(running)), health=None)
+        its_part = part_of(grant.share, running.index(share), len(running))
+        return grant._replace(share=its_part, health=None, run_kind=share.run_kind)
 
     def _take(self, share: _Share, ready: Any, committer: Committer) -> None:
         try:
@@ -258,6 +264,7 @@ class Coordinators:
             why = str(error).strip().splitlines()[-1][:300]
             raise JobFailed(f"a coordinator died {_DEATHS} times without finishing a video; is memory short? ({why})")
         ray.kill(share.handle)  # it may be alive behind a broken connection
+        revoke_runs(Storage(self._output), share.run_kind)
         self._progress.warn(["a coordinator died and was restarted; its unfinished videos start again"])
         self._again.extend(share.held.values())
         share.held, share.earlier = {}, share.usage

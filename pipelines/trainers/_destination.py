@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from curation.dataset.attempts import TASKS, is_in_attempt, revoke_runs
 from curation.dataset.file_lock import file_locked
 from curation.dataset.storage import DESKTOP_FILES, Storage
 from pipelines.catalog.dataset import DatasetError
@@ -85,13 +86,14 @@ class Destination:
                     log.warning("%s cannot be locked (%s); other exports are not kept out", self, error.strerror)
                 for path in self.path.glob(f"{_PARTIAL}*"):
                     path.unlink()
+            revoke_runs(self.storage, TASKS)
             yield
 
     def put(self, name: str, data: bytes | str) -> None:
         """Write a file atomically."""
         if isinstance(data, str):
             self._texts[name], data = data, data.encode()
-        if not self.storage.is_local:
+        if not self.storage.is_local or is_in_attempt():  # whose temporary files are not beside the clips either
             self.storage.write(name, data)
             return
         path = self / name

@@ -6,6 +6,7 @@ follow it, and the next transaction finishes it. `Storage` syncs each step befor
 """
 
 import json
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import pyarrow as pa
@@ -15,7 +16,8 @@ from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
 from workers.tasks import each, stop_if_abandoned
 
-_RENAMES_AT_ONCE, _DELETIONS_AT_ONCE = 8, 20_000  # of one task
+_COPIES_AT_ONCE, _DELETIONS_AT_ONCE = 8, 20_000  # of one task
+_NAMED_FOR_CONTENT = re.compile("[0-9a-f]{32}")
 
 
 def stage_file(storage: Storage, table: str, name: str, batches: Iterable[pa.Table]) -> None:
@@ -49,11 +51,15 @@ def finish_compaction(dataset: Dataset) -> None:
     if (plan := dataset.compaction()) is not None:
         storage.sync("clips")  # the plan's writer may have been killed before it did
         new = {f"{folder}/{NEXT}{name}" for folder, key in NEW_FILES.items() for name in plan.get(key, ())}
-        _in_tasks(storage, _rename, sorted(staged & new), _RENAMES_AT_ONCE)
+        if storage.is_local:
+            for name in sorted(staged & new):
+                storage.rename(name, name.replace(NEXT, "", 1))
+            staged -= new
+        else:
+            _in_tasks(storage, _copy_to_final_names, sorted(staged & new), _COPIES_AT_ONCE)
         delete_files(storage, [f"clips/{name}" for name in plan.get("delete", ())])
         delete_files(storage, [f"sources/{name}" for name in plan.get("delete_sources", ())])
         storage.remove(COMPACTION)
-        staged -= new
     delete_files(storage, sorted(staged))
 
 
@@ -61,16 +67,22 @@ def _in_tasks(storage: Storage, work: Callable[[str, list[str]], None], names: l
     list(each(work, ((storage.uri, names[start : start + at_once]) for start in range(0, len(names), at_once))))
 
 
-def _rename(root: str, names: list[str]) -> None:
-    """A task, because an object is renamed by copying it. After an earlier attempt it may be gone."""
+def _copy_to_final_names(root: str, names: list[str]) -> None:
+    """A task, because an object is renamed by copying it. The driver deletes the staged ones."""
     storage = Storage(root)
-    for name in filter(storage.exists, names):
-        storage.rename(name, name.replace(NEXT, "", 1))
+    for name in names:
+        storage.copy(name, name.replace(NEXT, "", 1))
 
 
 def delete_files(storage: Storage, names: list[str]) -> None:
-    """Delete any number of files, in groups."""
-    _in_tasks(storage, _delete_now, names, _DELETIONS_AT_ONCE)
+    """Delete any number of files, in groups.
+
+    Tasks get only those that are named for their content, because a late one must not delete a number's next file.
+    """
+    by_content = set(filter(_NAMED_FOR_CONTENT.search, names))
+    if numbered := [name for name in names if name not in by_content]:
+        storage.remove_all(numbered)
+    _in_tasks(storage, _delete_now, sorted(by_content), _DELETIONS_AT_ONCE)
 
 
 def _delete_now(root: str, names: list[str]) -> None:

@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.attempts import is_in_attempt
 from curation.dataset.held_copies import HeldCopies, matches_index
 from curation.dataset.shard_listing import shard_id, stored_id
 from curation.dataset.storage import Storage
@@ -172,7 +173,7 @@ def _write(
             if not sample.delivery.is_stored:
                 written(len(rows))
             us += round(sample.row["duration_s"] * 1e6)
-        storage.remove(f"{stem}.index.parquet")  # only now: an interrupted export keeps the clips that it had encoded
+        _void_index(storage, stem)  # only now: an interrupted export keeps the clips that it had encoded
     leaf = stem.rpartition("/")[2]
     entry = {"url": f"{leaf}.tar", "nsamples": len(rows), "filesize": counted.size}
     entry |= {"seconds": us / 1e6, "index": f"{leaf}.index.parquet"}
@@ -185,6 +186,14 @@ def _write(
     pq.write_table(table.replace_schema_metadata({**(INDEX.metadata or {}), **notes}), buffer, compression="zstd")
     storage.write(f"{stem}.index.parquet", buffer.getvalue())
     return entry | {"id": shard_id(buffer.getvalue())}
+
+
+def _void_index(storage: Storage, stem: str) -> None:
+    """A task empties it on an object store, where a late deletion could take the index of a finished export."""
+    if storage.is_local or not is_in_attempt():
+        storage.remove(f"{stem}.index.parquet")
+    elif storage.exists(f"{stem}.index.parquet"):
+        storage.write(f"{stem}.index.parquet", b"")
 
 
 def _selected_by(values: dict[str, Any]) -> dict[str, Any]:

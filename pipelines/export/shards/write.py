@@ -49,6 +49,7 @@ import pyarrow.parquet as pq
 
 from curation.clips.delivery import AS_STORED
 from curation.dataset import schema, shard_summary
+from curation.dataset.attempts import TASKS, revoke_runs
 from curation.dataset.shard_listing import add_version, totals, write_listing
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh, as_listed, forget_listings
@@ -150,6 +151,7 @@ def export(
     )
     folders = {split: folder_of(name, split) for split in plans.splits}
     versions, every_folder = Versions(storage, name), (top, *(f"{top}/{split}" for split in SPLITS))
+    revoke_runs(storage, TASKS)  # a killed export can have left workers behind
     for folder in every_folder:
         storage.remove(f"{folder}/index.json")
         storage.remove(f"{folder}/{shard_summary.NAME}")

@@ -17,6 +17,7 @@ from ray.exceptions import RayError, RayTaskError
 
 from curation.cluster.health_record import TASKS, Fault, HealthRecord, Scope
 from curation.cluster.view import ask_node, live_nodes, this_node
+from curation.dataset.attempts import ACTORS
 from curation.dataset.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.job.cluster.claims import Claims
@@ -43,6 +44,7 @@ class Grant(NamedTuple):
         markers: by which a worker recognises the dataset.
         driver: the node whose input files are the right ones.
         health: the job's record, which the executor reads and adds to.
+        run_kind: of the executor's `curation.dataset.attempts.Run`, by which the driver can revoke it.
     """
 
     share: Share = Share()
@@ -50,6 +52,7 @@ class Grant(NamedTuple):
     markers: tuple[str, ...] = ()
     driver: str | None = None
     health: HealthRecord | None = None
+    run_kind: str = ACTORS
 
 
 class Membership(ExitStack):

@@ -10,6 +10,7 @@ from ray.exceptions import RayError
 
 from curation.cluster import view
 from curation.cluster.health_record import Fault
+from curation.dataset.attempts import Attempt
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._launcher import Launcher
 from pipelines.job.execution.health import Health
@@ -33,13 +34,13 @@ class Startup:
     ) -> None:
         self._pools, self._launcher, self._health, self._ready, self._warn = pools, launcher, health, ready, warn
 
-    def begin(self, actor: Actor, markers: Sequence[str]) -> None:
-        """Configure an actor that was just created. Only readers and writers need to see the dataset's markers."""
+    def begin(self, actor: Actor, markers: Sequence[str], attempt: Attempt | None) -> None:
+        """Configure an actor that was just created. Only one that writes has an attempt, and must see the markers."""
         pool = actor.pool
         devices = actor.gpu.reserved.devices if actor.gpu and actor.gpu.reserved else None
         counts_clips = pool.following is not None and pool.following.stage.takes_batches
-        markers = markers if pool in (self._pools[0], self._pools[-1]) else ()
-        answer = actor.handle.configure.remote(devices, counts_clips, markers, pool.stage.weights)
+        markers = markers if attempt else ()
+        answer = actor.handle.configure.remote(devices, counts_clips, markers, pool.stage.weights, attempt)
         self._launcher.when_done(answer, partial(self._take, actor, self._placed))
 
     def load(self, actor: Actor) -> None:

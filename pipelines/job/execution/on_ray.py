@@ -20,6 +20,7 @@ import ray
 from ray.exceptions import RayError, RayTaskError
 
 from curation.cluster import view
+from curation.dataset.attempts import Run
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.execution._actors import Actor, ActorPool, Cost, now
 from pipelines.job.execution._choice import able_actors, best_of, has_room
@@ -99,7 +100,8 @@ class RayExecutor:
         self._reads_inputs = issubclass(readers.stage.actor, SourceActor)
         on_gpus = {stage.name for stage in stages if stage.uses_gpus}
         self._health = Health([stage.name for stage in stages], self._reads_inputs, on_gpus, now, self._warn)
-        self._launcher = Launcher(lambda actor: self._startup.begin(actor, self._grant.markers), self._ended)
+        self._launcher = Launcher(self._started, self._ended)
+        self._run: Run | None = None
         self._startup: Startup = Startup(self._pools, self._launcher, self._health, self._rest, self._warn)
         self._reconciler = Reconciler(self._pools, self._launcher, self._health, 0, self._warn)
         self._reconciler.gpus.spreads = spreads
@@ -145,7 +147,19 @@ class RayExecutor:
 
     def close(self) -> None:
         self.usage = self._meter.read()
-        self._launcher.close(self._pools)
+        try:
+            self._launcher.close(self._pools)
+        finally:
+            if self._run is not None:
+                self._run.close()
+
+    def _started(self, actor: Actor) -> None:
+        self._run = self._run or Run(self._grant.markers, self._grant.run_kind)
+        self._startup.begin(actor, self._grant.markers, self._run.attempt(actor.name) if self._writes(actor) else None)
+
+    def _writes(self, actor: Actor) -> bool:
+        """Readers do too: they save the steps of long videos."""
+        return actor.pool in (self._pools[0], self._pools[-1])
 
     def _fixed_grant(self, cpus: float, gpus: Any, claim: Claim) -> Grant:
         if gpus is None:
@@ -409,6 +423,8 @@ class RayExecutor:
 
     def _ended(self, actor: Actor) -> None:
         """An actor was removed. What it was working on starts again."""
+        if self._run is not None and self._writes(actor):  # on a frozen node it cannot be killed
+            self._run.revoke(actor.name)
         actor.count_work()
         batches, actor.batches = actor.batches, []
         actor.pool.batches -= len(batches)
