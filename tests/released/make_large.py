@@ -8,6 +8,8 @@ stopped/       a copy of it, whose job was interrupted while it added the other 
 answers.json   what the release said about both, and about `stopped/` once it had resumed the job
 """
 
+# isort: skip_file
+# These are the modules of a release, and their order would depend on which of them exist today.
 import json
 import shutil
 from pathlib import Path
