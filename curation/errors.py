@@ -4,6 +4,8 @@ from curation.url_secrets import PublicError
 
 NO_AUDIO = "no_audio"
 """Why a clip without an audio track has no audio scores. Nothing went wrong, so it is not counted as a failure."""
+NOT_APPLICABLE = (NO_AUDIO, "still", "flat", "too_short", "too_small")
+"""The reasons of a score that does not apply to a clip. Pages do not list them among what went wrong."""
 
 
 class CannotDecode(PublicError):

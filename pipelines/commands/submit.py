@@ -215,7 +215,8 @@ def describe(job: dict[str, Any], progress: dict[str, Any]) -> str:
     from pipelines.job.status.progress import sentence
 
     state = f"queued, {job['place']} in line" if job["place"] else job["state"]
-    parts = [state, sentence(progress) if progress["sources_done"] or progress["stage"] else "", job["message"] or ""]
+    done = sentence(progress) if progress["sources_done"] or progress["stage"] else ""
+    parts = [state, job.get("waits_for"), done, job["message"]]  # an older service does not say what a job waits for
     return ", ".join(part for part in parts if part)
 
 

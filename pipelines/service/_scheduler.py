@@ -11,7 +11,7 @@ from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, Unkn
 from pipelines.service._admission import check_scorers
 from pipelines.service._logs import last_message, save_log
 from pipelines.service._store import JobError, JobStore
-from pipelines.service.queue import next_to_start
+from pipelines.service.queue import next_to_start, why_waiting
 from pipelines.service.record import (
     Record,
     now,
@@ -36,6 +36,14 @@ class Scheduler:
         self.seen: dict[str, RayJob] = {}  # by Ray's id, as of the last tick
         self.not_before: dict[str, float] = {}  # by job, on the monotonic clock
         self._refusals: dict[str, str] = {}  # by job, why Ray did not take its last submission
+        self._cpus: float | None = None  # of the cluster at the last tick; None if it did not answer
+
+    def why_waiting(self, record: Record) -> str:
+        """What a queued job waits for. Hold the store's lock."""
+        if self._cpus is None:
+            return "waits for Ray to answer"
+        waiting, active = self._store.unfinished(launched=False), self._store.unfinished(launched=True)
+        return why_waiting(record, waiting, active, self._limit, self._cpus)
 
     def tick(self) -> None:
         """Ask Ray once, take note of what has ended, and start what may start."""
@@ -44,9 +52,10 @@ class Scheduler:
             cpus = self._ray.cpus_and_gpus()[0]
         except RayUnreachable as error:
             log.debug("%s", error)
+            self._cpus = None
             return
         with self._store.lock:
-            self.seen = seen
+            self.seen, self._cpus = seen, cpus
             active = self._store.unfinished(launched=True)
         for record in active:
             self._settle(record, seen.get(record.ray_id))

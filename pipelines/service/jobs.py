@@ -42,10 +42,6 @@ from pipelines.spec.presets import with_own_preset
 __all__ = ["LOG", "Job", "JobError", "Jobs"]
 
 _TICK_S = 1.0
-_AGAIN: dict[str, Any] = {
-    "wanted": "run", "ended": None, "finished": None, "message": None, "launched": False, "deaths": 0,
-}  # fmt: skip
-"""What changes in the record of an ended job that goes into the queue again."""
 
 log = logging.getLogger("clipmill.service")
 
@@ -58,6 +54,7 @@ class Job:
     state: State
     output: str
     place: int | None  # in the queue, from 1
+    waits_for: str | None = None  # why it is still in the queue
 
 
 class Jobs:
@@ -182,7 +179,7 @@ class Jobs:
                 record = record.but(cpus=cpus)
                 if record.changes is not None:  # else those of its scoring would win over the stored ones
                     record = record.but(changes=[*record.changes, *changes])
-            self._store.write(record.but(submitted=now(), **_AGAIN))
+            self._store.write(record.queued_again("resume"))
             self._wake.set()
             return self.get(job)
 
@@ -217,7 +214,7 @@ class Jobs:
         cpus = least_cpus_of(spec, self._ray)
         with self._store.lock:
             record = self._check_ended(job, "score").but(changes=list(scoring.changes), decision=scoring.decision)
-            self._store.write(record.but(cpus=cpus, submitted=now(), **_AGAIN))
+            self._store.write(record.but(cpus=cpus).queued_again("score"))
             self._wake.set()
             return self.get(job)
 
@@ -236,7 +233,7 @@ class Jobs:
                 open_output(spec.with_input(uris=list(every.values())), add=True)
             except Refused as error:
                 raise JobError(409, str(error)) from None
-            self._store.write(record.but(submitted=now(), **_AGAIN))
+            self._store.write(record.queued_again("add"))
             self._wake.set()
             return self.get(job)
 
@@ -329,7 +326,7 @@ class Jobs:
         self._scheduler.tick()
 
     def _job(self, record: Record) -> Job:
-        place = None
+        place = waits_for = None
         state: State
         if record.ended is not None:
             state = record.ended
@@ -339,10 +336,11 @@ class Jobs:
             state = "queued"
             waiting = self._store.unfinished(launched=False)
             place = 1 + sorted(waiting, key=lambda each: (each.submitted, each.id)).index(record)
+            waits_for = self._scheduler.why_waiting(record)
         else:
             seen = self._scheduler.seen.get(record.ray_id)
             state = "starting" if seen is None or seen.status == "PENDING" else "running"
-        return Job(record, state, self.root.url(record.id), place)
+        return Job(record, state, self.root.url(record.id), place, waits_for)
 
     def _check_free(self, name: str) -> None:
         with self._store.lock:

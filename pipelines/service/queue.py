@@ -26,11 +26,32 @@ def next_to_start(queued: Sequence[Record], active: Sequence[Record], limit: int
     """
     if not queued or len(active) >= limit:
         return None
+    first = _first_in_line(queued, active)
+    return first if _fits(first, active, cpus) else None
+
+
+def why_waiting(record: Record, queued: Sequence[Record], active: Sequence[Record], limit: int, cpus: float) -> str:
+    """Why `next_to_start` does not start this queued job, in words that follow its name."""
+    running = " or ".join(each.id for each in active)
+    if len(active) >= limit:
+        return f"waits for {running} to end: the service runs {limit} job{'s' if limit > 1 else ''} at a time"
+    first = _first_in_line(queued, active)
+    if first.id != record.id:
+        return f"waits behind {first.id}, whose turn is next"
+    if _fits(record, active, cpus):
+        return "is about to start"
+    taken = f", of which running jobs need {sum(each.cpus for each in active):g}" if active else ""
+    return f"waits for CPUs: it needs {record.cpus:g}, and the cluster has {cpus:g}{taken}"
+
+
+def _first_in_line(queued: Sequence[Record], active: Sequence[Record]) -> Record:
     running = Counter(record.owner for record in active)
     last_start = {record.owner: record.started or "" for record in sorted(active, key=lambda each: each.started or "")}
-    first = min(
+    return min(
         queued,
         key=lambda record: (running[record.owner], last_start.get(record.owner, ""), record.submitted, record.id),
     )
-    left = cpus - sum(record.cpus for record in active)
-    return first if first.cpus <= left + 1e-6 else None
+
+
+def _fits(record: Record, active: Sequence[Record], cpus: float) -> bool:
+    return record.cpus <= cpus - sum(each.cpus for each in active) + 1e-6

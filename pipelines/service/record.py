@@ -16,7 +16,9 @@ JOB_ID = r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,99}$"
 """A job is called what its dataset folder is called."""
 
 State = Literal["queued", "starting", "running", "stopping", "succeeded", "failed", "cancelled"]
+Action = Literal["curate", "add", "score", "resume"]
 ENDED: tuple[State, ...] = ("succeeded", "failed", "cancelled")
+_OF_A_TURN = ("action", "submitted", "started", "finished", "ended", "message")
 
 
 class BadRecord(Exception):
@@ -40,6 +42,8 @@ class Record:
         message: why it failed, or what happened last.
         changes, decision: of `pipelines.spec.changes.Scoring`, where scores are added; None for a job that curates.
         retry_failed: whether it was resumed to try all failed videos again.
+        action: what it was last put into the queue for.
+        history: the `_OF_A_TURN` of each earlier time in the queue, the oldest first.
     """
 
     id: str
@@ -61,6 +65,8 @@ class Record:
     changes: list[str] | None = None
     decision: str | None = None
     retry_failed: bool = False
+    action: Action = "curate"
+    history: list[dict[str, Any]] = field(default_factory=list)
 
     @property
     def ray_id(self) -> str:
@@ -70,6 +76,12 @@ class Record:
     def but(self, **changes: Any) -> "Record":
         """The record with some fields changed."""
         return replace(self, **changes)
+
+    def queued_again(self, action: Action) -> "Record":
+        """The record of an ended job that goes into the queue again. How it ended is added to its history."""
+        history = [*self.history, {name: getattr(self, name) for name in _OF_A_TURN}]
+        waiting = replace(self, wanted="run", launched=False, deaths=0, ended=None, finished=None, message=None)
+        return replace(waiting, action=action, history=history, submitted=now())
 
 
 def now() -> str:

@@ -12,14 +12,15 @@ from pydantic import BaseModel, ConfigDict, Field
 from curation.data_files import read_json, read_yaml
 from curation.url_secrets import public
 from curation.version import __version__
-from pipelines.report.usage import Usage
 from pipelines.service.auth import SAFE_METHODS, principal_of
+from pipelines.service.cluster import Cluster, ClusterView
 from pipelines.service.exports import Export, Exports
 from pipelines.service.holders import Holder
 from pipelines.service.jobs import Job, JobError, Jobs
 from pipelines.service.ownership import check_may_change
+from pipelines.service.progress import ProgressOut, progress_of
 from pipelines.service.pulse import Pulse
-from pipelines.service.record import ENDED, JOB_ID, State
+from pipelines.service.record import ENDED, JOB_ID, Action, State
 from pipelines.service.tokens import Principal, Role
 from pipelines.spec import Spec
 from pipelines.spec.changes import Scoring, job_models
@@ -37,6 +38,17 @@ class Fault(BaseModel):
     faults: dict[str, str] = Field(default={}, description="The errors of a refused spec, by key path.")
 
 
+class Turn(BaseModel):
+    """One time that a job went through the queue."""
+
+    action: Action
+    submitted: str
+    started: str | None
+    finished: str | None
+    ended: State
+    message: str | None
+
+
 class JobOut(BaseModel):
     """A job."""
 
@@ -52,6 +64,9 @@ class JobOut(BaseModel):
     cpus: float = Field(description="The CPUs that it needs at least. Its share of the cluster is usually larger.")
     message: str | None = Field(description="Why it failed, or what happened last.")
     ray_id: str | None = Field(description="Its last attempt's id in Ray.")
+    waits_for: str | None = Field(default=None, description="Why it is still in the queue.")
+    action: Action = Field(default="curate", description="What it was last put into the queue for.")
+    history: list[Turn] = Field(default=[], description="Its earlier times in the queue, the oldest first.")
 
     @classmethod
     def of(cls, job: Job) -> "JobOut":
@@ -60,6 +75,7 @@ class JobOut(BaseModel):
             id=record.id, owner=record.owner, state=job.state, place=job.place, output=job.output,
             submitted=record.submitted, started=record.started, finished=record.finished, attempt=record.attempt,
             cpus=record.cpus, message=public(record.message), ray_id=record.ray_id if record.attempt else None,
+            waits_for=job.waits_for, action=record.action, history=[Turn(**public(each)) for each in record.history],
         )  # fmt: skip
 
 
@@ -67,29 +83,6 @@ class JobWithSpec(JobOut):
     """A job and its spec, with every default written out, and without the secrets of its URLs."""
 
     spec: dict[str, Any]
-
-
-class ProgressOut(BaseModel):
-    """Where a job is. Sums count what is finished; seconds are of video unless they say otherwise."""
-
-    state: State
-    stage: str | None = Field(description="curating, compacting, deciding, ...; null while it does not run.")
-    sources: int | None = Field(description="Videos in all; null until the job has looked.")
-    sources_done: int
-    failed: int
-    duplicates: int
-    clips: int
-    video_s: float
-    kept_s: float = Field(description="In clips.")
-    lost_s: dict[str, float] = Field(description="By reason.")
-    errors: dict[str, dict[str, int]] = Field(description="By stage, then by reason, numbers of videos or clips.")
-    cpu_s: dict[str, float] = Field(description="CPU time by stage.")
-    video_hours_per_hour: float | None = Field(description="Of this attempt.")
-    clips_per_minute: float | None = Field(description="Of this attempt.")
-    elapsed_s: float | None = Field(description="Wall seconds of this attempt.")
-    left_s: float | None = Field(description="Wall seconds left; null until there is an estimate.")
-    usage: Usage | None = Field(default=None, description="Stages and nodes, with totals of the last half minute.")
-    bottleneck: str | None = Field(default=None, description="A sentence that names it, and what would relieve it.")
 
 
 class ExportIn(BaseModel):
@@ -246,13 +239,18 @@ def api(jobs: Jobs) -> APIRouter:
             check_may_change(jobs, principal_of(request), request.path_params["job"])
 
     router = APIRouter(prefix="/api", dependencies=[Depends(owned)])
-    pulse, exports = Pulse(jobs.ray), Exports(jobs)
+    pulse, cluster_view, exports = Pulse(jobs.ray), ClusterView(jobs), Exports(jobs)
 
     @router.get("/health", responses=_faults(), tags=["service"])
     def health() -> Health:
         """Whether the service and its cluster answer. Needs no token."""
         fault = pulse.fault()
         return Health(ray="down" if fault else "up", message=fault)
+
+    @router.get("/cluster", responses=_faults(), tags=["service"], dependencies=[needs("read")])
+    def cluster() -> Cluster:
+        """The nodes, their busy CPUs and GPUs, and those that a running job has set aside."""
+        return cluster_view.now()
 
     @router.get("/spec/schema", responses=_faults(), tags=["service"], dependencies=[needs("read")])
     def schema() -> dict[str, Any]:
@@ -362,41 +360,6 @@ def api(jobs: Jobs) -> APIRouter:
         jobs.delete(job, despite, principal.name)
 
     return router
-
-
-def progress_of(jobs: Jobs, job: str) -> ProgressOut:
-    """A job's progress: its own word while it runs, its dataset otherwise. How many videos there are in all it has
-    said before it was stopped or killed, too. Raises JobError."""
-    state = jobs.get(job).state
-    said, tally = jobs.progress(job)
-    live = said if said and said.running and state in ("starting", "running", "stopping") else None
-    rate = clips_rate = None
-    if live is not None and live.elapsed_s:
-        rate = round(live.video_s / live.elapsed_s, 3)
-        clips_rate = round(60 * live.clips / live.elapsed_s, 1) if live.stage == "curating" else None
-    counts = live if live is not None and live.unit == "videos" else None
-    all_done = state == "succeeded" or (said is not None and said.unit == "clips")  # these get more scores
-    done = max(counts.sources_done if counts else 0, tally.sources_done)
-    return ProgressOut(
-        state=state,
-        stage=live.stage if live else None,
-        sources=tally.sources_done if all_done else said.sources if said else None,
-        sources_done=done,
-        failed=max(counts.failed if counts else 0, tally.sources["failed"]),
-        duplicates=tally.sources["duplicate"],
-        clips=max(counts.clips if counts else 0, tally.clips),
-        video_s=round(tally.video_s, 3),
-        kept_s=round(tally.kept_s, 3),
-        lost_s={name.removeprefix("lost_").removesuffix("_s"): round(lost, 3) for name, lost in tally.lost_s.items()},
-        errors={"sources": dict(tally.reasons)} | {score: {"unscored": n} for score, n in tally.score_errors.items()},
-        cpu_s={stage: round(spent, 3) for stage, spent in tally.cpu_s.items()},
-        video_hours_per_hour=rate,
-        clips_per_minute=clips_rate,
-        elapsed_s=live.elapsed_s if live else None,
-        left_s=live.left_s if live else None,
-        usage=live.usage if live else None,
-        bottleneck=live.usage.advice() if live and live.usage else None,
-    )
 
 
 async def _body(request: Request) -> bytes:

@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import scores_of
 from curation.decisions.source_table import COSTS, LOSSES
-from curation.errors import NO_AUDIO
+from curation.errors import NOT_APPLICABLE
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
 
 
@@ -98,7 +98,7 @@ def _clips(dataset: Dataset, name: str) -> Tally:
 
 
 def _failures(errors: pa.ChunkedArray) -> int:
-    return int(_sum(pc.not_equal(errors, NO_AUDIO)))
+    return sum(n for error, n in _counts(errors.drop_null()).items() if error.partition(":")[0] not in NOT_APPLICABLE)
 
 
 def _counts(column: pa.ChunkedArray) -> Counter[str]:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, Status, UnknownRayJob
+from pipelines.job.cluster.ray_jobs import NodeLoad, RayJob, RayJobs, RayUnreachable, Status, UnknownRayJob
 from pipelines.spec import Spec
 from pipelines.spec.changes import Scoring
 
@@ -76,3 +76,11 @@ class FakeRay(RayJobs):
     def nodes(self):
         self._there()
         return [{"CPU": self.cpus}]
+
+    def node_loads(self):
+        self._there()
+        busy = float(sum(job.status == "RUNNING" for job in self.jobs.values()))
+        return [NodeLoad("head", True, self.cpus, 0.0, busy, 0.0)]
+
+    def dashboard(self) -> str:
+        return self.address

@@ -11,6 +11,7 @@ share a machine, one that starts deletes what Ray has unpacked for the other.
 import importlib
 import logging
 import os
+import re
 import shlex
 import shutil
 import sys
@@ -76,6 +77,18 @@ class RayJob:
     @property
     def ended(self) -> bool:
         return self.status in ("STOPPED", "SUCCEEDED", "FAILED")
+
+
+@dataclass(frozen=True)
+class NodeLoad:
+    """A live node. What tasks and actors have reserved is busy; None where Ray does not say how much that is."""
+
+    host: str
+    is_head: bool
+    cpus: float
+    gpus: float
+    busy_cpus: float | None
+    busy_gpus: float | None
 
 
 class RayJobs:
@@ -234,6 +247,39 @@ class RayJobs:
             if not nodes:  # the dashboard answers before the head node has registered
                 raise RuntimeError("it is still starting and has no node yet")
             return [node["resources_total"] for node in nodes]
+
+    def node_loads(self) -> Sequence[NodeLoad]:
+        """The live nodes as Ray's dashboard lists them, the head first. Raises RayUnreachable."""
+        with self._asking() as client:
+            answer = client._do_request("GET", "/nodes?view=summary")
+            if answer.status_code != 200:
+                raise RuntimeError(f"/nodes answers {answer.status_code}")
+            return _node_loads(answer.json()["data"])
+
+    def dashboard(self) -> str:
+        """The URL of Ray's dashboard, also where `address` is that of the head. Raises RayUnreachable."""
+        with self._asking() as client:
+            return str(client.get_address())
+
+
+def _node_loads(data: Mapping[str, Any]) -> Sequence[NodeLoad]:
+    usages, found = data.get("nodeLogicalResources", {}), []
+    for node in (each["raylet"] for each in data["summary"]):
+        if node.get("state") == "ALIVE":
+            cpus, gpus = (node["resourcesTotal"].get(name, 0.0) for name in ("CPU", "GPU"))
+            usage = usages.get(node["nodeId"]) or usages.get(node["nodeManagerAddress"], "")  # the older autoscaler's
+            host, is_head = node["nodeManagerHostname"], node.get("isHeadNode", False)
+            found.append(NodeLoad(host, is_head, cpus, gpus, _busy(usage, "CPU"), _busy(usage, "GPU")))
+    return sorted(found, key=lambda node: (not node.is_head, node.host))
+
+
+def _busy(usage: str, resource: str) -> float | None:
+    """Read a line such as `1.0/8.0 CPU (1.0 used of 4.0 reserved in placement groups)`: Ray gives it only as text."""
+    line = re.search(rf"^(\S+)/\S+ {resource}(?: \((\S+) used of (\S+) reserved.*)?$", usage, re.MULTILINE)
+    if line is None:
+        return 0.0 if usage else None
+    used, used_in_groups, reserved = (float(number or 0) for number in line.groups())
+    return used - used_in_groups + reserved
 
 
 def _own_code(scorers: list[str]) -> list[Path]:

@@ -1,7 +1,19 @@
-// The service's page of jobs: the form for a new one, and the list, which it keeps up to date.
+// The service's page of jobs: the cluster, the form for a new job, and the list, which it keeps up to date.
 const list = document.getElementById("jobs"), form = document.getElementById("submit");
 const trouble = document.getElementById("trouble"), said = document.getElementById("said");
+const search = document.getElementById("search"), sort = document.getElementById("sort");
 const shown = new Map();
+const POLL_MS = 2000, NODES_UNFOLDED = 4;
+const ENDED = ["succeeded", "failed", "cancelled"], ACTIVE = ["running", "starting", "stopping"];
+const STATES = [...ACTIVE, "queued", "failed", "cancelled", "succeeded"];
+const ACTIONS = {curate: "submitted", add: "videos added", score: "scores added", resume: "resumed"};
+const ORDERS = {
+  newest: (a, b) => b.job.submitted.localeCompare(a.job.submitted),
+  name: (a, b) => a.job.id.localeCompare(b.job.id, undefined, {numeric: true}),
+  state: (a, b) => STATES.indexOf(a.job.state) - STATES.indexOf(b.job.state),
+  owner: (a, b) => a.job.owner.localeCompare(b.job.owner),
+  kept: (a, b) => (b.progress?.kept?.seconds ?? -1) - (a.progress?.kept?.seconds ?? -1),
+};
 
 async function ask(method, path, body) {
   const answer = await fetch(path, {method, headers: body ? {"Content-Type": "application/json"} : {}, body: body && JSON.stringify(body)});
@@ -25,6 +37,12 @@ function clock(seconds) {
   return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds % 3600 / 60)} min`;
 }
 
+const count = number => number.toLocaleString("en", {maximumFractionDigits: 1}).replaceAll(",", "\u202f");
+const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+const lines = text => text.split("\n").map(line => line.trim()).filter(Boolean);
+const date = time => new Date(time).toLocaleString([], {dateStyle: "medium", timeStyle: "short"});
+const tookSeconds = turn => turn.finished && turn.started >= turn.submitted ? (new Date(turn.finished) - new Date(turn.started)) / 1000 : 0;
+
 // The spec that the form says. An empty field is left out, because a default that is sent would override the preset.
 function spec() {
   const data = {};
@@ -34,7 +52,7 @@ function spec() {
     let value = field.value.trim();
     if (kind === "switch") value = value === "true";
     else if (kind === "number" || (kind === "choice" && /^\d+$/.test(value))) value = Number(value);
-    else if (kind === "lines") value = value.split("\n").map(line => line.trim()).filter(Boolean);
+    else if (kind === "lines") value = lines(value);
     else if (kind === "data") {
       try { value = JSON.parse(value); }
       catch { throw Object.assign(new Error(`${field.name} is not JSON`), {faults: {[field.name]: "is not JSON"}}); }
@@ -70,9 +88,10 @@ function mark(faults) {
   first?.focus();
 }
 
-document.getElementById("folders")?.addEventListener("change", event => {
-  const uris = form.elements["input.uris"];
-  uris.value = [...uris.value.split("\n").filter(line => line.trim()), event.target.value].join("\n");
+document.addEventListener("change", event => {
+  if (!event.target.matches(".folders")) return;
+  const uris = event.target.closest(".field").querySelector("textarea");
+  uris.value = [...lines(uris.value), event.target.value].join("\n");
   event.target.value = "";
 });
 
@@ -93,15 +112,36 @@ form?.addEventListener("submit", async event => {
   }
 });
 
+function addingForm(id) {
+  const adding = document.getElementById("adding").content.firstElementChild.cloneNode(true);
+  adding.classList.add("whole");
+  adding.addEventListener("submit", async event => {
+    event.preventDefault();
+    try {
+      await ask("POST", `/api/jobs/${id}/inputs`, {uris: lines(adding.elements.uris.value)});
+      adding.remove();
+      refresh();
+    } catch (error) {
+      adding.querySelector(".said").textContent = error.message;
+    }
+  });
+  return adding;
+}
+
 function entry(id) {
-  const node = make("div", undefined, "job");
-  node.dataset.job = id;
-  const parts = {node, head: make("div"), bar: make("progress"), line: make("p"), errors: make("p", "", "hint"), acts: make("div", undefined, "actions"), log: make("pre", "", "log")};
-  parts.name = make("span", id, "name");
-  parts.state = make("span", "", "state");
-  parts.head.append(parts.name, parts.state);
+  const parts = {
+    node: make("div"), name: make("span", id, "name"), state: make("span"), sent: make("p", "", "soft"),
+    result: make("p", "", "result"), counts: make("p", "", "soft"), acts: make("div", undefined, "actions"),
+    bar: make("progress", undefined, "whole"), status: make("p", "", "status whole"), errors: make("p", "", "soft whole"),
+    history: make("details", undefined, "history whole"), log: make("pre", "", "log whole"),
+  };
+  const head = make("div"), outcome = make("div");
+  head.append(parts.name, parts.state, parts.sent);
+  outcome.append(parts.result, parts.counts);
+  parts.history.append(make("summary", "History"), make("div"));
   parts.log.hidden = true;
-  node.append(parts.head, parts.bar, parts.line, parts.errors, parts.acts, parts.log);
+  parts.node.dataset.job = id;
+  parts.node.append(head, outcome, parts.acts, parts.bar, parts.status, parts.errors, parts.history, parts.log);
   const button = (name, text, what) => {
     parts[name] = make("button", text);
     parts[name].addEventListener("click", async () => {
@@ -118,6 +158,11 @@ function entry(id) {
   parts.live.href = `/d/${encodeURIComponent(id)}/live`;
   parts.acts.append(parts.open, parts.live);
   button("show", "Log", async () => { parts.log.hidden = !parts.log.hidden; });
+  button("add", "Add videos", async () => {
+    const adding = parts.node.querySelector(".adding");
+    if (adding) adding.remove();
+    else parts.node.appendChild(addingForm(id)).elements.uris.focus();
+  });
   button("cancel", "Cancel", () => ask("POST", `/api/jobs/${id}/cancel`));
   button("resume", "Resume", () => ask("POST", `/api/jobs/${id}/resume`));
   button("retry", "Retry failed videos", () => ask("POST", `/api/jobs/${id}/resume?retry_failed=true`));
@@ -131,56 +176,85 @@ function entry(id) {
   return parts;
 }
 
+function turnWords(turn) {
+  const took = tookSeconds(turn), state = turn.ended ?? turn.state;
+  return [`${date(turn.submitted)}: ${ACTIONS[turn.action]}`, took ? `${state} after ${clock(took)}` : state, turn.message].filter(Boolean).join(" · ");
+}
+
+function resultWords(progress) {
+  const kept = progress.kept;
+  if (!kept) return progress.clips ? `${counted(progress.clips, "clip")} so far` : "";
+  return `${count(kept.clips)} of ${counted(kept.candidates, "clip")} kept, ${clock(kept.seconds)}`;
+}
+
+function statusWords(job, progress) {
+  const facts = [job.waits_for && `It ${job.waits_for}.`, progress?.stage];
+  if (progress?.video_hours_per_hour) facts.push(`${progress.video_hours_per_hour.toFixed(1)} video-hours per hour`);
+  if (progress?.stage === "curating" && progress.left_s !== null) facts.push(`about ${clock(progress.left_s)} left`);
+  return [...facts, job.message].filter(Boolean).join(" · ");
+}
+
+function errorWords(progress) {
+  const {sources, ...scores} = progress.errors;
+  const videos = Object.entries(sources ?? {}).map(([reason, n]) => `${counted(n, "video")} failed: ${reason.replaceAll("_", " ")}`);
+  const clips = Object.entries(scores).map(([score, {unscored}]) => `${score} failed on ${counted(unscored, "clip")}`);
+  return [...videos, ...clips].join(" · ");
+}
+
 function draw(job, progress) {
   if (!shown.has(job.id)) shown.set(job.id, entry(job.id));
-  const parts = shown.get(job.id), ended = ["succeeded", "failed", "cancelled"].includes(job.state);
+  const parts = Object.assign(shown.get(job.id), {job, progress}), ended = ENDED.includes(job.state);
   const mine = list.dataset.admin === "true" || (list.dataset.may === "true" && job.owner === list.dataset.me);
-  parts.state.textContent = job.state === "queued" && job.place ? `queued, ${job.place}` : job.state;
+  const turns = [...job.history, job], took = turns.reduce((sum, turn) => sum + tookSeconds(turn), 0);
+  parts.node.className = `job ${job.state}`;
+  parts.state.textContent = job.place ? `queued, ${job.place} in line` : job.state;
   parts.state.className = `state ${job.state}`;
-  const facts = [job.owner, `sent ${new Date(job.submitted).toLocaleString([], {dateStyle: "medium", timeStyle: "short"})}`];
-  if (job.started && job.finished) facts.push(`took ${clock((new Date(job.finished) - new Date(job.started)) / 1000)}`);
+  parts.sent.textContent = [job.owner, `sent ${date(turns[0].submitted)}`, ended && took && `took ${clock(took)}`].filter(Boolean).join(" · ");
+  parts.status.textContent = statusWords(job, progress);
+  parts.history.hidden = !job.history.length;
+  parts.history.lastChild.replaceChildren(...turns.map(turn => make("div", turnWords(turn))));
   if (progress) {
-    facts.push(`${progress.sources_done}${progress.sources ? ` of ${progress.sources}` : ""} videos`, `${progress.clips} clips`);
-    if (progress.stage) facts.push(progress.stage);
-    if (progress.video_hours_per_hour) facts.push(`${progress.video_hours_per_hour.toFixed(1)} video-hours per hour`);
-    if (progress.left_s !== null && progress.stage === "curating") facts.push(`about ${clock(progress.left_s)} left`);
-    const errors = Object.entries(progress.errors).flatMap(([stage, reasons]) => Object.entries(reasons).map(([reason, n]) => `${stage}: ${n} ${reason}`));
-    parts.errors.textContent = errors.join(", ");
+    const videos = progress.sources ? `${count(progress.sources_done)} of ${counted(progress.sources, "video")}` : counted(progress.sources_done, "video");
+    parts.result.textContent = resultWords(progress);
+    parts.counts.textContent = progress.sources || progress.sources_done ? `${videos}, ${clock(progress.video_s)} in` : "";
+    parts.errors.textContent = errorWords(progress);
     parts.bar.max = progress.sources || 1;
     parts.bar.value = progress.sources ? progress.sources_done : 0;
   }
-  if (job.message) facts.push(job.message);
-  parts.line.textContent = facts.join(" · ");
-  parts.bar.hidden = !["starting", "running", "stopping"].includes(job.state);
+  parts.bar.hidden = !ACTIVE.includes(job.state);
   parts.live.hidden = ended || job.state === "queued";
   parts.open.hidden = !progress?.sources_done; // without clips its pages say what went wrong
   parts.cancel.hidden = ended || !mine;
   parts.resume.hidden = !ended || job.state === "succeeded" || !mine;
   parts.retry.hidden = !ended || !mine || !progress?.failed;
-  parts.remove.hidden = !ended || !mine;
+  parts.add.hidden = parts.remove.hidden = !ended || !mine;
   return parts;
+}
+
+// Rows are put in again only when their order changes, since that takes the focus from a field in one.
+function arrange() {
+  const words = search.value.toLowerCase().split(/\s+/), none = document.getElementById("none");
+  const found = [...shown.values()].filter(({job}) => words.every(word => `${job.id} ${job.owner} ${job.state}`.toLowerCase().includes(word)));
+  const nodes = found.sort(ORDERS.newest).sort(ORDERS[sort.value]).map(parts => parts.node);
+  if (nodes.length !== list.children.length || nodes.some((node, k) => node !== list.children[k])) list.replaceChildren(...nodes);
+  none.hidden = nodes.length > 0;
+  none.textContent = shown.size ? "No job matches the search." : "There is no job yet.";
 }
 
 async function refresh() {
   try {
     const jobs = await ask("GET", "/api/jobs");
-    const nodes = [];
     for (const job of jobs) {
-      const known = shown.get(job.id), ended = ["succeeded", "failed", "cancelled"].includes(job.state);
-      if (!known?.final || !ended) {
-        const progress = await ask("GET", `/api/jobs/${job.id}/progress`).catch(() => null);
-        draw(job, progress).final = ended;
-      }
+      const known = shown.get(job.id), hasEndedBefore = job.finished && known?.progress && known.job.finished === job.finished;
+      if (!hasEndedBefore) draw(job, await ask("GET", `/api/jobs/${job.id}/progress`).catch(() => null));
       const parts = shown.get(job.id);
       if (!parts.log.hidden) {
         const text = await (await fetch(`/api/jobs/${job.id}/logs`)).text();
         if (text !== parts.log.textContent) { parts.log.textContent = text || "Nothing yet."; parts.log.scrollTop = parts.log.scrollHeight; }
       }
-      nodes.push(parts.node);
     }
     for (const id of shown.keys()) if (!jobs.some(job => job.id === id)) shown.delete(id);
-    if (nodes.length !== list.children.length || nodes.some((node, k) => node !== list.children[k])) list.replaceChildren(...nodes);
-    document.getElementById("none").hidden = jobs.length > 0;
+    arrange();
     trouble.hidden = true;
   } catch (error) {
     trouble.textContent = `The service does not answer: ${error.message}`;
@@ -188,5 +262,53 @@ async function refresh() {
   }
 }
 
-refresh();
-setInterval(refresh, 2000);
+function fact(number, words) {
+  const node = make("div", undefined, "plain");
+  node.append(make("b", number), make("span", words));
+  return node;
+}
+
+// Of all these nodes: how many CPUs or GPUs there are, and how many are busy. Ray does not always say the second.
+function load(nodes, kind) {
+  const total = nodes.reduce((sum, node) => sum + node[kind], 0), busy = nodes.map(node => node[`busy_${kind}`]);
+  return {total, busy: busy.includes(null) ? null : busy.reduce((sum, each) => sum + each, 0)};
+}
+
+function loadFact({total, busy}, name) {
+  if (!total || busy === null) return fact(count(total), name);
+  const node = fact(`${count(busy)} of ${count(total)}`, `${name} busy, ${count(total - busy)} free`);
+  node.append(Object.assign(make("progress"), {max: total, value: busy}));
+  return node;
+}
+
+function nodeRow(node) {
+  const words = ({total, busy}) => !total ? "–" : busy === null ? count(total) : `${count(busy)} busy, ${count(total - busy)} free`;
+  const row = make("tr"), cells = [node.is_head ? `${node.host} (head)` : node.host, words(load([node], "cpus")), words(load([node], "gpus"))];
+  row.append(...cells.map(text => make("td", text)));
+  return row;
+}
+
+async function refreshCluster() {
+  const cluster = await ask("GET", "/api/cluster").catch(() => null); // the list of jobs says that the service is away
+  if (!cluster) return;
+  const {nodes} = cluster, each = document.getElementById("nodes");
+  Object.assign(document.getElementById("ray-down"), {hidden: !cluster.message, textContent: cluster.message ?? ""});
+  Object.assign(document.getElementById("ray"), {hidden: !cluster.dashboard, href: cluster.dashboard ?? ""});
+  const aside = new Set(cluster.set_aside.map(each => each.node)).size;
+  const totals = [fact(count(nodes.length), nodes.length === 1 ? "node" : "nodes"), loadFact(load(nodes, "cpus"), "CPUs"), loadFact(load(nodes, "gpus"), "GPUs"), fact(count(aside), "set aside")];
+  document.getElementById("totals").replaceChildren(...nodes.length ? totals : []);
+  document.getElementById("set-aside").replaceChildren(...cluster.set_aside.map(({node, job, reason}) => make("p", `${node} is set aside by ${job}: ${reason}`)));
+  if (each.hidden) each.open = nodes.length > 1 && nodes.length <= NODES_UNFOLDED;
+  each.hidden = !nodes.length;
+  each.querySelector("tbody").replaceChildren(...nodes.map(nodeRow));
+}
+
+async function repeat(work) {
+  await work();
+  setTimeout(repeat, POLL_MS, work);
+}
+
+search.addEventListener("input", arrange);
+sort.addEventListener("change", arrange);
+repeat(refresh);
+repeat(refreshCluster);

@@ -51,6 +51,7 @@ OPERATIONS = [
     ("GET", "/api/jobs/{job}/logs"), ("POST", "/api/jobs/{job}/cancel"), ("POST", "/api/jobs/{job}/resume"),
     ("GET", "/api/jobs/{job}/exports"), ("POST", "/api/jobs/{job}/exports"),
     ("POST", "/api/jobs/{job}/score"), ("POST", "/api/jobs/{job}/inputs"), ("GET", "/api/jobs/{job}/holders"),
+    ("GET", "/api/cluster"),
 ]  # fmt: skip
 
 
