@@ -30,8 +30,10 @@ from pipelines.dashboard._corrections import footage_of
 from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
 from pipelines.dashboard._job_notice import job_words, read_job
 from pipelines.dashboard._long_requests import LongRequests
+from pipelines.dashboard._navigation import navigation
+from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset, despite_compaction
-from pipelines.dashboard.page import _links, head
+from pipelines.dashboard.page import head
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.save_dialog import replaced
 from pipelines.dashboard.static_files import static_link
@@ -115,7 +117,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         settings |= {"runsJobs": runs_jobs, "mostStripImages": MOST_IMAGES, "screen": SCREEN}
         here = "review" if "review" in request.query_params else "browse"
         template = figures.environment().get_template("dashboard/browse.html.j2")
-        links = _links(registry, name, f"/{here}", base, home)
+        links = navigation(registry, name, f"/{here}", base, home)
         content = template.render(
             name=name, head=head(base), static=static_link(base), links=links, settings=settings, here=here
         )
@@ -169,7 +171,9 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             job = read_job(data.dataset)
             if job and (job.running or name not in runs):  # `ended` says how this page's own run stopped
                 status |= {"unfinished": {"words": job_words(job), "running": job.running}}
-            return status | _scoring.outstanding(Browser(data, read_view(data, request.query_params)))
+            view = read_view(data, request.query_params)
+            status |= {"outdated": outdated_notice(data, view.recorded, f"{base}/d/{name}")}
+            return status | _scoring.outstanding(Browser(data, view))
 
     @router.get("/browse/scoring/command")
     def scoring_command(request: Request, name: str, action: _scoring.Action) -> dict[str, str]:

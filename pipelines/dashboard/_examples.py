@@ -6,11 +6,26 @@ from dataclasses import dataclass
 from curation.decisions.reasons import Bound, choices, judged_score
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
-from pipelines.dashboard.datasets import OpenDataset, Side, WhatIf
+from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.page import dressed, part
 from pipelines.dashboard.view import View
+from pipelines.report.cards import at_edges
 
-_AT_EDGE = 2  # clips on each side of a threshold that its card shows
+
+def edges_html(
+    data: OpenDataset, view: View, decision: Sequence[Bound], bounds: Sequence[Bound], link: str
+) -> dict[str, str]:
+    """By score, the few clips on both sides of a threshold that its card shows, for these bounds of a decision."""
+    edges, chosen, found = at_edges(data.parts, bounds), choices(decision), {}
+    rows = {row["place"]: row for row in data.rows({place for edge in edges.values() for place, _ in edge})}
+    for bound in bounds:
+        column, shown = judged_score(data.parts, bound.rule.score, bound.crop).column, []
+        for place, look in edges[bound.rule.score]:
+            row = rows[place] | {"reasons": [], "look": look, "query": view.query()}
+            row |= {"choice": chosen.get(row["clip_id"], ""), "badge": formatting.score(row[column])}
+            shown.append(row | shown_with_outline(row, 1.0 if bound.crop else None))
+        found[bound.rule.score] = part("clips", shown, link) if shown else ""
+    return found
 
 
 @dataclass(frozen=True)
@@ -19,26 +34,6 @@ class Examples:
     view: View
     what: WhatIf
     link: str
-
-    def at_edges(self, bounds: Sequence[Bound]) -> dict[str, str]:
-        """By score, the few clips on both sides of a threshold that its card shows."""
-        around = self.data.around_each(bounds, _AT_EDGE)
-        return {bound.rule.score: self._at_edge(bound, sides) for bound, sides in zip(bounds, around, strict=True)}
-
-    def _at_edge(self, bound: Bound, sides: Sequence[Side]) -> str:
-        rows = []
-        for lower, higher in zip(sides[::2], sides[1::2], strict=True):
-            rows += [(lower, row) for row in reversed(lower.rows)] + [(higher, row) for row in higher.rows]
-        column = judged_score(self.data.parts, bound.rule.score, bound.crop).column
-        chosen = choices(self.what.bounds)
-        shown = [
-            row
-            | {"choice": chosen.get(row["clip_id"], ""), "reasons": [], "look": side.look}
-            | {"query": self.view.query(), "badge": formatting.score(row[column])}
-            | shown_with_outline(row, 1.0 if bound.crop else None)
-            for side, row in rows
-        ]
-        return part("clips", shown, self.link) if shown else ""
 
     def grid(self, which: str, most: int) -> tuple[str, bool]:
         """The grid, and whether there may be more."""

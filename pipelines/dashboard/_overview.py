@@ -1,7 +1,7 @@
 """The first screen of the page Decide: why clips were dropped, with examples, and what to do next."""
 
 import math
-from typing import Any
+from functools import partial
 
 from curation.decisions.examples import with_reasons
 from pipelines.catalog.words.filters import dropping_filters
@@ -9,18 +9,13 @@ from pipelines.catalog.words.reasons import videos_without_clips
 from pipelines.dashboard._browser import Browser
 from pipelines.dashboard._scoring import outstanding
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
-from pipelines.dashboard.page import dressed
+from pipelines.dashboard.page import dressed, macro
 from pipelines.dashboard.view import View
-from pipelines.report import figures
 
 _WITH_EXAMPLES = 6  # reasons; the less frequent ones are only named
 _EXAMPLES = 3  # clips of a reason
 _ACROSS = 2  # reasons in a row
-
-
-def _macro(name: str, *args: Any) -> str:
-    module: Any = figures.environment().get_template("dashboard/overview.html.j2").module
-    return str(getattr(module, name)(*args))
+_macro = partial(macro, "dashboard/overview")
 
 
 def reason_rows(data: OpenDataset, what: WhatIf) -> int:

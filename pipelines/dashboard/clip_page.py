@@ -1,7 +1,9 @@
 """A clip's own page: the film, every score, why it is kept or dropped, where it came from, what lies around it."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from nicegui import ui
@@ -18,11 +20,16 @@ from curation.decisions.reasons import (
     masked_clips,
     masked_score,
 )
+from curation.decisions.score_table import SchemaError
 from curation.decisions.videos import clips_of_sources
+from curation.errors import NOT_APPLICABLE
 from curation.scorers.transcript.words import clip_transcript
+from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, stored_media
 from pipelines.catalog.words.reasons import file_name, reasons_words
+from pipelines.dashboard._failed_rules import FailedRule, add_places, failed_rules
+from pipelines.dashboard._page_work import query
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, figure, html, look, notice, part
 from pipelines.dashboard.view import View
@@ -60,6 +67,8 @@ class Found:
     scores: list[tuple[str, str, str, bool]]  # name, value, what its rule makes of it, whether that drops the clip
     captions: list[tuple[str, str]]
     copy: tuple[str, str] | None = None  # why it or its copy is preferred, and the id of that copy
+    failed: list[FailedRule] = field(default_factory=list)
+    bounds: Sequence[Bound] = ()
 
 
 def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View) -> Found | None:
@@ -76,7 +85,8 @@ def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View)
     row = dressed(dataset, bounds, [row], view.query())[0] | dataset.snapshot.edits.refresh().overlay([row])[0]
     row["_media"] = shown_as_delivered(row, crop_limit(bounds))["_media"]
     scores, copy = _scores(dataset, row, bounds, reasons), _copy(dataset, bounds, row["place"])
-    return Found(row, reasons, around, max(length or 0.0, end), scores, _captions(row), copy)
+    failed = failed_rules(dataset, bounds, row, reasons)
+    return Found(row, reasons, around, max(length or 0.0, end), scores, _captions(row), copy, failed, bounds)
 
 
 def _copy(dataset: OpenDataset, bounds: Sequence[Bound], place: int) -> tuple[str, str] | None:
@@ -90,11 +100,11 @@ def _copy(dataset: OpenDataset, bounds: Sequence[Bound], place: int) -> tuple[st
     return f"{verdict}, because it has {contest.advantage}.", other["clip_id"]
 
 
-def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: View, base: str) -> None:
-    """Build the page. A clip that is not there gives a sentence."""
+def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: View, base: str) -> ui.html | None:
+    """Build the page, or a sentence for a clip that is not there. Returns its failed rules, for `show_places`."""
     if found is None:
         notice(f"This dataset has no clip {clip_id}.", bad=True)
-        return
+        return None
     row, link = found.row, f"{base}/d/{dataset.name}"
     with ui.element("div").classes("clip-page"):
         with ui.element("section").classes("panel"):
@@ -123,24 +133,45 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
             )
             here = next(i for i, each in enumerate(found.around) if each["clip_id"] == row["clip_id"])
             html(part("clips", found.around[max(0, here - 2) : here] + found.around[here + 1 : here + 3], link))
-        with ui.element("section").classes("panel"):
-            if found.captions:
-                html("<h2>Captions</h2>")
-                html(part("pairs", found.captions)).style("margin-bottom: 16px")
-            html("<h2>Scores</h2>")
-            html(part("scores", found.scores))
-            html('<h2 style="margin-top:16px">Where it comes from</h2>')
-            html(part("pairs", [(label, _plain(key, row[key])) for key, label in _PROVENANCE.items()]))
+        with ui.element("div").classes("about-clip"):
+            failed = html(part("failed", found.failed, link)).classes("reasons-first") if found.failed else None
+            with ui.element("section").classes("panel"):
+                _show_details(dataset, found)
+    return failed
+
+
+async def show_places(dataset: OpenDataset, found: Found, failed: ui.html, view: View, base: str) -> None:
+    """Add to each failed rule where the clip lies among all clips."""
+    with suppress(DatasetError, SchemaError):  # a job has replaced the files; the values still hold
+        await query(partial(add_places, dataset, found.bounds, found.failed), is_saved=bool(view.saved))
+        failed.content = part("failed", found.failed, f"{base}/d/{dataset.name}")
+
+
+def _show_details(dataset: OpenDataset, found: Found) -> None:
+    row = found.row
+    if found.captions:
+        html("<h2>Captions</h2>")
+        html(part("pairs", found.captions)).style("margin-bottom: 16px")
+    html("<h2>Scores</h2>")
+    html(part("scores", sorted(found.scores, key=lambda score: (not score[3], not score[2]))))
+    names = {score.column: score.name for score in dataset.parts.known}
+    names |= {column: column.replace("_", " ") for column in caption_columns()}
+    models = [(name, row[f"{column}_model"]) for column, name in names.items() if row.get(f"{column}_model")]
+    origin = [(label, _plain(key, row[key])) for key, label in _PROVENANCE.items()]
+    for title, pairs in (("Where it comes from", origin), ("Models and versions of the scorers", models)):
+        with ui.element("details").classes("fold"):
+            ui.html(title, tag="summary", sanitize=False)
+            html(part("pairs", pairs))
 
 
 def _players(row: dict[str, Any], address: str) -> None:
     """The stored clip with its rectangle, and beside it the exported one where that is another."""
 
-    def player(label: str, query: str) -> None:
+    def player(label: str, which: str) -> None:
         video = ui.element("video").props(f'controls muted loop autoplay playsinline aria-label="{label}"')
-        video.props(f'src="{address}.mp4?{query}"')
+        video.props(f'src="{address}.mp4?{which}"')
         if has_thumbnail(row):
-            video.props(f'poster="{address}.jpg?{query}"')
+            video.props(f'poster="{address}.jpg?{which}"')
 
     with ui.element("div").classes("players"):
         with ui.element("figure"):
@@ -178,9 +209,11 @@ def _scores(
 
     found = []
     for score in dataset.parts.known:
-        value, error, model = row[score.column], row[f"{score.column}_error"], row[f"{score.column}_model"]
+        value, error = row[score.column], row[f"{score.column}_error"]
         if error and error.startswith("no_audio"):
             shown = "no audio"
+        elif error and error.partition(":")[0] in NOT_APPLICABLE:
+            shown = f"does not apply: {error.partition(':')[2].strip() or error}"
         elif error:
             shown = f"could not be scored: {error}"
         elif value is None:
@@ -192,8 +225,7 @@ def _scores(
         measured = dataset.parts.measured[score.name]
         if value is None and not error and not measured.scored and not measured.failed:
             continue  # a stage that was off for the whole dataset
-        told = f"{shown}{f'  ({model})' if model else ''}"
-        found.append((score.name, told, verdict(score.name), score.name in failed))
+        found.append((score.name, shown, verdict(score.name), score.name in failed))
     for each in dataset.parts.filterable:
         if isinstance(each, Column) and (each.name in listed or is_joined(each)):
             found.append((each.name, formatting.score(row[each.column]), verdict(each.name), each.name in failed))
@@ -206,10 +238,10 @@ def _scores(
 def _captions(row: dict[str, Any]) -> list[tuple[str, str]]:
     found = [("edited", row["caption_edited"])] * bool(row["caption_edited"])
     for column in caption_columns():
-        text, error, model = row[column], row.get(f"{column}_error"), row.get(f"{column}_model")
+        text, error = row[column], row.get(f"{column}_error")
         if text is not None or error:
             told = text if text is not None else f"could not be made: {error}"
-            found.append((column.removeprefix("caption_"), f"{told}{f'  ({model})' if model else ''}"))
+            found.append((column.removeprefix("caption_"), told))
         if original := row.get(f"{column}_original"):
             found.append(("before its repair", original))
     if (transcript := clip_transcript(row)) is not None:

@@ -6,7 +6,7 @@ snapshot of it until `refresh`: under a running job, every query would have anot
 
 import copy
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self, TypeVar
 
@@ -19,9 +19,8 @@ from curation.decisions.by_part import ClipSet
 from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.decide import Outcome
-from curation.decisions.reasons import LAST_FILTERS, Bound, judged_score
+from curation.decisions.reasons import LAST_FILTERS, Bound
 from curation.decisions.rules import Rule, Rules, parse_rules
-from curation.decisions.score_table import high_column, low_column
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
@@ -30,8 +29,8 @@ from pipelines.catalog.queries.parted_scores import ClipsChanged, PartedScores
 from pipelines.catalog.queries.snapshot import Snapshot, table_files
 from pipelines.catalog.rows.parts import Show, is_large, showing
 from pipelines.catalog.transaction import open_for_reading
-from pipelines.catalog.words import formatting
 from pipelines.choices.sets import save_set
+from pipelines.report.cards import sides_of
 from pipelines.report.page import sources_of
 from pipelines.search.find import Finder, Found, Question, finder_of, told
 from pipelines.selection.clips import Clips
@@ -270,7 +269,7 @@ class OpenDataset:
     def around_each(self, bounds: Sequence[Bound], most: int) -> list[list[Side]]:
         """Return `around` for each of these bounds, whose clips are read together."""
         scores = self.parts
-        planned = [(number, *side) for number, bound in enumerate(bounds) for side in _sides(scores, bound)]
+        planned = [(number, *side) for number, bound in enumerate(bounds) for side in sides_of(scores, bound)]
         places = examples.nearest(scores, [beside for *_, beside in planned], most)
         rows = {row["place"]: row for row in self.rows({place for some in places for place in some})}
         found: list[list[Side]] = [[] for _ in bounds]
@@ -389,18 +388,3 @@ def _shares(bound: Bound, failing: Mapping[str, int]) -> tuple[float | None, flo
         None if below is None or not bound.scored else 100 * below / bound.scored,
         None if above is None or not bound.scored else 100 * above / bound.scored,
     )
-
-
-def _sides(scores: PartedScores, bound: Bound) -> Iterator[tuple[str, str, examples.Beside]]:
-    """Yield the title, the look and the clips of each `Side` of a bound."""
-    score, frames = judged_score(scores, bound.rule.score, bound.crop), bound.rule.frames
-
-    def side(title: str, look: str, column: str, sign: str, edge: float) -> tuple[str, str, examples.Beside]:
-        return f"{title} ({score.name} {sign} {formatting.value(edge)})", look, examples.Beside(column, sign, edge)
-
-    if bound.low is not None:
-        yield side("Just below: dropped", "dropped", low_column(score, frames), "<", bound.low)
-        yield side("Just inside: kept by this rule", "kept", low_column(score, frames), ">=", bound.low)
-    if bound.high is not None:
-        yield side("Just inside: kept by this rule", "kept", high_column(score, frames), "<=", bound.high)
-        yield side("Just above: dropped", "dropped", high_column(score, frames), ">", bound.high)

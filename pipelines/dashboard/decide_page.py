@@ -25,14 +25,15 @@ from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import filters_of, overlaps
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard import _overview
-from pipelines.dashboard._examples import Examples
+from pipelines.dashboard._examples import Examples, edges_html
 from pipelines.dashboard._filter_cards import FilterCards, Fold
+from pipelines.dashboard._outdated import outdated_words
 from pipelines.dashboard._page_work import Abandoned, query
 from pipelines.dashboard._switches import Switches
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.export_dialog import Cancelled, Export
 from pipelines.dashboard.page import background, figure, html, may_change, part
-from pipelines.dashboard.save_dialog import SaveDialog, save_decision
+from pipelines.dashboard.save_dialog import ApplyDialog, SaveDialog, save_decision
 from pipelines.dashboard.score_card import ScoreCard
 from pipelines.dashboard.view import View, read_view, view_of
 from pipelines.report import figures
@@ -82,6 +83,8 @@ class DecidePage:
                 ui.menu_item("CSV", on_click=lambda: self._download("csv"))
                 ui.menu_item("Parquet", on_click=lambda: self._download("parquet"))
             self.note = ui.label().classes("note").style("color: var(--dropped); font-weight: 600")
+            self._again = ui.button("Apply it again", on_click=self.ask_apply_again).props("flat no-caps")
+            self._again.set_visibility(False)
             self.anew = ui.button("Changed elsewhere: reload", on_click=self._as_saved).props("flat no-caps")
             self.anew.set_visibility(False)
         ui.timer(_LOOK_S, self._look_elsewhere)
@@ -151,6 +154,14 @@ class DecidePage:
             return
         self._cards.bring_to_front(name)
         await self.refresh()
+
+    async def show_slider(self, name: str) -> None:
+        """Put a score's card first and in sight, beside the clips around its threshold."""
+        if name in self.cards:
+            self._cards.bring_to_front(name)
+            self.view = replace(self.view, show=f"near:{name}")
+            await self.refresh()
+            ui.run_javascript(f"getHtmlElement({self.cards[name].panel.id}).scrollIntoView({{block: 'center'}})")
 
     async def _rule_changed(self, rule: Rule) -> None:
         self.view = self.view.with_rule(rule)
@@ -281,6 +292,7 @@ class DecidePage:
             shares = self.what.shares.get(name, (None, None))
             card.show(bounds.get(name), drops.get(name), (summaries or {}).get(name), self.view.rule(name), shares)
         self.note.text = self._note(clips, self.what.outdated)
+        self._again.set_visibility(self.what.outdated)
         if self.saved.value != self.view.saved:
             self.saved.set_value(self.view.saved)
         self.name, self._began = self.view.saved or self.name, self.view.recorded or self._began
@@ -298,13 +310,7 @@ class DecidePage:
             return "unsaved changes, too many for this page's link: save them before you leave the page"
         if self.view.recorded is None:
             return "unsaved changes" if self.view.rules.rules else ""
-        then = self.view.recorded["clips"]
-        if not outdated:
-            return ""
-        if then["candidates"] == clips:
-            return "the scores have changed since this was saved; save again to use the new ones"
-        held, kept = formatting.count(then["candidates"]), formatting.count(then["kept"])
-        return f"saved when there were {held} clips, of which it keeps {kept}; save again to include the rest"
+        return outdated_words(self.view.recorded, clips) if outdated else ""
 
     # --- which clips are shown ---
 
@@ -366,7 +372,7 @@ class DecidePage:
             if edge != card.edge:
                 moved.append((card, edge, bound))
         try:
-            shown = Examples(self.data, self.view, self.what, self.link).at_edges([each for *_, each in moved if each])
+            shown = edges_html(self.data, self.view, self.what.bounds, [each for *_, each in moved if each], self.link)
         except (DatasetError, SchemaError):
             return []
         return [(card, edge, shown[bound.rule.score] if bound else "") for card, edge, bound in moved]
@@ -411,6 +417,11 @@ class DecidePage:
 
     def _ask_name(self) -> None:
         SaveDialog(self.data.dataset, self.name, self._save)
+
+    def ask_apply_again(self) -> None:
+        """Offer to save the decision that the page shows under its own name, which applies it to the clips of now."""
+        if self.view.saved:
+            ApplyDialog(self.view.saved, self.data.parts.clips, self._save)
 
     async def _save(self, name: str) -> bool:
         made = await save_decision(self.data, self.view.rules, name, self._began)

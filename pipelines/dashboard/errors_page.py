@@ -10,12 +10,14 @@ from nicegui import ui
 
 from curation.decisions.by_part import Scores, most_first
 from curation.decisions.part_scores import PartScores
+from curation.errors import NOT_APPLICABLE
 from curation.fetch.member import file_name
 from curation.url_secrets import without_secrets
 from pipelines.catalog.words.reasons import no_clip_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import html, notice, part
 
+_NO_CLIP = "video without a clip"
 _EXAMPLES = 5
 _VIDEOS = 200  # listed per reason
 
@@ -27,12 +29,19 @@ def read_errors(dataset: OpenDataset, base: str) -> list[dict[str, Any]]:
 
 def show_errors(groups: list[dict[str, Any]]) -> None:
     """Build the page."""
-    if not groups:
-        notice("Nothing went wrong: every video gave a clip, and every clip has every score that was asked for.")
-        return
-    with ui.element("div").classes("below"), ui.element("section").classes("panel"):
-        html("<h2>What went wrong</h2><p class='hint'>None of this is counted as filtered.</p>")
-        html(f'<div class="scroll">{part("errors", groups)}</div>')
+    inapplicable = [each for each in groups if each["where"] != _NO_CLIP and each["reason"] in NOT_APPLICABLE]
+    failures = [each for each in groups if each not in inapplicable]
+    if not failures:
+        notice("Nothing went wrong: every video gave a clip, and every clip has every score that applies to it.")
+    with ui.element("div").classes("below"):
+        _show_table("What went wrong", "None of this is counted as filtered.", failures)
+        _show_table("Scores that do not apply", "These are no failures. A rule on one follows on_error.", inapplicable)
+
+
+def _show_table(title: str, about: str, groups: list[dict[str, Any]]) -> None:
+    if groups:
+        with ui.element("section").classes("panel"):
+            html(f'<h2>{title}</h2>{part("about", about)}<div class="scroll">{part("errors", groups)}</div>')
 
 
 def _sources(dataset: OpenDataset) -> list[dict[str, Any]]:
@@ -44,7 +53,7 @@ def _sources(dataset: OpenDataset) -> list[dict[str, Any]]:
     )
     return [
         {
-            "where": "video without a clip",
+            "where": _NO_CLIP,
             "reason": reason,
             "count": count,
             "examples": [{"text": _about(each), "href": None} for each in examples],

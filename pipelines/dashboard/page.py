@@ -10,6 +10,7 @@ from curation.dataset.schema import BY_HAND
 from curation.decisions.reasons import Bound, choices, crop_limit, has_masks, judged_score
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.reasons import reasons_words
+from pipelines.dashboard._navigation import STEPS, navigation
 from pipelines.dashboard._page_work import add_progress_bar, in_thread
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.registry import Registry
@@ -18,43 +19,28 @@ from pipelines.report import figures
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
-PAGES = {
-    "": "Decide",
-    "/browse": "Browse",
-    "/review": "Review",
-    "/marks": "Marks",
-    "/export": "Export",
-    "/balance": "Balance",
-    "/statistics": "Statistics",
-    "/compare": "Compare",
-    "/errors": "Errors",
-    "/live": "Live",
-}
+PAGES = {path: title for pages in STEPS.values() for path, title in pages.items()}
 
-_LINKS = """<nav aria-label="Pages">
-{% for path, text in pages.items() %}
-<a href="{{ base }}/d/{{ name }}{{ path }}" data-view{% if path == here %} aria-current="page"{% endif %}>{{ text }}</a>
-{% endfor %}
-{% if home %}<a href="{{ base }}/">{{ home }}</a>{% endif %}
-</nav>"""
+
+def macro(template: str, name: str, *args: Any) -> str:
+    """The HTML of a template's macro, with everything in it escaped."""
+    module: Any = figures.environment().get_template(f"{template}.html.j2").module
+    return str(getattr(module, name)(*args))
 
 
 def part(name: str, *args: Any) -> str:
-    """The HTML of a macro of parts.html.j2, with everything in it escaped."""
-    module: Any = figures.environment().get_template("dashboard/parts.html.j2").module
-    return str(getattr(module, name)(*args))
+    """The HTML of a macro of parts.html.j2."""
+    return macro("dashboard/parts", name, *args)
 
 
 def section(name: str, *args: Any) -> str:
     """The HTML of a macro of sections.html.j2, which the report has too."""
-    module: Any = figures.environment().get_template("report/sections.html.j2").module
-    return str(getattr(module, name)(*args))
+    return macro("report/sections", name, *args)
 
 
 def figure(name: str, *args: Any) -> str:
     """The HTML of a macro of figures.html.j2."""
-    module: Any = figures.environment().get_template("report/figures.html.j2").module
-    return str(getattr(module, name)(*args))
+    return macro("report/figures", name, *args)
 
 
 def html(content: str = "") -> ui.html:
@@ -85,14 +71,9 @@ def frame(registry: Registry, dataset: OpenDataset | None, here: str, base: str,
     add_progress_bar()
     with ui.element("header").classes("top"):
         name = dataset.name if dataset is not None else "Clipmill"
-        html(_template("<h1>{{ name }}</h1>", name=name)).style("width: auto")
+        html(_template("<h1>{{ name }}</h1>", name=name)).classes("name").style("width: auto")
         if dataset is not None:
-            html(_links(registry, name, here, base, home)).style("width: auto; max-width: 100%")
-
-
-def _links(registry: Registry, name: str, here: str, base: str, home: str) -> str:
-    home = home or ("Datasets" if len(registry) > 1 else "")
-    return _template(_LINKS, pages=PAGES, base=base, name=name, here=here, home=home)
+            html(navigation(registry, name, here, base, home)).classes("links").style("width: auto")
 
 
 async def background(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:

@@ -48,6 +48,25 @@ class SaveDialog:
                 self._go.enable()
 
 
+class ApplyDialog:
+    """Asks before a saved decision is applied again, since a link can open it."""
+
+    def __init__(self, name: str, clips: int, save: Callable[[str], Awaitable[bool]]) -> None:
+        self._name, self._save = name, save
+        with ui.dialog() as self._dialog, ui.card().style("min-width: 320px; max-width: 460px"):
+            ui.label(f"Apply {name} to all {formatting.clip_count(clips)}?").style("font-size: 17px; font-weight: 650")
+            ui.label("Its rules and manual choices stay, but a threshold that is a percentage can move.")
+            ui.label("Its shards change when you export them again.")
+            with ui.row().style("justify-content: flex-end; width: 100%"):
+                ui.button("Cancel", on_click=self._dialog.close).props("flat no-caps")
+                ui.button("Apply", on_click=self._apply).props("unelevated no-caps autofocus")
+        self._dialog.open()
+
+    async def _apply(self) -> None:
+        self._dialog.close()
+        await self._save(self._name)
+
+
 async def save_decision(
     dataset: OpenDataset, rules: Rules, name: str, began: dict[str, Any] | None
 ) -> dict[str, Any] | None:

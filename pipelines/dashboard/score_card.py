@@ -22,7 +22,7 @@ from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import Filter
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard._isolated import Isolated
-from pipelines.dashboard.page import figure, html, part
+from pipelines.dashboard.page import figure, html, macro
 from pipelines.report import figures
 
 _STEPS = 1000  # positions of a handle along the axis
@@ -60,7 +60,7 @@ class ScoreCard:
         self._quiet = False  # while the page, not the person, moves the controls
         self.whole = Isolated()
         with self.whole, ui.element("section").classes("panel card").props(f'aria-label="{score.name}"') as self.panel:
-            self._head = html(part("card_head", filter_words(score.name, [score]), score)).classes("about")
+            self._head = html(macro("report/cards", "head", filter_words(score.name, [score]), score)).classes("about")
             self.words = ui.label().classes("rule")
             self.plot = html().classes("histogram")
             if score.kind == "label":
@@ -214,11 +214,11 @@ class ScoreCard:
             self.words.text = formatting.rule_words(self.rule.as_data()) if bound else "no filter"
             measured = self.scores.measured[self.score.name]
             counted = {"drops": drops, "scored": measured.scored, "unscored": measured.unscored}
-            self.counts.content = part("drops", counted, self._link)
+            self.counts.content = macro("report/cards", "drops", counted, self._link)
             name, color = filter_words(self.score.name, [self.score]), ""
             if isinstance(drops, Filter):
                 name, color = drops.name, drops.color
-            self._head.content = part("card_head", name, self.score, color)
+            self._head.content = macro("report/cards", "head", name, self.score, color)
             if self.summary is not None and needs_drawing:
                 self._draw()
             if self.fields:

@@ -2,7 +2,7 @@
 
 import socket
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -21,8 +21,9 @@ from pipelines.dashboard._balance_page import BalancePage
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard._job_notice import JobNotice, read_job
 from pipelines.dashboard._marks_page import MarksPage
+from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._page_work import query
-from pipelines.dashboard.clip_page import read_clip, show_clip
+from pipelines.dashboard.clip_page import read_clip, show_clip, show_places
 from pipelines.dashboard.compare_page import ComparePage
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.decide_page import DecidePage
@@ -30,9 +31,9 @@ from pipelines.dashboard.errors_page import read_errors, show_errors
 from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.live_page import LivePage
-from pipelines.dashboard.page import background, fault, frame, head, notice
+from pipelines.dashboard.page import background, fault, frame, head, html, notice
 from pipelines.dashboard.registry import Registry
-from pipelines.dashboard.statistics_page import read_statistics, show_statistics
+from pipelines.dashboard.statistics_page import read_statistics, show_edges, show_statistics
 from pipelines.dashboard.view import View, read_view
 
 _LOCAL = ["127.0.0.1", "localhost", "[::1]"]
@@ -156,6 +157,17 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
             return View(Rules())
         return view
 
+    async def warn(dataset: OpenDataset, view: View, *, is_judged: bool = False) -> None:
+        """Say so if the view's decision is behind the dataset."""
+        link = f"{base}/d/{dataset.name}"
+        if content := await query(partial(outdated_notice, dataset, view.recorded, link, is_judged=is_judged)):
+            html(content)
+
+    async def warn_of(dataset: OpenDataset, link: Mapping[str, str]) -> None:
+        """The same for the decision of a link, on a page that also works without one."""
+        with suppress(RulesError, DatasetError, SchemaError, OSError):
+            await warn(dataset, await background(read_view, dataset, link))
+
     @ui.page("/", response_timeout=_PATIENCE_S)
     async def home() -> None:
         datasets = list(registry)
@@ -185,6 +197,9 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
             page = DecidePage(dataset, await asked(dataset, request), base)
             await ui.context.client.connected()
             await page.refresh()
+            await page.show_slider(request.query_params.get("filter", ""))
+            if request.query_params.get("apply") == "again":
+                page.ask_apply_again()
             if request.query_params.get("export") == "trainer":  # Browse's button
                 await page.ask_trainer()
 
@@ -194,13 +209,19 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
         if dataset is not None:
             view = await asked(dataset, request)
             found = await query(partial(read_clip, dataset, clip_id, place, view), is_saved=bool(view.saved))
-            show_clip(dataset, found, clip_id, view, base)
+            await warn(dataset, view)
+            failed = show_clip(dataset, found, clip_id, view, base)
+            if found is not None and failed is not None:
+                await ui.context.client.connected()  # the histograms of a large dataset must not hold up the page
+                await show_places(dataset, found, failed, view, base)
 
     @ui.page("/d/{name}/balance", response_timeout=_PATIENCE_S)
     async def balance(request: Request, name: str) -> None:
         dataset = await opened(name, "/balance")
         if dataset is not None:
-            page = BalancePage(dataset, await asked(dataset, request), base)
+            view = await asked(dataset, request)
+            await warn(dataset, view)
+            page = BalancePage(dataset, view, base)
             await ui.context.client.connected()
             await page.refresh()
 
@@ -208,6 +229,9 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
     async def compare(request: Request, name: str, first: str | None = None, second: str | None = None) -> None:
         dataset = await opened(name, "/compare")
         if dataset is not None:
+            await warn_of(dataset, {"decision": first or ""})
+            if second and second != first:
+                await warn_of(dataset, {"decision": second})
             page = ComparePage(dataset, first, second, await asked(dataset, request), base)
             await ui.context.client.connected()
             if hasattr(page, "body"):
@@ -218,28 +242,33 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
         dataset = await opened(name, "/statistics")
         if dataset is not None:
             view = await asked(dataset, request)
-            show_statistics(
-                dataset, await query(partial(read_statistics, dataset, view), is_saved=bool(view.saved)), view, base
-            )
+            told = await query(partial(read_statistics, dataset, view), is_saved=bool(view.saved))
+            await warn(dataset, view, is_judged=True)
+            cards = show_statistics(dataset, told, view, base)
+            await ui.context.client.connected()  # the clips of a large dataset must not hold up the page
+            await show_edges(dataset, told, cards, view, base)
 
     @ui.page("/d/{name}/marks", response_timeout=_PATIENCE_S)
-    async def marks(name: str) -> None:
+    async def marks(request: Request, name: str) -> None:
         dataset = await opened(name, "/marks")
         if dataset is not None:
+            await warn_of(dataset, request.query_params)
             page = MarksPage(dataset, base)
             await ui.context.client.connected()
             await page.refresh()
 
     @ui.page("/d/{name}/errors", response_timeout=_PATIENCE_S)
-    async def errors(name: str) -> None:
+    async def errors(request: Request, name: str) -> None:
         dataset = await opened(name, "/errors")
         if dataset is not None:
+            await warn_of(dataset, request.query_params)
             show_errors(await query(partial(read_errors, dataset, base)))
 
     @ui.page("/d/{name}/live", response_timeout=_PATIENCE_S)
-    async def live(name: str) -> None:
+    async def live(request: Request, name: str) -> None:
         dataset = await opened(name, "/live")
         if dataset is not None:
+            await warn_of(dataset, request.query_params)
             LivePage(dataset)
 
 

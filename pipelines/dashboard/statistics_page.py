@@ -2,27 +2,36 @@
 
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
 
 from nicegui import ui
 
-from curation.decisions.columns import OTHER
 from curation.decisions.decide import judge
+from curation.decisions.reasons import Bound
 from curation.decisions.rules import RulesError
+from curation.decisions.score_table import SchemaError
+from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import Count, Filter, filters_of, overlaps
+from pipelines.dashboard._examples import edges_html
+from pipelines.dashboard._page_work import query
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.page import figure, html, part, section
+from pipelines.dashboard.page import html, macro, section
 from pipelines.dashboard.view import View
 from pipelines.job.second_pass import preview_rules
 from pipelines.report import figures
+from pipelines.report.cards import Card, cards_of
 from pipelines.report.disk_use import DiskUse, disk_use
-from pipelines.report.page import SHOWN_SOURCES, format_cards
+from pipelines.report.page import SHOWN_SOURCES
 from pipelines.report.usage import Usage, read_usage
 from pipelines.spec import SpecError
 from pipelines.spec.changes import resolve
+
+_macro = partial(macro, "dashboard/statistics")
 
 
 @dataclass
@@ -36,6 +45,16 @@ class Told:
     filters: list[Filter] = field(default_factory=list)
     overlaps: list[list[Count]] = field(default_factory=list)  # of the filters that drop something
     disk: DiskUse | None = None  # not measured for a large dataset, whose millions of files take minutes to list
+    bounds: list[Bound] = field(default_factory=list)
+    decisions: list[str] = field(default_factory=list)  # the names of all that are saved
+
+
+class _Fold(NamedTuple):
+    """A part of the page that starts closed. `content` is HTML."""
+
+    title: str
+    about: str
+    content: str
 
 
 def read_statistics(dataset: OpenDataset, view: View) -> Told:
@@ -53,61 +72,79 @@ def read_statistics(dataset: OpenDataset, view: View) -> Told:
     filters = filters_of(outcome, dataset.parts.known)
     both = overlaps(outcome, [each for each in filters if each.alone.clips])
     disk = None if is_large(dataset.dataset) else disk_use(dataset.dataset.storage)
-    return Told(found, dataset.sources(bounds, SHOWN_SOURCES), usage, is_preview, filters, both, disk)
+    sources = dataset.sources(bounds, SHOWN_SOURCES)
+    return Told(found, sources, usage, is_preview, filters, both, disk, bounds, dataset.decisions())
 
 
-def show_statistics(dataset: OpenDataset, told: Told, view: View, base: str = "") -> None:
-    """Build the page, in a dashboard that is served below `base`."""
-    found, known = told.found, dataset.parts.known
-    link = "" if told.is_preview else f"{base}/d/{dataset.name}"  # Browse does not know the job's filters
+def show_statistics(dataset: OpenDataset, told: Told, view: View, base: str = "") -> ui.html:
+    """Build the page, in a dashboard that is served below `base`. Returns the filters' cards, for `show_edges`."""
+    link = _link(dataset, told, base)
+    front, others = cards_of(dataset.parts, told.bounds, told.found, told.filters, told.overlaps)
+    folds = [fold for fold in _folds(dataset, told, view, others, link) if fold.content.strip()]
+
+    def choose(event: Any) -> None:
+        ui.navigate.to(f"/d/{dataset.name}/statistics?{urlencode({'decision': event.value})}")
+
+    with ui.element("div").classes("top choice"):
+        choice = ui.select(told.decisions, label="Decision", value=view.saved, on_change=choose)
+        choice.props("dense outlined options-dense").style("min-width: 190px")
+        html(_macro("contents", [fold.title for fold in folds]))
+    with ui.element("div").classes("below statistics"):
+        html(_overview(dataset, told, view, link))
+        if lines := audit_lines(told.found.get("audit")):
+            html(section("audit", lines))
+        cards = html(_macro("filters", front, link, {} if link else None))
+        html(_macro("folds", folds))
+    return cards
+
+
+async def show_edges(dataset: OpenDataset, told: Told, cards: ui.html, view: View, base: str = "") -> None:
+    """Add the clips on both sides of each threshold to the cards."""
+    front, _ = cards_of(dataset.parts, told.bounds, told.found, told.filters, told.overlaps)
+    if link := _link(dataset, told, base):
+        bounds = [card.bound for card in front if card.bound and "histogram" in card.summary]
+        with suppress(DatasetError, SchemaError):  # a job has replaced the files; the numbers still hold
+            work = partial(edges_html, dataset, view, told.bounds, bounds, link)
+            cards.content = _macro("filters", front, link, await query(work, is_saved=bool(view.saved)))
+
+
+def _link(dataset: OpenDataset, told: Told, base: str) -> str:
+    return "" if told.is_preview else f"{base}/d/{dataset.name}"  # the other pages do not know the job's filters
+
+
+def _overview(dataset: OpenDataset, told: Told, view: View, link: str) -> str:
+    found = told.found
     dropping = [each for each in told.filters if each.alone.clips]
     rules = {row["filter"]: row["rule"] for row in found["filters"] if "rule" in row}
-    rows = figures.funnel(found["funnel"]["steps"], known, dropping)
-    cards = [{"name": name, **card} for name, card in found["scores"].items()]
-    about = f"Decision {view.saved}." if view.saved else "The rules in this link, which are not saved."
+    rows = figures.funnel(found["funnel"]["steps"], dataset.parts.known, dropping)
+    about = "" if view.saved else "The rules in this link, which are not saved."
     if told.is_preview:
         about = "A preview of the job's filters so far, without those whose scores are not computed yet."
     facts = [
+        (f"of {formatting.count(dataset.parts.clips)} clips kept", formatting.count(rows[-1]["clips"]), "kept"),
         (f"of {formatting.clock(found['yield']['in_s'])} of video kept", formatting.clock(found["yield"]["kept_s"])),
         ("of the video kept", formatting.percent(found["yield"]["kept_share"])),
-        ("of the video in candidate clips", formatting.percent(found["yield"]["candidate_share"])),
-        (f"of {formatting.count(dataset.parts.clips)} clips kept", formatting.count(rows[-1]["clips"]), "kept"),
+        ("was in clips before the filters", formatting.percent(found["yield"]["candidate_share"])),
     ]
-    with ui.element("div").classes("below"):
-        with ui.element("section").classes("panel"):
-            html(f"<h2>Yield</h2>{part('about', about)}{part('facts', facts, link)}")
-            html(figure("yield_bar", figures.steps_of_share(rows), link)).style("margin-top: 16px")
-        if view.saved:
-            html(section("audit", audit_lines(found.get("audit"))))
-        with ui.element("section").classes("panel"):
-            html("<h2>What each filter drops</h2>")
-            html(f'<div class="scroll">{part("filters", told.filters, rules, link)}</div>')
-        if len(dropping) > 1:
-            html(section("joint", dropping, told.overlaps, link))
-        with ui.element("section").classes("panel"):
-            html("<h2>Duration, resolution and frame rate</h2>")
-            html(part("before_after", format_cards(found)))
-        with ui.element("section").classes("panel"):
-            html("<h2>Before and after</h2>")
-            html(part("about", "The distribution of each score. Grey: all clips. Colour: the kept ones."))
-            html(part("before_after", [_drawn(card) for card in cards if card["scored"]], link))
-        if told.disk is not None:
-            with ui.element("section").classes("panel"):
-                html(f"<h2>Storage</h2>{part('facts', told.disk.facts(), link)}")
-        html(section("clips_per_source", found))
-        for piece in (
-            section("quantiles", cards),
-            section("other", found, dataset.parts.clips),
-            section("correlations", found, dataset.parts.clips),
-            section("captions", found, link),
-            section("cost", found),
-            section("usage", told.usage),
-        ):
-            if piece.strip():
-                html(piece).classes("stack")
-        html(section("sources", told.sources, max(0, found["sources"]["total"] - SHOWN_SOURCES), view.saved, link))
+    return _macro("overview", about, facts, figures.steps_of_share(rows), told.filters, rules, link)
 
 
-def _drawn(card: dict[str, Any]) -> dict[str, Any]:
-    drawn = figures.histogram(card["histogram"]) if "histogram" in card else None
-    return card | {"figure": drawn, "is_listed": OTHER not in card.get("labels", ())}
+def _folds(dataset: OpenDataset, told: Told, view: View, others: list[Card], link: str) -> list[_Fold]:
+    found, clips = told.found, dataset.parts.clips
+    dropping = [each for each in told.filters if each.alone.clips]
+    measured = [{"name": name, **summary} for name, summary in found["scores"].items()]
+    numbers = section("quantiles", measured) + section("correlations", found, clips) + section("other", found, clips)
+    left_out = max(0, found["sources"]["total"] - SHOWN_SOURCES)
+    sources = section("clips_per_source", found) + section("sources", told.sources, left_out, view.saved, link)
+    storage = _macro("storage", told.disk.facts(), link) if told.disk is not None else ""
+    cost = section("cost", found) + storage + section("usage", told.usage)
+    is_unaudited = view.saved and not found.get("audit")
+    return [
+        _Fold("Overlap", "the clips that two filters both drop", section("joint", dropping, told.overlaps, link)),
+        _Fold("Other scores", "also duration, resolution and frame rate", _macro("scores", others, link)),
+        _Fold("Quantiles and correlations", "also camera motion, bars and embeddings", numbers),
+        _Fold("Captions", "their length, words and flaws", section("captions", found, link)),
+        _Fold("Sources", "what each video gave", sources),
+        _Fold("Cost", "CPU time, storage and stages", cost),
+        _Fold("Audit", "none yet", section("audit", []) if is_unaudited else ""),
+    ]

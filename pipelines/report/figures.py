@@ -46,6 +46,7 @@ __getattr__ = former(__name__, "pipelines.catalog.words.formatting")
 
 _AXIS_MARGIN = 0.05  # of the axis; a handle at its very end would mean no threshold
 _NARROWEST_BAR = 0.8  # percent of the axis: bars stay visible beside a distant threshold
+_COUNT_TICKS = 3  # at most; the plot is low
 HUES = len(COLORS)
 _GREYS = {
     "lost_transition": 22,
@@ -118,7 +119,7 @@ def axis_span(data: dict[str, Any], resolved: dict[str, Any] | None) -> tuple[fl
 def histogram(
     data: dict[str, Any], resolved: dict[str, Any] | None = None, span: tuple[float, float] | None = None
 ) -> dict[str, Any]:
-    """Bars of a score's histogram: `x`, `width`, `all`, `kept` in percent of the frame; thresholds; ticks.
+    """Bars of a score's histogram: `x`, `width`, `all`, `kept` in percent of the frame; thresholds; ticks; counts.
 
     Where one bin towers over the rest the bars show the square root of the count, and `root` says so. `span` is
     the axis, by default `axis_span`.
@@ -149,7 +150,18 @@ def histogram(
             place = 100 * (resolved[key] - low) / (high - low)
             lines.append({"x": place, "side": side, "value": value(resolved[key])})
     ticks = [{"x": 100 * (t - low) / (high - low), "text": text} for t, text in marks(low, high)]
-    return {"bars": bars, "lines": lines, "ticks": ticks, "root": root, "beyond": data.get("beyond", 0)}
+    levels = [n for n in nice_ticks(0, max(bins, default=0), _COUNT_TICKS) if n >= 1 and n == round(n)]
+    counts = [{"y": 100 * scale(n) / top, "text": _short_count(n)} for n in levels]
+    figure = {"bars": bars, "lines": lines, "ticks": ticks, "counts": counts}
+    return figure | {"root": root, "beyond": data.get("beyond", 0)}
+
+
+def _short_count(number: float) -> str:
+    """Write a round number for the narrow axis of counts: 2500000 is 2.5M."""
+    for size, letter in ((1e9, "G"), (1e6, "M"), (1e3, "k")):
+        if number >= size:
+            return f"{number / size:g}{letter}"
+    return f"{number:g}"
 
 
 def marks(low: float, high: float) -> list[tuple[float, str]]:

@@ -26,7 +26,7 @@ from curation.decisions.examples import some_of, with_reasons
 from curation.decisions.reasons import Bound, crop_limit, has_masks
 from curation.decisions.statistics import FORMATS, PER_SOURCE, per_source, statistics
 from curation.decisions.videos import counted_runs
-from curation.errors import CannotDecode
+from curation.errors import NOT_APPLICABLE, CannotDecode
 from curation.url_secrets import public
 from curation.version import __version__
 from pipelines.catalog.dataset import Dataset
@@ -39,6 +39,7 @@ from pipelines.catalog.words import display
 from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of, overlaps
 from pipelines.catalog.words.reasons import videos_without_clips
 from pipelines.report import figures
+from pipelines.report.cards import at_edges, cards_of
 from pipelines.report.usage import read_usage
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
@@ -97,22 +98,25 @@ def render(
     judged = judge(scores, bounds)
     dropping = dropping_filters(judged.outcome, scores.known)
     rows = figures.funnel(found["funnel"]["steps"], scores.known, dropping)
+    filters, both = filters_of(judged.outcome, scores.known), overlaps(judged.outcome, dropping)
+    front, others = cards_of(scores, bounds, found, filters, both)
     cards = []
-    filters = {each.score: each for each in filters_of(judged.outcome, scores.known) if not each.is_unscored}
     for score, summary in found["scores"].items():
         if summary["scored"] or summary["failed"]:
-            rule = decision["rules"].get(score)
-            resolved = rule["resolved"] if rule else None
-            card = {"name": score, **summary, "drops": filters.get(score)}
-            card |= {"rule": rule["rule"] if rule else None, "resolved": resolved}
+            card = {"name": score, **summary, "has_rule": score in decision["rules"]}
             card["column"] = summary.get("shown", score).partition("|")[0].replace(".", "_")
-            card["figure"] = figures.histogram(summary["histogram"], resolved) if "histogram" in summary else None
+            card["errors"] = [each for each in summary["errors"] if each["reason"] not in NOT_APPLICABLE]
             cards.append(card)
+    beside = at_edges(scores, [card.bound for card in front if card.bound and "histogram" in card.summary])
+    edges = {
+        score: {"shown": [place for place, _ in edge], "looks": [look for _, look in edge]}
+        for score, edge in beside.items()
+    }
     limit, is_masked = crop_limit(bounds), has_masks(bounds)
     all_kept: dict[str, Any] = {"shown": some_of(scores, judged.kept, _SHOWN)}
     dropped = _dropped(scores, judged, dropping)
     repairs = [] if limit is None else _repaired(scores, judged.kept, bounds)
-    _read_shown(dataset, scores, [all_kept, *dropped, *repairs])
+    _read_shown(dataset, scores, [all_kept, *dropped, *repairs, *edges.values()])
     kept = all_kept["shown"]
     for row in kept:
         row |= display.shown_as_delivered(row, limit, is_masked) | {"thumbnail": _thumbnail(row, limit)}
@@ -131,11 +135,15 @@ def render(
             found=found,
             audit=audit_lines(found.get("audit")),
             filters=dropping,
-            overlaps=overlaps(judged.outcome, dropping),
+            all_filters=filters,
+            rules={score: entry["rule"] for score, entry in decision["rules"].items()},
+            overlaps=both,
             funnel=rows,
             parts=figures.steps_of_share(rows),
             cards=cards,
-            formats=[card for card in format_cards(found) if card["score"] not in found["scores"]],
+            front=front,
+            others=others,
+            edges=edges,
             usage=read_usage(dataset.storage),
             partial=partial_notice(dataset.storage),
             stale=outdated(scores, bounds, decision),

@@ -2,6 +2,7 @@
 
 from pydantic import BaseModel, Field
 
+from curation.decisions.trims import recorded_yield_s
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.report.usage import Usage
@@ -84,5 +85,5 @@ def _kept(jobs: Jobs, job: str) -> Kept | None:
         saved = read_decision(Dataset(jobs.storage(job).root), name)
     except (DatasetError, JobError):
         return None
-    seconds = round(saved["seconds"]["kept"] - saved.get("trimmed_s", 0.0), 3)
+    seconds = round(recorded_yield_s(saved), 3)
     return Kept(decision=name, clips=saved["clips"]["kept"], seconds=seconds, candidates=saved["clips"]["candidates"])

@@ -3,6 +3,7 @@
 The filter that drops the most clips comes first. `statistics/NAME.json` has the same filters in the order of the rules.
 """
 
+import zlib
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -21,8 +22,18 @@ FIRST, ONLY = "first:", "only:"
 COLORS = (
     *("#e08a2e", "#4e79c7", "#d1495b", "#7fae3e", "#8a6fc9", "#e3c235", "#e37fb8"),
     *("#96603a", "#6cb8e8", "#a8348a", "#f4b183", "#6b7a1e", "#3b4fa8", "#c5b0e8"),
+    *("#5d4a7e", "#1f8fd6", "#ff6f4d", "#2e7d32", "#b5a642", "#d44fd0", "#9ccc9c"),
+    *("#8c2f39", "#a6b8f0", "#f7a1a8", "#c9a27e", "#c6d94a", "#2f62b5", "#b85c00"),
 )
 """They show on light and on dark pages. Teal is left to the kept clips, and grey to footage that is in no clip."""
+_BY_COLOR = (
+    *("motion.coarse", "text_area", "crop_loss", "slideshow", "title_card", "exposure", "sharpness"),
+    *("graphics", "continuity", COPIES, "animated_still", "aesthetic", "similarity", "overlay_left"),
+    *("black", "screen_recording", "inset", "split_screen", "block_damage", "shake", "stutter"),
+    *("true_fps", "replayed", "flicker", "scan", BALANCE, BY_HAND.name, "motion.flow"),
+)
+"""The filters that have the `COLORS`. Those that drop clips most often have the first, which differ most."""
+_TEAL_HUES = range(150, 200)
 _FIXED_REASON = {BY_HAND.name: DROPPED_BY_HAND, COPIES: f"{COPIES} worse", SPLIT: f"{SPLIT} duplicate"}
 
 
@@ -74,7 +85,6 @@ def filters_of(outcome: Outcome, known: Sequence[Score] = ()) -> list[Filter]:
     hits = {step: outcome.has(outcome.of(step)) for step in outcome.steps}
     names = {step: filter_name([each.text for each in outcome.of(step)], known) for step in hits}
     is_alone = np.sum(list(hits.values()), axis=0) == 1
-    dropping = [step for step in hits if hits[step].any()]  # not by count, so colours stay while a threshold moves
     is_left, found = np.ones(len(outcome.masks), bool), []
     for step in sorted(hits, key=lambda step: _position(names[step], outcome.total(hits[step])[0])):
         hit, reasons = hits[step], outcome.of(step)
@@ -90,7 +100,7 @@ def filters_of(outcome: Outcome, known: Sequence[Score] = ()) -> list[Filter]:
                 first=counted(hit & is_left, FIRST + verdict),
                 only=counted(hit & is_alone, ONLY + verdict),
                 sides={words: side for words, side in sides.items() if side.clips and words != names[step]},
-                color=_color(dropping.index(step)) if step in dropping else "",
+                color=filter_color(*step) if hit.any() else "",
             )
         )
         is_left &= ~hit
@@ -145,7 +155,11 @@ def _position(name: str, clips: int) -> tuple[int, str]:
     return -clips, name
 
 
-def _color(number: int) -> str:
-    """Beyond the palette, its colours return darker."""
-    rounds, index = divmod(number, len(COLORS))
-    return f"color-mix(in srgb, {COLORS[index]} {100 // (rounds + 1)}%, #333)" if rounds else COLORS[index]
+def filter_color(score: str, is_unscored: bool = False) -> str:
+    """Return a filter's colour for CSS. It follows from the name alone, so it is the same in every decision."""
+    if is_unscored:
+        return f"color-mix(in srgb, {filter_color(score)} 40%, #bbb)"
+    if score not in _BY_COLOR:
+        hue = (_TEAL_HUES.stop + zlib.crc32(score.encode()) % (360 - len(_TEAL_HUES))) % 360
+        return f"hsl({hue} 70% 62%)"
+    return COLORS[_BY_COLOR.index(score)]

@@ -17,14 +17,17 @@ from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.dashboard._browse_routes import _check_may_change
+from pipelines.dashboard._navigation import navigation
+from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.export_page import _left_out
 from pipelines.dashboard.export_page._choices import Choices, command
 from pipelines.dashboard.export_page._preview import Preview, TooLarge
 from pipelines.dashboard.export_page._writing import Writing
 from pipelines.dashboard.files import check_parts
-from pipelines.dashboard.page import _links, head
+from pipelines.dashboard.page import head
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
@@ -102,7 +105,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             "hasUnsavedRules": "rules" in request.query_params,
         }
         template = figures.environment().get_template("dashboard/export_page/page.html.j2")
-        links = _links(registry, name, "/export", base, home)
+        links = navigation(registry, name, "/export", base, home)
         around = {"head": head(base), "static": static_link(base), "links": links}
         return HTMLResponse(template.render(name=name, settings=settings, captions=CAPTIONS, **around))
 
@@ -120,6 +123,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 return {"summary": part("problem", name, choices.decision, text=str(error)), "command": typed}
             except _FAULTS as error:
                 return {"summary": part("problem", name, choices.decision, text=str(error))}
+            outdated = outdated_notice(data, read_decision(data.dataset, choices.decision), f"{base}/d/{name}")
         key = found.key
         with state_lock:
             previews.pop((name, key), None)
@@ -129,6 +133,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         left_out = {"groups": _left_out.groups(found.plan), "trimmed_s": _left_out.trimmed_s(found.plan)}
         return {
             "key": key,
+            "outdated": outdated,
             "summary": part("summary", name, choices.decision, preview=found, **left_out),
             "files": len(found.files),
             "lengths": ",".join(map(str, found.plan.lengths)),

@@ -24,6 +24,7 @@ export async function lookAtScoring(asked = request("scoring")) {
   if (known?.job || known?.unfinished?.running) scoringTimer = setTimeout(lookAtScoring, SCORING_POLL_MS);
   if (!now) return;
   scoring = now;
+  $("outdated").innerHTML = now.outdated ?? "";
   if (now.unfinished || wasUnfinished) {
     $("job").hidden = Boolean(now.job);
     $("job").firstElementChild.textContent = now.unfinished?.words ?? "The job has finished since this page was loaded.";

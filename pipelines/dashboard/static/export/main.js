@@ -80,6 +80,7 @@ async function refresh() {
 
 function showPlan(tiles) {
   $("summary").innerHTML = shown.summary;
+  $("outdated").innerHTML = shown.outdated ?? "";
   [...$("pieces").children].forEach(unwatch);
   $("pieces").replaceChildren();
   addTiles(tiles);

@@ -1,0 +1,18 @@
+"""The links to a dataset's pages, grouped by the steps of the work."""
+
+from pipelines.dashboard.registry import Registry
+from pipelines.report import figures
+
+STEPS = {
+    "Curate": {"/live": "Live", "/errors": "Errors"},
+    "Filter": {"/statistics": "Statistics", "": "Decide", "/balance": "Balance", "/compare": "Compare"},
+    "Check": {"/browse": "Browse", "/review": "Review", "/marks": "Marks"},
+    "Deliver": {"/export": "Export"},
+}
+
+
+def navigation(registry: Registry, name: str, here: str, base: str, home: str) -> str:
+    """Return the HTML for the page `here`. It leads to all datasets if that page has a name, or there are several."""
+    home = home or ("Datasets" if len(registry) > 1 else "")
+    template = figures.environment().get_template("dashboard/navigation.html.j2")
+    return template.render(steps=STEPS, base=base, name=name, here=here, home=home)
