@@ -207,7 +207,7 @@ function draw(job, progress) {
   const mine = list.dataset.admin === "true" || (list.dataset.may === "true" && job.owner === list.dataset.me);
   const turns = [...job.history, job], took = turns.reduce((sum, turn) => sum + tookSeconds(turn), 0);
   parts.node.className = `job ${job.state}`;
-  parts.state.textContent = job.place ? `queued, ${job.place} in line` : job.state;
+  parts.state.textContent = job.place ? `queued, no. ${job.place}` : job.state;
   parts.state.className = `state ${job.state}`;
   parts.sent.textContent = [job.owner, `sent ${date(turns[0].submitted)}`, ended && took && `took ${clock(took)}`].filter(Boolean).join(" · ");
   parts.status.textContent = statusWords(job, progress);
@@ -216,7 +216,7 @@ function draw(job, progress) {
   if (progress) {
     const videos = progress.sources ? `${count(progress.sources_done)} of ${counted(progress.sources, "video")}` : counted(progress.sources_done, "video");
     parts.result.textContent = resultWords(progress);
-    parts.counts.textContent = progress.sources || progress.sources_done ? `${videos}, ${clock(progress.video_s)} in` : "";
+    parts.counts.textContent = progress.sources || progress.sources_done ? `${videos} read, ${clock(progress.video_s)} long` : "";
     parts.errors.textContent = errorWords(progress);
     parts.bar.max = progress.sources || 1;
     parts.bar.value = progress.sources ? progress.sources_done : 0;
@@ -295,7 +295,7 @@ async function refreshCluster() {
   Object.assign(document.getElementById("ray-down"), {hidden: !cluster.message, textContent: cluster.message ?? ""});
   Object.assign(document.getElementById("ray"), {hidden: !cluster.dashboard, href: cluster.dashboard ?? ""});
   const aside = new Set(cluster.set_aside.map(each => each.node)).size;
-  const totals = [fact(count(nodes.length), nodes.length === 1 ? "node" : "nodes"), loadFact(load(nodes, "cpus"), "CPUs"), loadFact(load(nodes, "gpus"), "GPUs"), fact(count(aside), "set aside")];
+  const totals = [fact(count(nodes.length), nodes.length === 1 ? "node" : "nodes"), loadFact(load(nodes, "cpus"), "CPUs"), loadFact(load(nodes, "gpus"), "GPUs"), fact(count(aside), `${aside === 1 ? "node" : "nodes"} set aside`)];
   document.getElementById("totals").replaceChildren(...nodes.length ? totals : []);
   document.getElementById("set-aside").replaceChildren(...cluster.set_aside.map(({node, job, reason}) => make("p", `${node} is set aside by ${job}: ${reason}`)));
   if (each.hidden) each.open = nodes.length > 1 && nodes.length <= NODES_UNFOLDED;

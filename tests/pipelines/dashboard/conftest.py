@@ -83,6 +83,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
     later = (grown / "clips/part-00001.parquet").rename(others / "later.parquet")
     decide(str(grown), {"motion.coarse": {"drop_lowest": "50%"}}, "default")
     later.rename(grown / "clips/part-00001.parquet")
+    shutil.copytree(grown, others / "behind")
     rescored = make_dataset(others / "rescored", clips=12)
     decide(str(rescored), {"motion.coarse": {"drop_lowest": "50%"}}, "default")
     make_dataset(rescored, clips=12, change=lambda i, row: row.update(motion_coarse=float(i % 5)))
@@ -95,6 +96,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
         flawed_dataset(others / "flawed"),
         others / "masked",
         others / "mixed",
+        others / "behind",
         curate(logo_videos(others / "logos"), others / "marked"),
         topic_dataset(others / "topics"),
         huge_dataset(others / "huge"),

@@ -253,7 +253,7 @@ def test_downloads_hold_the_decision_of_the_page(any_rules: Page, server: str, r
 def test_a_decision_older_than_the_dataset_is_shown_as_it_was_recorded(page: Page, server: str, others: Path) -> None:
     page.goto(f"{server}/d/grown")
     settled(page)
-    expect(page.get_by_text("saved when there were 6 clips, of which it keeps 3; save again")).to_be_visible()
+    expect(page.get_by_text("had 6 clips; now it has 12. Its exports get the 3 clips that it kept")).to_be_visible()
     root = others / "grown"
     low = read_decision(Dataset(root), "default")["rules"]["motion.coarse"]["resolved"]["min"]
     assert page.get_by_label("motion.coarse at least").input_value() == f"{low:.4g}"
@@ -266,7 +266,7 @@ def test_a_decision_older_than_the_dataset_is_shown_as_it_was_recorded(page: Pag
 def test_a_decision_on_scores_that_are_others_now_is_said_to_be(page: Page, server: str) -> None:
     page.goto(f"{server}/d/rescored")
     settled(page)
-    expect(page.get_by_text("the scores have changed since this was saved; save again")).to_be_visible()
+    expect(page.get_by_text("The scores have changed since it was saved")).to_be_visible()
 
 
 def test_copies_are_dropped_and_saving_keeps_a_choice_made_elsewhere(page: Page, server: str, others: Path) -> None:

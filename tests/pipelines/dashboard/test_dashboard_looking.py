@@ -47,7 +47,9 @@ def test_a_clips_own_page_says_why_and_from_where(page: Page, server: str) -> No
     expect(body).to_contain_text("too much text")
     expect(page.locator("tr", has_text="text_area")).to_contain_text("dropped, because the rule is: at most 0.07")
     expect(body).to_contain_text("by decision default")
-    expect(body).to_contain_text("(farneback)")
+    expect(page.get_by_text("farneback").first).to_be_hidden()
+    page.get_by_text("Models and versions").click()
+    expect(page.get_by_text("farneback").first).to_be_visible()
     expect(page.locator(".timeline a.here")).to_have_count(1)
     assert page.locator(".timeline a").count() == 10
     page.wait_for_function("() => document.querySelector('video').readyState >= 2")
@@ -80,8 +82,9 @@ def test_two_decisions_are_compared(page: Page, server: str, root: Path) -> None
 
 def test_errors_are_grouped_and_hostile_text_stays_text(page: Page, server: str) -> None:
     page.goto(f"{server}/d/films/errors")
-    table = page.locator("table.list")
-    expect(table).to_contain_text("too short")
+    table = page.locator("section", has_text="What went wrong")
+    expect(page.locator("section", has_text="Scores that do not apply")).to_contain_text("one sampled frame")
+    expect(table).not_to_contain_text("one sampled frame")
     expect(table).to_contain_text("<script>alert(1)</script>.mp4")
     expect(table).to_contain_text(f"odd: {ATTACK}")
     table.get_by_text("odd:").click()
@@ -121,15 +124,19 @@ def test_the_statistics_page_says_what_the_report_says(page: Page, server: str, 
     found = json.loads((root / "statistics/default.json").read_text())
     page.goto(f"{server}/d/films/statistics?decision=default")
     body = page.locator(".below")
-    titles = ("Yield", "What each filter drops", "Overlap of filters", "Before and after", "Clips per source")
-    for title in (*titles, "Quantiles", "Correlation of scores", "Captions: spatial", "Cost", "Sources"):
-        expect(body.get_by_role("heading", name=title, exact=True)).to_be_visible()
+    for title in ("Yield", "What each filter drops"):
+        expect(body.get_by_role("heading", name=title, exact=True)).to_be_in_viewport()
+    folded = {"Overlap": "Overlap of filters", "Sources": "Clips per source", "Captions": "Captions: spatial"}
+    for link, title in (folded | {"Quantiles and": "Correlation of scores", "Cost": "Storage"}).items():
+        expect(body.get_by_text(title, exact=True)).to_be_hidden()
+        page.get_by_role("navigation", name="Contents").get_by_text(link).click()
+        expect(body.get_by_text(title, exact=True)).to_be_visible()
     row = page.locator("tr", has_text="drop the lowest 25 %").locator("td.number").all_inner_texts()
     told = next(each for each in found["filters"] if each["filter"] == "motion.coarse")
-    alone, after_earlier, only = map(int, row[::2])
+    alone, after_earlier, only = map(int, row)
     assert (alone, only) == (told["alone"]["clips"], told["only"]["clips"])
     # The page has the filter that drops most first, and the file keeps the order of the rules.
-    column = page.locator('[data-test="filters"] tbody tr td.number:nth-child(4)').all_inner_texts()
+    column = page.locator('[data-test="filters"] tbody tr td.number:nth-child(5)').all_inner_texts()
     assert only <= after_earlier <= alone
     assert sum(map(int, column)) == sum(each["first"]["clips"] for each in found["filters"])
     after = page.locator(".columns .pair").evaluate_all("all => all.map(each => each.title)")
@@ -157,6 +164,7 @@ def test_every_page_fits_the_screen_and_gets_the_thresholds_that_nobody_has_save
     for name, last in whole.items():
         if name != "Decide":
             page.set_viewport_size({"width": 390, "height": 800})
+            page.locator(".step", has_text=name).get_by_role("button").click()
             page.get_by_role("link", name=name).click()
             page.wait_for_function(f"() => location.pathname.endsWith('/{name.lower()}')")
         expect(page.locator(last).first).to_be_visible()
@@ -169,7 +177,7 @@ def test_every_page_fits_the_screen_and_gets_the_thresholds_that_nobody_has_save
             brightness = sum(int(part) for part in re.findall(r"\d+", colour)[:3]) / 3
             assert (brightness < 60) == (scheme == "dark"), (name, width, scheme)
         if name == "Statistics":
-            expect(page.locator("body")).to_contain_text("at most 0.31")
+            expect(page.locator("[title='at most 0.31'], .rule:has-text('at most 0.31')").first).to_be_visible()
         if name == "Compare":
             expect(page.locator(".facts.four")).to_contain_text("only by unsaved rules")
             kept = [int(each) for each in page.locator(".facts.four b").all_inner_texts()]
@@ -185,6 +193,7 @@ def fits(page: Page, name: str, width: int) -> None:
     ends = page.locator(".top nav a").evaluate_all("all => all.map(each => each.getBoundingClientRect().right)")
     assert len(ends) == len(PAGES) + 1  # and the link to all datasets
     assert max(ends) <= width, (name, width)
+    assert page.locator(".top nav").bounding_box()["height"] < 45, f"the links take two rows at {width}"
     if name == "Decide":
         inside = "all => all.every(each => each.scrollWidth <= each.clientWidth)"
         assert page.locator(".fields input").evaluate_all(inside), f"a number is cut off at {width}"

@@ -102,7 +102,7 @@ def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
     assert 0 < encoded_again < len(after)
     assert {row["near_duplicate_model"] for row in after.values()} == {whole[clip_id]["embedding_model"]}
     assert all(row["images_s"] > 0 for row in dataset.sources().to_pylist())
-    assert "<h3>niqe</h3>" in dataset.storage.read("report.html").decode()
+    assert "<code>niqe</code></h3>" in dataset.storage.read("report.html").decode()
 
     def work(*_: Any) -> None:
         raise AssertionError("clips were curated or scored again")

@@ -194,4 +194,22 @@ def test_json_lists_of_numbers_stand_on_one_line_and_strings_are_left_alone() ->
 def test_every_score_that_was_asked_for_has_a_card(root: Path) -> None:
     text = (root / "report.html").read_text()
     asked = ("motion.coarse", "camera", "text_area")
-    assert [score.name for score in schema.SCORES if re.search(f">{score.name}(</code>)?</h3>", text)] == list(asked)
+    cards = re.findall(r"<code>([^<]+)</code></h3>", text)
+    assert sorted(name for name in cards if name in {score.name for score in schema.SCORES}) == sorted(asked)
+    assert "one sampled frame" not in text, "a score that does not apply to a clip has not gone wrong"
+
+
+def test_a_filter_that_drops_something_has_a_card_with_clips_on_both_sides(root: Path, browser: Browser) -> None:
+    page = browser.new_page()
+    page.goto((root / "report.html").as_uri())
+    card = page.get_by_label("text_area", exact=True)
+    expect(card.locator(".threshold")).to_have_text("0.07")
+    kept, dropped = (card.locator(f".edge .{look} .value").all_inner_texts() for look in ("kept", "dropped"))
+    assert max(map(float, kept)) <= 0.07 < min(map(float, dropped))
+    page.close()
+
+
+def test_the_axis_of_counts_follows_the_scale_of_the_bars() -> None:
+    drawn = histogram({"low": 0.0, "high": 1.0, "clips": [4_000_000, 1, 1], "kept": [0, 0, 0]})
+    assert drawn["root"]
+    assert drawn["counts"] == [{"y": pytest.approx(100 * 0.5**0.5), "text": "2M"}, {"y": 100, "text": "4M"}]

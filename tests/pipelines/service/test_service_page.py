@@ -1,7 +1,9 @@
 """The jobs page in a real browser: log in, fill in the form, watch, cancel, resume, delete. Ray obeys the test."""
 
+import json
 import re
 import shutil
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
@@ -9,6 +11,8 @@ from playwright.sync_api import Browser, Dialog, Page, expect
 
 from curation.fetch.input_policy import InputPolicy
 from pipelines.commands.curate import resolve, with_profile
+from pipelines.job.status.live import Progress, describe
+from pipelines.report.usage import NodeUsage, Usage
 from pipelines.service.client import Client
 from pipelines.service.form import fields
 from pipelines.service.jobs import Jobs
@@ -156,3 +160,51 @@ def test_delete_names_the_holders_before_it_asks(tmp_path: Path, browser: Browse
         expect(page.get_by_text("There is no job yet.")).to_be_visible(timeout=20_000)
         assert not root.exists()
         page.close()
+
+
+def test_the_page_shows_the_cluster_and_why_a_job_waits_and_adds_videos(tmp_path: Path, browser: Browser) -> None:
+    service = Service(tmp_path, FakeRay(fate="RUNNING"))
+    held_job(service)
+    for name in ("b", "c", "a"):
+        service.submit(name)
+    service.jobs.tick()
+    service.jobs.tick()
+    said = replace(describe(Progress()), usage=Usage(nodes=[NodeUsage("gpu-7", set_aside=["its disk is full"])]))
+    (tmp_path / "data/b/progress.json").write_text(json.dumps(asdict(said)))
+    (tmp_path / "films/more").mkdir()
+    with serving(service.jobs, None) as url:
+        page = browser.new_page()
+        page.set_default_timeout(60_000)
+        page.goto(f"{url}/jobs")
+        page.locator("#totals b").first.wait_for()
+        expect(page.locator("#totals")).to_contain_text("2 of 4CPUs busy, 2 free")
+        expect(page.locator("#set-aside")).to_have_text("gpu-7 is set aside by b: its disk is full")
+        expect(page.get_by_role("link", name="Ray's dashboard")).to_have_attribute("href", service.ray.address)
+        waiting, ended = page.locator("[data-job=a]"), page.locator("[data-job=corpus]")
+        ended.wait_for()
+        expect(waiting).to_contain_text(
+            re.compile("waits for (b or c|c or b) to end: the service runs 2 jobs at a time")
+        )
+        expect(ended.locator(".result")).to_contain_text("3 of 3 clips kept")
+        colors = page.locator(".state").evaluate_all("all => all.map(each => getComputedStyle(each).backgroundColor)")
+        assert len(set(colors)) == 3, "running, queued and cancelled"
+        page.get_by_label("Sort jobs").select_option("name")
+        expect(page.locator(".job .name")).to_have_text(["a", "b", "c", "corpus"])
+        page.get_by_label("Search jobs").fill("cancel")
+        expect(page.locator(".job .name")).to_have_text(["corpus"])
+        page.get_by_label("Search jobs").fill("")
+
+        first = service.http.get("/api/jobs/corpus").json()
+        ended.get_by_role("button", name="Add videos").click()
+        ended.get_by_label("More videos").fill(str(tmp_path / "films/gone"))
+        ended.get_by_role("button", name="Add", exact=True).click()
+        ended.get_by_text("gone: no such file or folder").wait_for()
+        ended.get_by_label("More videos").fill("")
+        ended.get_by_label("Add a folder").select_option(str(tmp_path / "films/more"))
+        ended.get_by_role("button", name="Add", exact=True).click()
+        ended.get_by_text("History").click()
+        expect(ended.locator(".history")).to_contain_text(re.compile("submitted · cancelled.*videos added · queued"))
+        page.close()
+    assert service.jobs.spec("corpus").input.uris[-1] == str(tmp_path / "films/more")
+    (earlier,) = Service(tmp_path, service.ray).http.get("/api/jobs/corpus").json()["history"]
+    assert (earlier["submitted"], earlier["finished"]) == (first["submitted"], first["finished"])

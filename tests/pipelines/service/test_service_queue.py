@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipelines.service.queue import next_to_start
+from pipelines.service.queue import next_to_start, why_waiting
 from pipelines.service.record import Record
 
 
@@ -39,6 +39,10 @@ def test_a_large_job_is_not_passed_by_small_ones_for_ever() -> None:
     queued = [record("large", "bob", 1, cpus=4), record("small", "ann", 2, cpus=1)]
     assert next_to_start(queued, active, limit=3, cpus=4) is None
     assert next_to_start(queued, [], limit=3, cpus=4) == queued[0]
+    assert [why_waiting(each, queued, active, limit=3, cpus=4) for each in queued] == [
+        "waits for CPUs: it needs 4, and the cluster has 4, of which running jobs need 2",
+        "waits behind large, whose turn is next",
+    ]
 
 
 jobs = st.lists(st.tuples(st.sampled_from(["ann", "bob", "cid"]), st.integers(0, 59), st.integers(1, 4)), max_size=12)
