@@ -150,10 +150,17 @@ def histogram(
             place = 100 * (resolved[key] - low) / (high - low)
             lines.append({"x": place, "side": side, "value": value(resolved[key])})
     ticks = [{"x": 100 * (t - low) / (high - low), "text": text} for t, text in marks(low, high)]
-    levels = [n for n in nice_ticks(0, max(bins, default=0), _COUNT_TICKS) if n >= 1 and n == round(n)]
-    counts = [{"y": 100 * scale(n) / top, "text": _short_count(n)} for n in levels]
+    counts = [{"y": 100 * scale(n) / top, "text": _short_count(n)} for n in _count_ticks(max(bins, default=0), root)]
     figure = {"bars": bars, "lines": lines, "ticks": ticks, "counts": counts}
     return figure | {"root": root, "beyond": data.get("beyond", 0)}
+
+
+def _count_ticks(most: int, is_root: bool) -> list[float]:
+    """Round counts up to the highest bar. A square-root scale gets one more in its lowest third."""
+    ticks = nice_ticks(0, most, _COUNT_TICKS)
+    if is_root:
+        ticks.insert(0, nice_ticks(0, most / 9, _COUNT_TICKS)[-1])
+    return [tick for tick in ticks if tick >= 1 and tick == round(tick)]
 
 
 def _short_count(number: float) -> str:

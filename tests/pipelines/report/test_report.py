@@ -212,4 +212,5 @@ def test_a_filter_that_drops_something_has_a_card_with_clips_on_both_sides(root:
 def test_the_axis_of_counts_follows_the_scale_of_the_bars() -> None:
     drawn = histogram({"low": 0.0, "high": 1.0, "clips": [4_000_000, 1, 1], "kept": [0, 0, 0]})
     assert drawn["root"]
-    assert drawn["counts"] == [{"y": pytest.approx(100 * 0.5**0.5), "text": "2M"}, {"y": 100, "text": "4M"}]
+    heights = {level["text"]: level["y"] for level in drawn["counts"]}
+    assert heights == pytest.approx({"400k": 100 * 0.1**0.5, "2M": 100 * 0.5**0.5, "4M": 100})
