@@ -1,6 +1,6 @@
 """The rules that a clip fails, each with the clip's value, the threshold, and the clip's place among all clips."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from statistics import fmean
 from typing import Any
@@ -16,7 +16,7 @@ from pipelines.dashboard.datasets import OpenDataset
 from pipelines.report import figures
 from pipelines.report.cards import Card
 
-_OVER_FRAMES = {"low": min, "high": max, "mean": fmean}
+_OVER_FRAMES: dict[str, Callable[[list[float]], float]] = {"low": min, "high": max, "mean": fmean}
 
 
 @dataclass

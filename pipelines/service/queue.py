@@ -32,7 +32,7 @@ def next_to_start(queued: Sequence[Record], active: Sequence[Record], limit: int
 
 def why_waiting(record: Record, queued: Sequence[Record], active: Sequence[Record], limit: int, cpus: float) -> str:
     """Why `next_to_start` does not start this queued job, in words that follow its name."""
-    running = " or ".join(each.id for each in active)
+    running = " or ".join(sorted(each.id for each in active))
     if len(active) >= limit:
         return f"waits for {running} to end: the service runs {limit} job{'s' if limit > 1 else ''} at a time"
     first = _first_in_line(queued, active)

@@ -182,9 +182,7 @@ def test_the_page_shows_the_cluster_and_why_a_job_waits_and_adds_videos(tmp_path
         expect(page.get_by_role("link", name="Ray's dashboard")).to_have_attribute("href", service.ray.address)
         waiting, ended = page.locator("[data-job=a]"), page.locator("[data-job=corpus]")
         ended.wait_for()
-        expect(waiting).to_contain_text(
-            re.compile("waits for (b or c|c or b) to end: the service runs 2 jobs at a time")
-        )
+        expect(waiting).to_contain_text(re.compile("waits for b or c to end: the service runs 2 jobs at a time"))
         expect(ended.locator(".result")).to_contain_text("3 of 3 clips kept")
         colors = page.locator(".state").evaluate_all("all => all.map(each => getComputedStyle(each).backgroundColor)")
         assert len(set(colors)) == 3, "running, queued and cancelled"
