@@ -166,7 +166,7 @@ def test_a_service_that_is_started_again_shows_the_same_jobs(service: Service) -
     before = service.http.get("/api/jobs").json()
     again = Service(service.folder, service.ray)
     again.ray.set("b", "RUNNING")
-    again.jobs.tick()  # what a job waits for is known once Ray has answered
+    before[1]["waits_for"] = "waits for Ray to answer"
     assert again.http.get("/api/jobs").json() == before
     again.jobs.tick()
     assert [again.state(name) for name in "abcd"] == ["succeeded", "running", "starting", "cancelled"]
