@@ -23,7 +23,7 @@ from curation.decisions.decide import Judged, can_mask, judge, repaired
 from curation.decisions.distributions import slider_summaries
 from curation.decisions.estimates import sample_of
 from curation.decisions.examples import some_of, with_reasons
-from curation.decisions.reasons import Bound, crop_limit, has_masks
+from curation.decisions.reasons import Bound, crop_limit, has_masks, judged_score
 from curation.decisions.statistics import FORMATS, PER_SOURCE, per_source, statistics
 from curation.decisions.videos import counted_runs
 from curation.errors import NOT_APPLICABLE, CannotDecode
@@ -107,11 +107,7 @@ def render(
             card["column"] = summary.get("shown", score).partition("|")[0].replace(".", "_")
             card["errors"] = [each for each in summary["errors"] if each["reason"] not in NOT_APPLICABLE]
             cards.append(card)
-    beside = at_edges(scores, [card.bound for card in front if card.bound and "histogram" in card.summary])
-    edges = {
-        score: {"shown": [place for place, _ in edge], "looks": [look for _, look in edge]}
-        for score, edge in beside.items()
-    }
+    edges = _edges(scores, [card.bound for card in front if card.bound and "histogram" in card.summary])
     limit, is_masked = crop_limit(bounds), has_masks(bounds)
     all_kept: dict[str, Any] = {"shown": some_of(scores, judged.kept, _SHOWN)}
     dropped = _dropped(scores, judged, dropping)
@@ -166,6 +162,16 @@ def format_cards(found: dict[str, Any]) -> list[dict[str, Any]]:
         for name, summary in found.get("formats", {}).items()
         if "histogram" in summary
     ]
+
+
+def _edges(scores: Scores, bounds: Sequence[Bound]) -> dict[str, dict[str, Any]]:
+    """By score, the places of the clips next to its thresholds, their sides, and the column of their values."""
+    beside, found = at_edges(scores, bounds), {}
+    for bound in bounds:
+        edge, column = beside[bound.rule.score], judged_score(scores, bound.rule.score, bound.crop).column
+        places, looks = [place for place, _ in edge], [look for _, look in edge]
+        found[bound.rule.score] = {"shown": places, "looks": looks, "column": column}
+    return found
 
 
 def _repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound]) -> list[dict[str, Any]]:

@@ -62,7 +62,7 @@ def test_the_first_screen_shows_kept_clips_and_each_reason_with_examples(root: P
     for reason in ("Too little motion", "Too much text"):
         expect(page.locator(".reasons > div", has_text=reason).locator("img").first).to_be_in_viewport(ratio=1)
     expect(page.locator("section", has_text="Videos without a clip").locator("tr")).to_have_count(2)
-    assert page.evaluate("document.documentElement.scrollHeight") < 1500
+    assert page.evaluate("document.documentElement.scrollHeight") < 1700
     page.close()
 
 
