@@ -69,7 +69,7 @@ def cards_of(
         found: the decision's statistics.
         filters: all of the decision's. `overlaps` are those of the ones that drop something.
     """
-    known = BUILT_IN | {each.name: each for each in scores.filterable}
+    known = {**BUILT_IN, **scores.by_name}
     by_score = {bound.rule.score: bound for bound in bounds}
     summaries = found["formats"] | found["scores"]
     dropping = [each for each in filters if each.alone.clips]

@@ -78,7 +78,7 @@ def assert_every_column(dataset: Dataset, scores: set[str], captions: set[str] =
             assert row[f"{column}_model"], column
     page = (dataset.storage.local("report.html")).read_text()
     for name in scores:
-        assert f"<h3>{name}</h3>" in page, name
+        assert f"<code>{name}</code></h3>" in page, name
     for kind in captions:
         rows = dataset.clips().to_pylist()
         if any(row[f"caption_{kind}"] for row in rows):
@@ -89,7 +89,7 @@ def assert_every_column(dataset: Dataset, scores: set[str], captions: set[str] =
     for row in dataset.clips().to_pylist() if "merged" in captions else ():
         assert row["merge_fallback"] is None or f"is used ({row['merge_fallback']} 1" in page
     unmeasured = {score.name for score in schema.SCORES} - scores
-    assert not [name for name in unmeasured if f"<h3>{name}</h3>" in page]
+    assert not [name for name in unmeasured if f"<code>{name}</code></h3>" in page]
 
 
 def assert_foretold(spec: Spec, dataset: Dataset) -> None:
