@@ -10,6 +10,7 @@ from curation.decisions.columns import BUILT_IN, OTHER
 from curation.decisions.examples import Beside, nearest
 from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.score_table import high_column, low_column
+from curation.decisions.statistics import FORMATS
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import Count, Filter
 from pipelines.catalog.words.reasons import filter_words
@@ -36,7 +37,9 @@ class Card:
 
     @property
     def title(self) -> str:
-        return self.drops.name if self.drops else filter_words(self.score.name, [self.score])
+        if self.drops:
+            return self.drops.name
+        return FORMATS.get(self.score.name) or filter_words(self.score.name, [self.score])
 
     @property
     def rule(self) -> str:

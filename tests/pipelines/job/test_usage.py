@@ -84,5 +84,5 @@ def test_statistics_show_an_unfinished_jobs_filters_and_the_report_keeps_the_gpu
         add_usage(dataset.storage, usage_of(0.2, "gpus", 1, gpu_s=5400))
     write_report(dataset, "default")
     report = dataset.storage.read("report.html").decode()
-    for words in ("GPU hours: 3.00 used (75 %), 1.00 idle", "The GPUs are the bottleneck", "<h3>frame rate</h3>"):
+    for words in ("GPU hours: 3.00 used (75 %), 1.00 idle", "The GPUs are the bottleneck", "Frame rate<code>"):
         assert words in report
