@@ -23,7 +23,7 @@ from tests.pipelines.dashboard.pages import serving
 from tests.references import ROOT
 
 WIDTH_PX, HEIGHT_PX = 1366, 900
-JPEG_QUALITY = 80  # keeps each file under 120 kB
+JPEG_QUALITY = 80  # keeps each file under 160 kB
 DRAWING_MS = 4000
 TILE_PX, GAP_PX, LABEL_PX = (320, 180), 12, 34
 
@@ -39,8 +39,8 @@ def views(work: Path) -> dict[str, tuple[str, FloatRect]]:
         "copies": ("flawed/browse?size=300", FloatRect(x=14, y=124, width=1006, height=228)),
         "crop": (f"flawed/clip/{subtitled.clip_id}?decision=default", FloatRect(x=30, y=58, width=746, height=290)),
         "decide": ("out", FloatRect(x=0, y=0, width=WIDTH_PX, height=768)),
-        "filters": (f"out?rules={rules}", FloatRect(x=530, y=338, width=826, height=506)),
-        "statistics": ("out/statistics", FloatRect(x=0, y=0, width=WIDTH_PX, height=618)),
+        "filters": (f"out?rules={rules}", FloatRect(x=530, y=338, width=826, height=524)),
+        "statistics": ("out/statistics", FloatRect(x=0, y=0, width=WIDTH_PX, height=875)),
         "timeline": ("out/browse?source=sintel", FloatRect(x=0, y=124, width=WIDTH_PX, height=488)),
     }
 
