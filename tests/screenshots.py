@@ -23,7 +23,7 @@ from tests.pipelines.dashboard.pages import serving
 from tests.references import ROOT
 
 WIDTH_PX, HEIGHT_PX = 1366, 900
-JPEG_QUALITY = 80  # keeps each file under 160 kB
+JPEG_QUALITY = 80  # keeps each file under 200 kB
 DRAWING_MS = 4000
 TILE_PX, GAP_PX, LABEL_PX = (320, 180), 12, 34
 
