@@ -45,7 +45,7 @@ def test_a_clips_own_page_says_why_and_from_where(page: Page, server: str) -> No
     page.wait_for_url("**/clip/**")
     body = page.locator("body")
     expect(body).to_contain_text("too much text")
-    expect(page.locator("tr", has_text="text_area")).to_contain_text("dropped, because the rule is: at most 0.07")
+    expect(page.get_by_role("row", name="text_area")).to_contain_text("dropped, because the rule is: at most 0.07")
     expect(body).to_contain_text("by decision default")
     expect(page.get_by_text("farneback").first).to_be_hidden()
     page.get_by_text("Models and versions").click()
@@ -164,8 +164,8 @@ def test_every_page_fits_the_screen_and_gets_the_thresholds_that_nobody_has_save
     for name, last in whole.items():
         if name != "Decide":
             page.set_viewport_size({"width": 390, "height": 800})
-            page.locator(".step", has_text=name).get_by_role("button").click()
-            page.get_by_role("link", name=name).click()
+            page.locator(f".step:has(a:text-is('{name}'))").get_by_role("button").click()
+            page.get_by_role("link", name=name, exact=True).click()
             page.wait_for_function(f"() => location.pathname.endsWith('/{name.lower()}')")
         expect(page.locator(last).first).to_be_visible()
         for width, scheme in ((390, "light"), (390, "dark"), (1280, "dark"), (1280, "light")):
