@@ -22,7 +22,6 @@ import yaml
 from pipelines.job.curate import curate
 from pipelines.job.spec import read_spec
 from pipelines.job.status.live import Progress
-from pipelines.spec import read_spec
 from tests.model.training.training_shards import encode, moving_square
 from tests.released.answers import of_dataset, of_shards, run
 from tests.released.list_names import release
@@ -33,7 +32,7 @@ RULES = {"rules": {"motion.coarse": {"drop_lowest": "25%"}, "validation_split": 
 
 def main() -> None:
     """Make everything, and pack it."""
-    with alone() as place, mock.patch("pipelines.store.commit.ROWS_PER_FILE", 1):
+    with alone() as place, mock.patch("pipelines.job.store.commit.ROWS_PER_FILE", 1):
         dataset, stopped = place / "dataset", place / "stopped"
         make_dataset(place)
         answers = {"dataset": of_dataset(dataset), "shards": of_shards(dataset / "shards/moving")}
