@@ -31,7 +31,7 @@ from model.training.checkpoints.starting_point import learned_c_in, starting_poi
 from model.training.launch.attempt import Attempt, launch_id
 from model.training.launch.ranks import Ranks, process_group
 from model.training.launch.signals import StopRequest, stop_on_signal
-from model.training.launch.torchrun import warn_of_short_shutdown
+from model.training.launch.torchrun import warn_of_defaults
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.validation import Validation, clips_to_sample
@@ -69,7 +69,7 @@ def run(config: TrainConfig, *, cpu: bool = False, retries: int = 3, stop: StopR
     stop = stop or StopRequest()
     with process_group(threads=config.compute.threads, cpu=cpu) as ranks:
         _quiet(ranks)
-        warn_of_short_shutdown()
+        warn_of_defaults()
         launch, attempt = launch_id(ranks), Attempt(config, ranks, stop)
         with (
             own_output(config.output, ranks.control, "choose another `output`"),

@@ -14,18 +14,23 @@ import torch.distributed as dist
 log = logging.getLogger("clipmill.train")
 _AGENT_NAMES = ("torchrun", "torch.distributed.run", "torch.distributed.launch")
 _POLL_S = 0.05
+_OWN_STORE = "TORCH_DISABLE_SHARE_RDZV_TCP_STORE"  # without it, only the first round is told the address of the store
 
 
 def is_under_torchrun() -> bool:
     return "TORCHELASTIC_RUN_ID" in os.environ
 
 
-def warn_of_short_shutdown() -> None:
+def warn_of_defaults() -> None:
+    """Name the variables that only a user can set, because the agent reads them."""
     if is_under_torchrun() and "TORCH_ELASTIC_SHUTDOWN_TIMEOUT" not in os.environ:
         log.warning(
             "by default torchrun kills its workers 30 s after SIGTERM, which a large checkpoint exceeds; "
             "start it with TORCH_ELASTIC_SHUTDOWN_TIMEOUT=600"
         )
+    restarts_nodes = int(os.environ.get("TORCHELASTIC_MAX_RESTARTS", "0")) and os.environ["GROUP_WORLD_SIZE"] != "1"
+    if restarts_nodes and os.environ.get(_OWN_STORE) != "1":
+        log.warning("by default torchrun fails on all nodes when one joins later; start it with %s=1", _OWN_STORE)
 
 
 def fresh_prefix(store: dist.Store, rank: int, world: int) -> str:

@@ -113,7 +113,7 @@ class UnderTorchrun:
     def join(self, node):
         options = ["--nnodes=2:4", "--max-restarts=1000", "--rdzv-backend=c10d", "--rdzv-endpoint=head:29400"]
         command = ["torchrun", *options, "-m", "model.commands.train", self._config]
-        return node.start(*command, TORCH_ELASTIC_SHUTDOWN_TIMEOUT="600")
+        return node.start(*command, TORCH_ELASTIC_SHUTDOWN_TIMEOUT="600", TORCH_DISABLE_SHARE_RDZV_TCP_STORE="1")
 
     def start(self, config):
         self._config = config
