@@ -62,7 +62,8 @@ def test_a_slow_store_is_found_and_nothing_is_kept(tmp_path, shards, monkeypatch
 
 
 @pytest.mark.long
-def test_it_measures_every_stage_on_ray(tmp_path, shards):
+@pytest.mark.timeout(900)
+def test_ranks_that_ray_starts_measure_every_stage(tmp_path, shards):
     config = small_run(tmp_path / "run", shards, f"preset: image-to-video-320, {FEW}", "preset: camera-horizontal")
     config = replace(config, compute=replace(config.compute, exact=False))
     output, report = measured(tmp_path, config, "--ray", "--address", "local", "--ranks", "2")
