@@ -12,10 +12,10 @@ import importlib
 import inspect
 import json
 import logging
-import pkgutil
 import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeVar
 
@@ -67,11 +67,14 @@ def modules() -> dict[str, Entry]:
 
 
 def _public_modules() -> Iterator[ModuleType]:
+    """By their files: `pkgutil` would not look into a folder without `__init__.py`, such as the trainer's."""
     for package in PACKAGES:
-        yield (top := importlib.import_module(package))
-        for each in pkgutil.walk_packages(top.__path__, f"{package}."):
-            if not any(part.startswith("_") for part in each.name.split(".")):
-                yield importlib.import_module(each.name)
+        folder = Path(importlib.import_module(package).__path__[0])
+        for file in sorted(folder.rglob("*.py")):
+            parts = file.relative_to(folder.parent).with_suffix("").parts
+            parts = parts[:-1] if parts[-1] == "__init__" else parts
+            if not any(part.startswith("_") for part in parts):
+                yield importlib.import_module(".".join(parts))
 
 
 def _defined(module: ModuleType) -> list[str]:
