@@ -20,7 +20,7 @@ from pathlib import Path
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
 from model.data.retrying_storage import RetryingStorage
-from model.training.attempt import confirm_current, guarded
+from model.training.output_lock import confirm_current, guarded
 from model.training.run_file.config_file import ConfigError
 
 log = logging.getLogger("clipmill.train")

@@ -20,7 +20,6 @@ from model.network.activation_memory import available_memory
 from model.tasks.video_model import VideoModel
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder, is_there, output_folder, remove_files, write_file
-from model.training.attempt import own_output
 from model.training.checkpoints.export import LORA, MODEL, export_stage
 from model.training.checkpoints.manifest import (
     Manifest,
@@ -32,6 +31,7 @@ from model.training.launch.attempt import Attempt, launch_id
 from model.training.launch.ranks import Ranks, process_group
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.launch.torchrun import warn_of_defaults
+from model.training.output_lock import own_output
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.validation import Validation, clips_to_sample

@@ -11,7 +11,7 @@ from pathlib import Path
 from curation.dataset.storage import Storage
 from model.data.faults import retry
 from model.training._output import Folder, file_sizes, remove_empty_folders, remove_files
-from model.training.attempt import confirm_current
+from model.training.output_lock import confirm_current
 
 
 @contextmanager

@@ -38,7 +38,6 @@ from curation.dataset.storage import Storage
 from model.data.faults import retry
 from model.data.retrying_storage import RetryingStorage
 from model.training._output import Folder, create_file
-from model.training.attempt import guarded
 from model.training.checkpoints.manifest import (
     DamagedCheckpoint,
     Manifest,
@@ -47,6 +46,7 @@ from model.training.checkpoints.manifest import (
     remove_outdated,
     write_manifest,
 )
+from model.training.output_lock import guarded
 
 log = logging.getLogger("clipmill.train")
 _METADATA = ".metadata"

@@ -28,7 +28,6 @@ from torch.distributed.tensor import DTensor
 from model.data.faults import is_passing
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder
-from model.training.attempt import Replaced
 from model.training.checkpoints._tensor_files import TensorReader, TensorWriter
 from model.training.checkpoints.manifest import MANIFEST as MANIFEST
 from model.training.checkpoints.manifest import RETUNED as RETUNED
@@ -46,6 +45,7 @@ from model.training.checkpoints.manifest import losses_by_step as losses_by_step
 from model.training.checkpoints.manifest import path_of as path_of
 from model.training.checkpoints.manifest import read_manifest as read_manifest
 from model.training.checkpoints.manifest import steps_in as steps_in
+from model.training.output_lock import Replaced
 from model.training.step.ema import local
 
 log = logging.getLogger("clipmill.train")

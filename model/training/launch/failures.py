@@ -8,8 +8,8 @@ from model.data.shards import DataError
 from model.network.checkpoints import CheckpointError
 from model.tasks.description import ModelDirectoryError
 from model.tasks.sampling import SamplingError
-from model.training.attempt import Replaced
 from model.training.checkpoints.manifest import CheckpointProblem
+from model.training.output_lock import Replaced
 from model.training.run_file.config_file import ConfigError
 
 EXIT_PERMANENT = 1

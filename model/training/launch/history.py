@@ -18,8 +18,8 @@ from typing import Any, Literal, NamedTuple
 
 from curation.dataset.storage import Storage
 from model.data.faults import retry
-from model.training.attempt import Replaced, confirm_current
 from model.training.launch.failures import KeepsFailing
+from model.training.output_lock import Replaced, confirm_current
 
 log = logging.getLogger("clipmill.train")
 ATTEMPTS, FAULT = "attempts.json", "fault.json"

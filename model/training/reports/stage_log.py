@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from model.training._output import Folder, log_folder, upload_logs
-from model.training.attempt import check_current
 from model.training.launch.attempt import Attempt
+from model.training.output_lock import check_current
 from model.training.reports.metrics import Metrics
 
 

@@ -34,7 +34,7 @@ from model.tasks.sampling import SamplingError, SamplingOptions, explain_out_of_
 from model.tasks.text_to_video import TextToVideo, conditioning_side
 from model.tasks.video_model import VideoModel
 from model.training._output import log_folder
-from model.training.attempt import check_current
+from model.training.output_lock import check_current
 from model.training.reports.held_out import source_of
 from model.training.run_file.config import DataConfig, StageConfig, data_of
 from model.training.stage import StageTrainer

@@ -20,7 +20,7 @@ from model.data.faults import is_passing
 from model.data.retrying_storage import RetryingStorage
 from model.data.shards import DataError
 from model.training._output import Folder
-from model.training.attempt import guarded
+from model.training.output_lock import guarded
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.data_sources import DataSource, redirected, sources_of
 

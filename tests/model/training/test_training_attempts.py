@@ -10,12 +10,12 @@ import torch
 
 from curation.dataset import lease
 from curation.dataset.storage import Storage
-from model.training import attempt
+from model.training import output_lock
 from model.training._output import file_sizes, output_folder, read_file, write_file
-from model.training.attempt import RUN_ID, Replaced, check_current, confirm_current, own_output
 from model.training.checkpoints._publish import publish
 from model.training.checkpoints.checkpoint import Checkpointer, steps_in
 from model.training.launch.ranks import process_group
+from model.training.output_lock import RUN_ID, Replaced, check_current, confirm_current, own_output
 from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.run_data import RunData
 from tests.model.training.training_runs import finish, signal_when, start, write_config
@@ -28,7 +28,7 @@ def output(request, tmp_path, monkeypatch):
     monkeypatch.setenv(RUN_ID, "launch")
     monkeypatch.setattr(lease, "RENEW_S", 0.1)
     if request.param == "mount with local locks":
-        monkeypatch.setattr(attempt, "shares_locks", lambda _: False)
+        monkeypatch.setattr(output_lock, "shares_locks", lambda _: False)
     root = request.getfixturevalue("s3_bucket") if request.param == "store" else tmp_path
     with process_group(threads=0, cpu=True):
         yield output_folder(f"{root}/run")
@@ -48,7 +48,7 @@ def contents(output):
 
 
 def test_a_replaced_attempt_changes_nothing(output, tmp_path, monkeypatch):
-    monkeypatch.setattr(attempt, "_TRUSTED_S", 0.0)
+    monkeypatch.setattr(output_lock, "_TRUSTED_S", 0.0)
     (result := tmp_path / "result").mkdir()
     (result / "weights").write_text("first")
     with owning(output):
@@ -92,7 +92,7 @@ def test_a_writer_that_freezes_after_its_last_check_cannot_replace_a_checkpoint(
 
 
 def test_others_stay_out_after_a_takeover_and_after_the_replaced_attempt_has_ended(output, monkeypatch):
-    monkeypatch.setattr(attempt, "_attempt", None)  # the blocks do not end in order
+    monkeypatch.setattr(output_lock, "_attempt", None)  # the blocks do not end in order
     with ExitStack() as first:
         first.enter_context(owning(output))
         with owning(output):

@@ -16,10 +16,10 @@ from curation.dataset import lease as _lease
 from curation.dataset.storage import Storage
 from model.data.shards import find_shards, member_of, open_shard
 from model.training._output import StorePath, file_sizes
-from model.training.attempt import own_output
 from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem
 from model.training.checkpoints.on_demand import export_checkpoint
 from model.training.launch.ranks import process_group
+from model.training.output_lock import own_output
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
 from tests.model.training.training_configs import FEW, small_run
