@@ -195,7 +195,7 @@ def test_what_validate_passes_does_not_fail_later_for_its_data(folders, data):
     config = replace(config, stages=stages)
     with pytest.MonkeyPatch.context() as patch:  # building the network and counting its memory take seconds
         patch.setattr("model.training.reports.validate.starting_point", lambda *_: model)
-        patch.setattr("model.training.reports.validate.memory_of", lambda *_: type("Estimate", (), {"total": 0}))
+        patch.setattr("model.training.reports.validate.checked_layout", lambda *_: type("Layout", (), {"memory": 0}))
         try:
             list(validate(config))
         except DataError:
