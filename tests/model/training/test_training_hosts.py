@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from model.training.run import run
 from model.training.run_file.config import StageComputeConfig
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.pipelines.hosts import Hosts, wait_until
@@ -63,13 +62,13 @@ def test_the_link_between_two_hosts_carries_the_counted_bytes_and_the_losses_are
 
         wait_until(has_ended, 800, lambda: first.output, every_s=0.02)
         assert (first.wait(), second.wait()) == (0, 0), first.output
+        head.run("clipmill", "train", written(hosts.shared, replace(config, output=str(hosts.shared / "alone"))))
     assert "replicate 2 x 2 shards" in first.output
     counted = 2 * 1e9 * float(re.search(r"a rank sends (\S+) GB", first.output)[1])
     measured = (sent[steps - 1] - sent[1]) / (steps - 2)
     print(f"a host sent {measured:,.0f} bytes a step; counted: {counted:,.0f}")
     assert measured == pytest.approx(counted, rel=0.2)
-    run(replace(config, output=str(tmp_path / "alone")))
-    alone = tmp_path / "alone/01-image-to-video-320/metrics.jsonl"
+    alone = hosts.shared / "alone/01-image-to-video-320/metrics.jsonl"
     ours, theirs = ([json.loads(line)["loss"] for line in each.read_text().splitlines()] for each in (metrics, alone))
     assert ours == pytest.approx(theirs, rel=1e-4)
 
