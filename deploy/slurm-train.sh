@@ -49,6 +49,12 @@ while [ "$quick_failures" -lt 10 ]; do
         75 | 129 | 1[3-9]?) ;;  # a passing failure, or a signal
         *) break ;;
     esac
-    if [ $(($(date +%s) - began)) -lt 60 ]; then quick_failures=$((quick_failures + 1)); else quick_failures=0; fi
+    # The warning of the time limit comes only once, so new tasks would not get it.
+    end=$(date -d "$(squeue --noheader --job "$SLURM_JOB_ID" --format %e)" +%s 2>/dev/null) || end=""
+    if [ -n "$end" ] && [ $((end - $(date +%s))) -lt 660 ]; then
+        scontrol requeue "$SLURM_JOB_ID"
+        break
+    fi
+    if [ $(($(date +%s) - began)) -lt 300 ]; then quick_failures=$((quick_failures + 1)); else quick_failures=0; fi
 done
 exit "$status"

@@ -162,7 +162,8 @@ def _local_sizes(folder: Path) -> dict[str, int]:
 def log_folder(folder: Folder, *appended: str) -> Iterator[Path]:
     """A local folder whose files are in `folder` after the block. `appended`: text files that are fetched first."""
     if isinstance(folder, Path):
-        folder.mkdir(parents=True, exist_ok=True)
+        with suppress(OSError):  # on a full disk, whoever writes there says so and continues
+            folder.mkdir(parents=True, exist_ok=True)
         yield folder
         return
     with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:

@@ -206,7 +206,7 @@ class StageTrainer:
         while self.step < stage.steps:
             values, result = self._step(feed, buckets)
             is_best = False
-            if held_out and (self.step in (1, stage.steps) or self.step % saving.held_out_interval == 0):
+            if held_out and self._is_held_out_due(is_stopping=result.stop):
                 values |= self._held_out_values(held_out)
                 loss = values.get("held_out_ema/loss", values["held_out/loss"])  # of the weights that are exported
                 self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
@@ -221,6 +221,12 @@ class StageTrainer:
                 is_regular = is_best or self.step % saving.every == 0
                 self._schedule.after_step(is_regular=is_regular, is_due=result.is_save_due)
         return False
+
+    def _is_held_out_due(self, *, is_stopping: bool) -> bool:
+        """A run that is to stop has time only for its checkpoint. The last step has no other chance."""
+        if self.step == self.stage.steps:
+            return True
+        return not is_stopping and (self.step == 1 or self.step % self.config.saving.held_out_interval == 0)
 
     def _feed(self) -> Feed:
         data = data_of(self.config.data, self.stage)
@@ -243,6 +249,7 @@ class StageTrainer:
         is_traced = self.ranks.first and self.step + 1 == self.config.saving.trace_step
         with traced(self.folder, self.step + 1) if is_traced else nullcontext():
             result, norm = self.update(loader)
+            self._attempt.watch.mark("validating or saving")
         seconds = time.perf_counter() - started
         result.waited_s = min(result.waited_s, seconds)  # another rank may have waited while this one was saving
         self._data_wait.add_step(seconds, result.waited_s)
@@ -252,7 +259,6 @@ class StageTrainer:
         else:
             buckets.add(result.sigmas.tolist(), result.losses.tolist())
         self._attempt.watch.measured(self._step_kind(), seconds - result.waited_s)
-        self._attempt.watch.mark("validating or saving")
         self.step, self._measured = self.step + 1, None
         self._kept_s += seconds
         self._attempt.note_step(self.step, self._kept_s)
@@ -295,7 +301,8 @@ class StageTrainer:
         ]
         result = self._lockstep.gather(mine, samples, stage.global_batch, is_save_due=self._schedule.is_due())
         norm = self.gradients.clip(stage.max_grad_norm)
-        if flaw := self._bad_updates.judge(is_loss_finite=bool(np.isfinite(result.losses).all()), norm=norm):
+        is_loss_finite = bool(np.isfinite(result.losses).all())
+        if flaw := self._bad_updates.judge(is_loss_finite=is_loss_finite, norm=norm, bucket=self._step_kind()):
             self._refuse_update(result, samples, flaw)
             return replace(result, is_skipped=True), norm
         for group in self.optimizer.param_groups:
@@ -316,6 +323,7 @@ class StageTrainer:
 
     def _refuse_update(self, result: StepResult, samples: list[TrainingSample], flaw: str) -> None:
         """Say which samples it was, on the console and in a file. Then skip the update, or stop."""
+        self._attempt.watch.mark("recording a bad batch")
         recovery, step = self.config.recovery, self.step + 1
         suspects = suspect_samples(samples, result.losses, result.sigmas, self.ranks.control)
         skips = recovery.bad_update == "skip"

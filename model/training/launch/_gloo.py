@@ -6,7 +6,9 @@ can reach. A run on GPUs needs gloo too, for checkpoints and flags.
 
 import ipaddress
 import os
+import resource
 import socket
+from contextlib import suppress
 
 import psutil
 import torch.distributed as dist
@@ -15,6 +17,13 @@ from model.training.run_file.config_file import ConfigError
 
 _INTERFACE = "GLOO_SOCKET_IFNAME"
 _ANY_PORT = 9
+
+
+def allow_many_sockets() -> None:
+    """Each gloo group has a socket for every other rank, so 384 ranks exceed the usual limit of 1,024 open files."""
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with suppress(ValueError, OSError):  # macOS refuses its own hard limit
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
 def listen_for_ranks(store: dist.Store, rank: int, world: int, master: str) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 from ray.train.torch import TorchConfig
 from ray.util import get_node_ip_address
 
-from model.training.launch._gloo import listen_at
+from model.training.launch._gloo import allow_many_sockets, listen_at
 from model.training.launch.signals import StopRequest, stop_on_signal
 
 worker_stop = StopRequest()  # a worker is a process, and serves one attempt
@@ -26,6 +26,7 @@ class _Backend(TorchConfig().backend_cls):  # type: ignore[misc]
         # Ray forms the process group here, before any code of the run.
         if len(set(worker_group.execute(get_node_ip_address))) > 1:
             worker_group.execute(_listen_at_node_address)
+        worker_group.execute(allow_many_sockets)
         worker_group.execute(_listen_for_signals)
         super().on_start(worker_group, backend_config)
 

@@ -35,8 +35,9 @@ class Room:
 
     def see(self, nodes: list[RayNode]) -> None:
         """Take note of the live nodes."""
-        if {node.id for node in nodes} - {node.id for node in self._nodes}:
-            self._ceiling = self._most
+        known = {node.id for node in self._nodes}
+        added = sum(self._ranks_on(node) for node in nodes if node.id not in known)
+        self._ceiling = min(self._most, self._ceiling + added)
         self._nodes = nodes
         self._health.see(nodes)
 

@@ -74,7 +74,7 @@ class Attempt:
                 raise
             except Exception as error:
                 if failures.is_from_another_rank(error) and self._ranks.world > 1:
-                    raise RankLost(self._note_lost_rank()) from error
+                    raise RankLost(self._note_lost_rank(error)) from error
                 self._note_own_error(error)
                 raise
             finally:
@@ -124,6 +124,8 @@ class Attempt:
         elif failed is not None:
             log.info("the attempt before ended %s: %s", failed.reached, failed.cause)
         before = history.records[-1] if history.records else None
+        if before is not None and history.failures_without_progress(launch) > retries:
+            history.announce_restart(before, retries)  # which raises: a launcher has missed the first refusal
         if before is not None and (before.launch, before.ranks) == (launch, self._ranks.world):
             self._level_before_restart = log.level  # what a start says would be the same again
             log.setLevel(max(logging.WARNING, log.getEffectiveLevel()))
@@ -160,10 +162,12 @@ class Attempt:
         stall = Stall(f"{_who()} failed: {cause}", socket.gethostname()) if is_of_host else Stall(cause)
         _briefly(lambda: self._leave(stall))
 
-    def _note_lost_rank(self) -> str:
+    def _note_lost_rank(self, error: Exception) -> str:
         """Return the cause, on the rank that can tell."""
         _briefly(self.watch.leave)
         stall = self.watch.find_lost()
+        if stall is None and self._ranks.first and not isinstance(error, RankLost):
+            stall = Stall(f"the ranks have lost contact: {failures.describe(error)}")
         _briefly(lambda: self._leave(stall))
         return stall.cause if stall else ""
 

@@ -16,7 +16,8 @@ EXIT_PERMANENT = 1
 EXIT_PASSING = 75  # EX_TEMPFAIL
 EXIT_INTERRUPTED = 143  # as of a process that SIGTERM ended: schedulers start it again
 
-_OF_COLLECTIVES = ("gloo", "nccl", "connection closed by peer")  # Gloo raises a plain RuntimeError
+_OF_GLOO = ("gloo", "connection closed by peer")  # it raises a plain RuntimeError
+_OF_A_PEER = ("remote process exited", "aborted", "timeout", "timed out")  # NCCL's other errors are this rank's own
 
 
 class NonFiniteLoss(Exception):
@@ -59,10 +60,12 @@ def is_permanent(error: BaseException) -> bool:
 def is_from_another_rank(error: BaseException) -> bool:
     """Return whether this is what a rank sees when another one has gone."""
     cause = error.__cause__ if isinstance(error, CheckpointProblem) else error
+    text = str(cause).partition("\n")[0].lower()
+    if isinstance(cause, dist.DistBackendError):
+        return any(words in text for words in _OF_A_PEER)
     if isinstance(error, RankLost) or isinstance(cause, dist.DistError):
         return True
-    text = str(cause).partition("\n")[0].lower()
-    return type(cause) is RuntimeError and any(word in text for word in _OF_COLLECTIVES)
+    return type(cause) is RuntimeError and any(words in text for words in _OF_GLOO)
 
 
 def is_expected(error: BaseException) -> bool:

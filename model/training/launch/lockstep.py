@@ -76,7 +76,7 @@ class Lockstep:
         self._per_step, self._finish_within_s = per_step, finish_within_s
         self._agree_every = 1  # micro-steps; a stage's first step has no measure yet
         self._trouble: StepAbandoned | None = None
-        self._began = 0.0
+        self._began = self._last_step_s = 0.0
 
     def micro_batches(self, loader: Iterator[list[TrainingSample]], kind: Hashable) -> Iterator[list[TrainingSample]]:
         """Yield those of one step, whose duration depends on `kind`. Raises StepAbandoned."""
@@ -88,7 +88,7 @@ class Lockstep:
                 loaded = self._load(loader, polls=self._ranks.first and not done) or loaded
             self.stalls.mark("in the forward or backward pass", kind)
             if done % self._agree_every == 0:
-                if done and self._stop_asked() and self._left_s(done) > self._finish_within_s:
+                if self._stop_asked() and self._left_s(done) > self._finish_within_s:
                     self._trouble = self._trouble or StepAbandoned()
                 flag = torch.tensor([self._trouble is not None], dtype=torch.int32)
                 dist.all_reduce(flag, op=dist.ReduceOp.MAX, group=self._ranks.control)
@@ -117,8 +117,9 @@ class Lockstep:
         told = dict(zip(facts, columns.T, strict=True))
         if told["trouble"].any():
             raise self._agreed_trouble()
+        self._last_step_s = float(told["step_s"].max())
         if self._ranks.world > 1:
-            micro_step_s = told["step_s"].max() / self._per_step
+            micro_step_s = self._last_step_s / self._per_step
             self._agree_every = max(1, math.ceil(self._finish_within_s / micro_step_s))
 
         def ordered(by_rank: np.ndarray) -> np.ndarray:  # rank, micro-step, place -> micro-step, rank, place
@@ -131,6 +132,8 @@ class Lockstep:
         )  # fmt: skip
 
     def _left_s(self, done: int) -> float:
+        if not done:
+            return self._last_step_s
         return (time.perf_counter() - self._began) / done * (self._per_step - done)
 
     def _load(self, loader: Iterator[list[TrainingSample]], *, polls: bool) -> list[TrainingSample]:

@@ -14,7 +14,7 @@ import torch
 import torch.distributed as dist
 
 from model.network._device import default_device
-from model.training.launch._gloo import listen_for_ranks
+from model.training.launch._gloo import allow_many_sockets, listen_for_ranks
 from model.training.launch.torchrun import fresh_prefix, is_under_torchrun
 
 _TIMEOUT = timedelta(minutes=30)
@@ -46,6 +46,7 @@ def process_group(*, threads: int, cpu: bool = False) -> Iterator[Ranks]:
     """
     # The lowest torch that we support lacks its successor, and every rank would print this at every start.
     warnings.filterwarnings("ignore", message=".*all_gather_into_tensor` is deprecated")
+    allow_many_sockets()
     if threads:
         torch.set_num_threads(threads)
     device = torch.device("cpu") if cpu else default_device(int(os.environ.get("LOCAL_RANK", "0")))

@@ -6,7 +6,6 @@ import json
 import logging
 import math
 import statistics
-from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
@@ -32,31 +31,31 @@ class BadUpdates:
 
     def __init__(self, recovery: RecoveryConfig) -> None:
         self._spike_factor = recovery.spike_factor if recovery.bad_update == "skip" else math.inf
-        self._norms: deque[float] = deque(maxlen=_RECENT)
+        self._norms: dict[str, list[float]] = {}  # by bucket: images and videos have gradients of other sizes
         self.in_a_row = 0
 
-    def judge(self, *, is_loss_finite: bool, norm: float) -> str | None:
+    def judge(self, *, is_loss_finite: bool, norm: float, bucket: int = 0) -> str | None:
         """Return what is wrong with an update, if anything. Only good ones count as recent."""
-        flaw = None
+        flaw, recent = None, self._norms.get(str(bucket), [])
         if not is_loss_finite:
             flaw = "the loss is NaN or infinite"
         elif not math.isfinite(norm):
             flaw = "the gradient is NaN or infinite"
-        elif len(self._norms) >= _FEWEST:
-            usual = statistics.median(self._norms)
+        elif len(recent) >= _FEWEST:
+            usual = statistics.median(recent)
             if usual and norm > self._spike_factor * usual:
                 flaw = f"the gradient's norm is {norm:.3g}, {norm / usual:.0f} times the recent median"
         if flaw is None:
-            self._norms.append(norm)
+            self._norms[str(bucket)] = [*recent, norm][-_RECENT:]
         self.in_a_row = 0 if flaw is None else self.in_a_row + 1
         return flaw
 
     def state(self) -> dict[str, Any]:
-        return {"gradient_norms": list(self._norms), "skipped_in_a_row": self.in_a_row}
+        return {"gradient_norms": dict(self._norms), "skipped_in_a_row": self.in_a_row}
 
     def restore(self, state: dict[str, Any]) -> None:
         """Continue from a checkpoint's notes. Those of earlier releases have none."""
-        self._norms = deque(state.get("gradient_norms", ()), maxlen=_RECENT)
+        self._norms = dict(state.get("gradient_norms", {}))
         self.in_a_row = state.get("skipped_in_a_row", 0)
 
 

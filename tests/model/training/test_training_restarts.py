@@ -91,6 +91,10 @@ def test_a_range_asks_for_fewer_workers_where_others_hold_some():
         asked.append(room.placement().workers)
         room.ask_for_fewer(asked[-1])
     assert asked == [32, 20, 14, 11, 9, 8]
+    room.see([*nodes(*"abcd"), RayNode("id-cpu", "cpu", {"CPU": 64})])
+    assert room.placement().workers == 8, "a node without GPUs brings no room"
+    room.see(nodes(*"abcde"))
+    assert room.placement().workers == 16
 
 
 @pytest.mark.parametrize("workers", ["0", "4:2", "2:", "a", "-1"])

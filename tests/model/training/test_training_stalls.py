@@ -5,10 +5,11 @@ import os
 import signal
 
 import pytest
+from torch.distributed import DistBackendError
 
 from model.data.shards import ShardError
 from model.training.launch import stalls
-from model.training.launch.failures import is_permanent
+from model.training.launch.failures import is_from_another_rank, is_permanent
 from model.training.run_file.config_file import ConfigError
 from tests.model.training import training_runs
 from tests.model.training.training_runs import finish, signal_when, start, write_config
@@ -68,3 +69,16 @@ def test_a_rank_that_waits_for_data_or_is_frozen_is_named(tmp_path, shards, monk
 def test_only_what_may_pass_is_worth_a_restart(error, cause, expected):
     error.__cause__ = cause
     assert is_permanent(error) == expected
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [
+        (RuntimeError("[gloo/transport/tcp/pair.cc:544] Connection closed by peer"), True),
+        (DistBackendError("NCCL error, remote process exited or there was a network error"), True),
+        (DistBackendError("NCCL error, unhandled cuda error"), False),
+        (RuntimeError("CUDA error: an illegal memory access was encountered"), False),
+    ],
+)
+def test_a_ranks_own_error_is_not_taken_for_the_end_of_another(error, expected):
+    assert is_from_another_rank(error) == expected

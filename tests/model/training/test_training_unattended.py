@@ -248,6 +248,7 @@ def test_a_spike_is_applied_unless_the_run_file_says_to_skip():
         judge = BadUpdates(RecoveryConfig(bad_update=bad_update))
         assert not any(judge.judge(is_loss_finite=True, norm=norm) for norm in [1.0, 9.0, 0.5] * 10)
         assert bool(judge.judge(is_loss_finite=True, norm=11.0)) == is_bad
+        assert not judge.judge(is_loss_finite=True, norm=11.0, bucket=1), "another shape has its own recent norms"
 
 
 def train_with_faults(config, environment, log):
