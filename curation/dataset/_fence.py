@@ -39,6 +39,10 @@ class Fence:
         is_inside = type(fs) is type(self._fs) and path.startswith(f"{self._root}/")
         return is_inside and not _COPIES_ATOMICALLY.isdisjoint(fs.protocol)
 
+    def nearness(self, path: str) -> int:
+        """Rank the fences of one disk. A later command revokes only that of the folder which the path is in."""
+        return len(self._root) if path.startswith(f"{self._root}/") else 0
+
     def check(self) -> None:
         """Raise Revoked unless the attempt is current."""
         self.is_used = True
@@ -105,7 +109,7 @@ held: list[Fence] = []
 
 def fence_for(fs: Any, path: str) -> Fence | None:
     """Return the fence through which this path must be changed. Where none covers it, the attempt is only checked."""
-    for fence in held:
+    for fence in sorted(held, key=lambda each: each.nearness(path), reverse=True):
         if fence.covers(fs, path):
             return fence
     check_all()

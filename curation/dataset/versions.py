@@ -212,7 +212,9 @@ class Versions:
         if self.storage.exists(REMOVAL):
             raise VersionError(f"{self.storage.root}: `clipmill remove` is running or did not finish; finish it first")
         safe = {self.newest(), *(other.version for other in self.holds() if other.name != hold.name)}
-        if not listing or self.listing(source) != listing or safe.isdisjoint({hold.version, hold.export_version}):
+        is_other = not source and any(index["version"] != hold.export_version for index in listing.values())
+        has_changed = not listing or is_other or self.listing(source) != listing
+        if has_changed or safe.isdisjoint({hold.version, hold.export_version}):
             raise VersionError(f"{self.storage.url(self.export)} is being exported; try again when that has finished")
 
     def preserve(self, stem: str, its_id: str) -> None:
@@ -232,16 +234,19 @@ class Versions:
         storage = self.storage
         for split, index in self.listing(hold).items():
             folder, urls, links = inside(self.folder(hold), split), [], set()
+            own = set()  # files that cannot be linked, and may be the shard's last copy
             for entry in index["shardlist"]:
                 exported, pooled = self.places(entry["shard"], entry["id"])
                 if stored_id(storage, exported) == entry["id"]:
                     self.preserve(exported, entry["id"])
+                if stored_id(storage, f"{self.folder(hold)}/{entry['shard']}") == entry["id"]:
+                    own |= {entry["url"], entry["index"]}
                 for extension, name in ((TAR, entry["url"]), (INDEX, entry["index"])):
                     if _link(storage, pooled + extension, f"{folder}/{name}"):
                         links.add(name)
                 urls.append(storage.url(pooled + TAR) + "\n")
                 yield entry
-            self._unlink(folder, keep=links)
+            self._unlink(folder, keep=links | own)
             if len(links) < 2 * len(urls) or storage.exists(f"{folder}/{URLS_FILE}"):
                 storage.write(f"{folder}/{URLS_FILE}", "".join(urls).encode())
 

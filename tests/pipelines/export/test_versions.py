@@ -134,6 +134,24 @@ def test_a_hold_is_refused_if_an_export_or_a_removal_begins_meanwhile(root, monk
     assert not list(root.glob("versions/default/run-*"))
 
 
+def test_a_hold_does_not_take_a_newer_export_under_the_number_of_a_held_one(root):
+    held(root)
+    versions = Versions(Storage(root), "default")
+    before = versions.newest()
+    exported(root, dropped="50%")
+    with pytest.raises(VersionError, match="is being exported"):
+        versions.take(Hold("march", before, "name"))
+
+
+def test_verify_keeps_a_versions_own_files_where_they_cannot_be_linked(root, monkeypatch):
+    command(root, "--keep", "march")
+    kept = sorted((root / "versions/default/march").rglob("*.tar"))
+    monkeypatch.setattr(versions_module, "_link", lambda *_: False)
+    command(root, "--verify")
+    assert kept
+    assert all(tar.exists() for tar in kept)
+
+
 def test_a_damaged_hold_stops_an_export_until_it_is_released(root):
     held(root)
     (root / "versions/default/run-1/hold.json").write_text("{")
