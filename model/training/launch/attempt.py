@@ -23,7 +23,7 @@ from model.training.launch.history import Fault, History, Position, Record, leav
 from model.training.launch.ranks import Ranks
 from model.training.launch.signals import StopRequest
 from model.training.launch.stalls import Stall, StallWatch
-from model.training.output_lock import RUN_ID
+from model.training.output_lock import RUN_ID, check_current
 from model.training.run_file.config import TrainConfig
 
 log = logging.getLogger("clipmill.train")
@@ -73,6 +73,7 @@ class Attempt:
                     dist.barrier(self._ranks.control)
                 raise
             except Exception as error:
+                check_current()  # a rank that wakes late has lost the others, and has nothing to report
                 if failures.is_from_another_rank(error) and self._ranks.world > 1:
                     raise RankLost(self._note_lost_rank(error)) from error
                 self._note_own_error(error)

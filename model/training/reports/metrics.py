@@ -100,6 +100,7 @@ class Metrics:
             if board:
                 for name, value in clean.items():
                     board.add_scalar(name, value, step)
+                board.flush()  # or its thread could write them after this rank was frozen and replaced
         self._timed_from = self._timed_from or (step, time.monotonic())
         if step % self._every == 0 or step in (1, self._steps):
             log.info("step %d/%d  %s%s", step, self._steps, _for_people(values), self._time_left(step))
@@ -113,12 +114,6 @@ class Metrics:
         first, since = self._timed_from
         step_s = (time.monotonic() - since) / (step - first)
         return f"  about {timedelta(seconds=round(step_s * (self._steps - step)))} left"
-
-    def flush(self) -> None:
-        """Bring TensorBoard's files up to date."""
-        with self._writing_board() as board:
-            if board:
-                board.flush()
 
     def close(self) -> None:
         """Flush everything."""

@@ -32,7 +32,6 @@ class StageLog:
     def flush(self) -> None:
         """Call this before a checkpoint, so that a resumed log has no gap."""
         check_current()
-        self.metrics.flush()
         upload_logs(self.local, self.folder)
 
 

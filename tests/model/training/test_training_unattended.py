@@ -200,7 +200,6 @@ def test_metrics_that_find_the_disk_full_are_written_later(tmp_path, caplog):
     try:
         for step in range(1, 51):
             metrics.step(step, values)
-        metrics.flush()
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert metrics.path.read_text().endswith("}\n"), "no line is cut off"
