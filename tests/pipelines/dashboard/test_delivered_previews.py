@@ -56,6 +56,7 @@ def test_browse_lists_the_repaired_clips(page: Page, server: str, others: Path) 
 def test_the_report_shows_kept_clips_cropped(tmp_path: Path) -> None:
     clip = clipmill.open(flawed_dataset(tmp_path / "flawed")).filter(CROP).save("repaired")[0]
     report = Path(write_report(str(tmp_path / "flawed"), "repaired")).read_text()
-    kept, outlined, _ = re.findall(f'base64,([^"]*)" alt="Middle frame of clip {clip.clip_id}"', report)
+    kept, on_card, outlined, _ = re.findall(f'base64,([^"]*)" alt="Middle frame of clip {clip.clip_id}"', report)
     assert shape_of(base64.b64decode(kept)) == pytest.approx(224 / 108, rel=0.05)
-    assert shape_of(base64.b64decode(outlined)) == pytest.approx(256 / 144, rel=0.05)
+    for stored in (on_card, outlined):
+        assert shape_of(base64.b64decode(stored)) == pytest.approx(256 / 144, rel=0.05)
