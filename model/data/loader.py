@@ -122,21 +122,33 @@ def load_batches(
         worker_init_fn=partial(_begin_worker, os.getpid()),
         multiprocessing_context="fork" if workers else None,
     )
-    return _batches(loader) if slots is None else _batches_on_device(loader, slots)
+    started = [_start(loader)]  # in a list, so that closing can drop the last reference
+    return _batches(started) if slots is None else _batches_on_device(started, slots)
 
 
-def _batches(loader: DataLoader[Any]) -> Generator[list[TrainingSample]]:
+def _start(loader: DataLoader[Any]) -> Iterator[Any]:
+    """Fork the decoding processes in the caller's thread, whichever thread then takes the batches.
+
+    They end with the thread that forked them. A fork from a helper thread would also destroy the main thread's
+    thread-local objects in the child, which crashes for some libraries.
+    """
+    handler = signal.getsignal(signal.SIGCHLD)
     batches = iter(loader)
+    # torch's handler would raise a worker's death in the middle of an update. Waiting for a batch raises it too.
+    if signal.getsignal(signal.SIGCHLD) is not handler:
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL if handler is None else handler)
+    return batches
+
+
+def _batches(batches: list[Iterator[Any]]) -> Generator[list[TrainingSample]]:
     try:
-        for batch in batches:
+        for batch in batches[0]:
             yield _sound(batch)
     finally:
-        del batches  # which ends the decoding processes, though an error's traceback may hold on to this frame
+        batches.clear()  # which ends the decoding processes, though an error's traceback may hold on to this frame
 
 
-def _batches_on_device(loader: DataLoader[Any], slots: SharedSlots) -> Generator[list[TrainingSample]]:
-    batches = [iter(loader)]  # in this thread: a decoding process ends with the thread that forked it
-
+def _batches_on_device(batches: list[Iterator[Any]], slots: SharedSlots) -> Generator[list[TrainingSample]]:
     def fetch() -> list[TrainingSample]:
         shared: list[_Shared] = _sound(next(batches[0], []))
         return [replace(each.sample, tensors=slots.take(each.stored)) for each in shared]

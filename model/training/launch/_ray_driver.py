@@ -15,7 +15,7 @@ import time
 import traceback
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future, wait
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -136,7 +136,8 @@ class Driver:
             if time.monotonic() - looked > _NODES_EVERY_S:
                 self._look_at_nodes(attempt)
                 looked = time.monotonic()
-            if not attempt.ranks and not has_said_waiting and looked - began > _SAY_WAITING_S:
+            is_late = not attempt.ranks and looked - began > _SAY_WAITING_S
+            if is_late and not has_said_waiting and _is_any_group_pending():
                 log.warning("waiting for %s", self._wanted(attempt.placement.workers))
                 has_said_waiting = True
             self._read_mail(attempt)
@@ -285,6 +286,11 @@ class Driver:
             Storage(self._config.output).write(f"ray/{self._name(attempt)}/errors.log", text.encode())
 
 
+def _is_any_group_pending() -> bool:
+    """Ranks that have their resources may still be slow to start."""
+    return any(group["state"] == "PENDING" for group in ray.util.placement_group_table().values())
+
+
 def _errors_by_rank(error: BaseException) -> dict[int, BaseException]:
     """Without Ray's wrapping."""
     if not isinstance(error, WorkerGroupError):
@@ -300,7 +306,8 @@ def _ray_log() -> Iterator[io.StringIO]:
     for logger in loggers:
         logger.handlers = [logging.StreamHandler(collected)]
     try:
-        yield collected
+        with redirect_stdout(collected):  # where Ray reports a dead worker or node
+            yield collected
     finally:
         for logger, handlers in zip(loggers, before, strict=True):
             logger.handlers = handlers
