@@ -130,7 +130,7 @@ def _start(loader: DataLoader[Any]) -> Iterator[Any]:
     """Fork the decoding processes in the caller's thread, whichever thread then takes the batches.
 
     They end with the thread that forked them. A fork from a helper thread would also destroy the main thread's
-    thread-local objects in the child, which crashes for some libraries.
+    thread-local objects in the child, and PyAV's scaler then hangs or crashes.
     """
     handler = signal.getsignal(signal.SIGCHLD)
     batches = iter(loader)

@@ -10,6 +10,7 @@ import threading
 from dataclasses import replace
 
 import pytest
+import torch
 
 from model.data.dataset import ClipDataset
 from model.data.shards import SampleError
@@ -26,6 +27,7 @@ from model.training.run_file.config import RecoveryConfig
 from model.training.stage import StageTrainer
 from model.training.step import bad_updates
 from model.training.step.bad_updates import BadUpdates
+from model.video_io import write_video
 from tests.model.training import training_runs
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_runs import finish, signal_when, start
@@ -125,6 +127,7 @@ def test_under_nohup_a_closed_terminal_stops_nothing():
 
 
 def test_a_killed_decoding_process_is_replaced(tmp_path, shards, undisturbed, monkeypatch, caplog):
+    write_video(torch.zeros(2, 3, 64, 64), tmp_path / "a.mp4", fps=2)  # as a validation does, which a fork must survive
     is_first = multiprocessing.get_context("fork").Semaphore(1)
     when_reading(monkeypatch, (2, 1), lambda: is_first.acquire(False) and os.kill(os.getpid(), signal.SIGKILL))
     monkeypatch.setattr("torch.utils.data._utils.MP_STATUS_CHECK_INTERVAL", 0.1)
