@@ -50,7 +50,8 @@ while [ "$quick_failures" -lt 10 ]; do
         *) break ;;
     esac
     # The warning of the time limit comes only once, so new tasks would not get it.
-    end=$(date -d "$(squeue --noheader --job "$SLURM_JOB_ID" --format %e)" +%s 2>/dev/null) || end=""
+    end=$(squeue --noheader --job "$SLURM_JOB_ID" --format %e) || end=""
+    end=$(date -d "${end:-unknown}" +%s 2>/dev/null) || end=""
     if [ -n "$end" ] && [ $((end - $(date +%s))) -lt 660 ]; then
         scontrol requeue "$SLURM_JOB_ID"
         break

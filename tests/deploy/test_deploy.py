@@ -383,22 +383,47 @@ def test_each_task_of_the_slurm_array_curates_its_partition(tmp_path: Path) -> N
     assert "sbatch --array" in outside.stderr
 
 
+def run_slurm_training(folder: Path, trainer: str, end: str = "NONE") -> "subprocess.CompletedProcess[str]":
+    """Run the script with stand-ins for Slurm, whose job ends at `end`, and for the trainer."""
+    programs = {
+        "srun": 'shift; SCRIPT=$PPID SLURM_PROCID=9 SLURM_LOCALID=1 exec "$@"',
+        "scontrol": 'if [ "$1" = show ]; then printf "a\\nb\\n"; else echo "$@"; fi',
+        "squeue": f"echo {end}",
+        "clipmill": trainer,
+    }
+    for name, text in programs.items():
+        (folder / name).write_text(f"#!/bin/sh\n{text}\n")
+        (folder / name).chmod(0o755)
+    job = {"PATH": f"{folder}:/usr/bin:/bin", "SLURM_JOB_ID": "7", "SLURM_JOB_NODELIST": "a,b", "SLURM_NTASKS": "16"}
+    command = [DEPLOY / "slurm-train.sh", "my run.yaml"]
+    return subprocess.run(command, env=job, cwd=folder, capture_output=True, text=True)
+
+
 @pytest.mark.parametrize(("signal", "is_requeued"), [("", True), ("kill -TERM $SCRIPT; sleep 0.2", False)])
 def test_the_slurm_training_job_outlasts_its_tasks_and_is_requeued_at_its_limit(
     tmp_path: Path, signal: str, is_requeued: bool
 ) -> None:
-    programs = {
-        "srun": 'SCRIPT=$PPID SLURM_PROCID=9 SLURM_LOCALID=1 exec "$@"',
-        "scontrol": 'if [ "$1" = show ]; then printf "a\\nb\\n"; else echo "$@"; fi',
-        "clipmill": f'{signal}\necho "$@" $RANK $WORLD_SIZE $LOCAL_RANK $MASTER_ADDR saved; exit 143',
-    }
-    for name, text in programs.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
-        (tmp_path / name).chmod(0o755)
-    job = {"PATH": f"{tmp_path}:/usr/bin:/bin", "SLURM_JOB_ID": "7", "SLURM_JOB_NODELIST": "a,b", "SLURM_NTASKS": "16"}
-    done = subprocess.run([DEPLOY / "slurm-train.sh", "my run.yaml"], env=job, capture_output=True, text=True)
+    done = run_slurm_training(
+        tmp_path, f'{signal}\necho "$@" $RANK $WORLD_SIZE $LOCAL_RANK $MASTER_ADDR saved; exit 143'
+    )
     assert done.stdout.splitlines() == ["train my run.yaml 9 16 1 a saved", *["requeue 7"] * is_requeued]
     assert done.returncode == 143
+
+
+@pytest.mark.parametrize(
+    ("codes", "end", "said"),
+    [
+        ("75 137 0 0", "2999-01-01T00:00:00", "75 137 0"),
+        ("75 1 0", "", "75 1"),
+        ("139 " * 20, "NONE", "139 " * 10),
+        ("75 0", "2000-01-01T00:00:00", "75 requeue 7"),
+    ],
+    ids=["passing", "permanent", "crash at import", "time is up"],
+)
+def test_the_slurm_training_job_restarts_its_tasks_while_that_can_help(tmp_path, codes, end, said):
+    (tmp_path / "codes").write_text("\n".join(codes.split()) + "\n")
+    done = run_slurm_training(tmp_path, "code=$(head -n 1 codes); sed -i 1d codes; echo $code; exit $code", end)
+    assert done.stdout.split() == said.split()
 
 
 def test_prometheus_accepts_its_configuration() -> None:
