@@ -53,7 +53,7 @@ def test_a_job_from_the_command_line(jobs: Jobs, tmp_path: Path) -> None:
     assert clipmill("submit", "job.yaml").output == "one\n"
     assert jobs.spec("one").input.uris == [str(tmp_path / "films")], "local paths are made absolute here"
     assert clipmill("submit", "job.yaml", "-o", "two").output == "two\n"
-    assert clipmill("status", "two").output == "queued, 2 in line\n"
+    assert clipmill("status", "two").output == "queued, 2 in line, waits for Ray to answer\n"
     jobs.tick()
     listed = clipmill("list").output.splitlines()
     assert [line.split()[:3] for line in listed] == [["two", "starting", "ann"], ["one", "starting", "ann"]]
