@@ -58,7 +58,9 @@ def leased(storage: Storage, *, run: str = "", is_current: Callable[[], bool] | 
         over.set()
         thread.join()
         try:
-            if _read(storage).get("id") == mine["id"]:
+            # A late renewal may have put this holder's name back on the lease of its successor.
+            is_replaced = is_current is not None and not is_current()
+            if not is_replaced and _read(storage).get("id") == mine["id"]:
                 storage.remove(NAME)
         except OSError as error:  # it must not hide how the block has ended
             log.warning("%s: the lease could not be released (%s); it ends in %g s", storage.root, error, SILENT_S)

@@ -115,6 +115,12 @@ def test_a_late_renewal_does_not_take_the_lease_back(s3_bucket, monkeypatch):
     assert not store.exists(lease.NAME)
 
 
+def test_a_replaced_holder_leaves_the_lease_that_it_has_renewed_too_late(tmp_path):
+    with lease.leased(Storage(tmp_path), is_current=lambda: False):
+        pass
+    assert (tmp_path / lease.NAME).exists()
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("place", ["disk", "store"])
 def test_frozen_ranks_that_wake_after_the_run_has_ended_change_nothing(place, request, tmp_path, shards, monkeypatch):
