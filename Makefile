@@ -7,7 +7,7 @@
 #   make test-install  the wheel, unpinned, with the newest and the lowest versions, and on Python 3.13 (CI: VERSIONS=short)
 #   make properties    property tests with twenty times as many, new examples (or TIMES=…)
 #   make sequences     the same for the state machine that changes datasets
-#   make test-long     those, a two-node cluster whose processes are killed, and
+#   make test-long     those, the extended tests, a two-node cluster whose processes are killed, and
 #                      large models from the Hugging Face hub; each of LONG_GROUPS is a target too
 #   make coverage      the lines and branches that no test of CI reaches (test-results/coverage/)
 #   make format        apply the code style
@@ -18,7 +18,7 @@ PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d"
 	$$system -c 'import ensurepip' 2>/dev/null && echo $$system || echo python3)
 TORCH ?= cpu
 GROUP := slow
-COVERED := quick,slow
+COVERED := quick,slow,extended
 LONG_GROUPS := long-benchmarks long-walk-throughs long-models long-training long-jobs long-datasets
 VERSIONS ?= newest lowest python3.13
 export ORT_DISABLE_TELEMETRY := 1
@@ -127,7 +127,7 @@ test-install: setup system models
 	@$(TESTING) $(if $(FIND),UV_FIND_LINKS=$(FIND)) $(BIN)/python -m tests.deploy.fresh_install $(VERSIONS)
 
 test-long:
-	@$(MAKE) --no-print-directory --keep-going -j 1 $(LONG_GROUPS) properties sequences
+	@$(MAKE) --no-print-directory --keep-going -j 1 GROUP=extended test-groups $(LONG_GROUPS) properties sequences
 
 $(LONG_GROUPS): setup system models
 	@deploy/system-packages.sh long

@@ -1,7 +1,7 @@
 """Divides the tests into `quick`, which `make test` runs, and the groups of `make test-groups` and `make test-long`.
 
 `group_of` gives every test exactly one group. `pytest --group ray,browser` runs some, and `--group slow` all those of
-`make test-groups`. A group of long tests also needs `-m long`.
+`make test-groups`. `extended` and the groups of long tests run only by their names, and the latter also need `-m long`.
 """
 
 from collections import Counter
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parent
-QUICK, LONG = "quick", "long"
+QUICK, EXTENDED, LONG = "quick", "extended", "long"
 BY_FOLDER = {
     "curation/": "curation",
     "model/": "model",
@@ -44,7 +44,7 @@ LONG_BY_PATH = {
 }
 """The same for a test that is marked as long."""
 LONG_GROUPS = tuple(dict.fromkeys(LONG_BY_PATH.values()))
-_NAMES = (QUICK, "slow", *SLOW, *LONG_GROUPS)
+_NAMES = (QUICK, "slow", *SLOW, EXTENDED, *LONG_GROUPS)
 _OWN_SERVERS = {"ranks", "seaweedfs"}  # as `xdist_group` names them
 _FILES_SHOWN = 15
 
@@ -54,8 +54,10 @@ def group_of(item: pytest.Item) -> str:
     shares = {marker.args[0] for marker in item.iter_markers("xdist_group")}
     if item.get_closest_marker(LONG):
         return next(group for path, group in LONG_BY_PATH.items() if file.startswith(path))
-    if f"{file}::{item.originalname}" in quick_lines():
+    if f"{file}::{item.originalname}" in lines_of(QUICK):
         return QUICK
+    if {f"{file}::{item.originalname}", f"{file}::{item.name}"} & set(lines_of(EXTENDED)):
+        return EXTENDED
     if "ray" in shares or "ray_cluster" in item.fixturenames:
         return "ray"
     if "one_browser" in item.fixturenames:
@@ -66,13 +68,13 @@ def group_of(item: pytest.Item) -> str:
 
 
 @cache
-def quick_lines() -> list[str]:
-    lines = (TESTS / "quick.txt").read_text().splitlines()
+def lines_of(group: str) -> list[str]:
+    lines = (TESTS / f"{group}.txt").read_text().splitlines()
     return [line for line in lines if line and not line.startswith("#")]
 
 
 def is_quick_file(file: str) -> bool:
-    matches = [line for line in quick_lines() if fnmatch(file, line.removeprefix("!"))]
+    matches = [line for line in lines_of(QUICK) if fnmatch(file, line.removeprefix("!"))]
     return bool(matches) and not matches[-1].startswith("!")
 
 
@@ -96,7 +98,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if _chosen(config) != {QUICK} or not collection_path.match("test_*.py"):
         return None
     file = collection_path.relative_to(TESTS).as_posix()
-    is_needed = is_quick_file(file) or any(line.startswith(f"{file}::") for line in quick_lines())
+    is_needed = is_quick_file(file) or any(line.startswith(f"{file}::") for line in lines_of(QUICK))
     return None if is_needed else True
 
 

@@ -1,4 +1,5 @@
-# The targets of .ci/run as parallel jobs for every change, the CPU image, and the long tests and coverage at night.
+# For every change, as parallel jobs: the targets of .ci/run, the extended tests and the CPU image.
+# At night: the long tests and coverage.
 name: tests
 
 on:
@@ -41,6 +42,7 @@ jobs:
           - test-groups GROUP=jobs
           - test-groups GROUP=recovery
           - test-groups GROUP=datasets
+          - test-groups GROUP=extended
           - test-install VERSIONS=short
           - lint-workflow
     steps: &steps

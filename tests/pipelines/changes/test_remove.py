@@ -234,7 +234,7 @@ def states_during(out, tmp_path, work):
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("command", [pytest.param("remove", marks=pytest.mark.long), "prune"])
+@pytest.mark.parametrize("command", ["remove", "prune"])
 def test_killed_at_any_step_the_dataset_is_whole_and_the_next_run_finishes(out, tmp_path, command):
     def work(root):
         return clipmill.remove(root, "takedown.mp4") if command == "remove" else clipmill.prune(root, "first")

@@ -645,7 +645,7 @@ def test_held_versions_outlast_a_prune_a_merge_and_a_move_but_not_a_removal(vide
 
 @pytest.mark.hypothesis
 @pytest.mark.timeout(4 * 3600 if os.environ.get("HYPOTHESIS_PROFILE") == "long" else 1200)
-@pytest.mark.parametrize("size", [pytest.param("one part", marks=pytest.mark.long), "many parts"])
+@pytest.mark.parametrize("size", SIZES)
 def test_what_was_decided_stays_decided(videos, tmp_path, size):
     with in_process(), table_sizes(*SIZES[size]):
         original, numbers = first_datasets(videos, tmp_path / "original"), count()
