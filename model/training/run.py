@@ -28,6 +28,7 @@ from model.training.checkpoints.manifest import (
 from model.training.checkpoints.results import UNFINISHED, is_finished, load_result, origin_settings
 from model.training.checkpoints.starting_point import learned_c_in, starting_point, token_width
 from model.training.launch.attempt import Attempt, launch_id
+from model.training.launch.history import Position
 from model.training.launch.ranks import Ranks, process_group
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.launch.torchrun import warn_of_defaults
@@ -52,13 +53,21 @@ log = logging.getLogger("clipmill.train")
 NO_HELD_OUT_LOSS = "no held-out loss, as no held-out clip suits it; `clipmill decide --validation` holds out videos"
 
 
-def run(config: TrainConfig, *, cpu: bool = False, retries: int = 3, stop: StopRequest | None = None) -> Folder:
+def run(
+    config: TrainConfig,
+    *,
+    cpu: bool = False,
+    retries: int = 3,
+    stop: StopRequest | None = None,
+    on_progress: Callable[[Position], None] | None = None,
+) -> Folder:
     """Train all stages; returns the folder of the last result. Running it again goes on where it stopped.
 
     Args:
         cpu: leave the GPUs alone.
         retries: how often a launcher may start it again without progress.
         stop: through which another thread can ask it to save and stop, as signals do.
+        on_progress: called on the first rank after each step.
 
     Raises:
         ConfigError, DataError: nothing was started.
@@ -70,7 +79,7 @@ def run(config: TrainConfig, *, cpu: bool = False, retries: int = 3, stop: StopR
     with process_group(threads=config.compute.threads, cpu=cpu) as ranks:
         _quiet(ranks)
         warn_of_defaults()
-        launch, attempt = launch_id(ranks), Attempt(config, ranks, stop)
+        launch, attempt = launch_id(ranks), Attempt(config, ranks, stop, on_progress)
         with (
             own_output(config.output, ranks.control, "choose another `output`"),
             stop_on_signal(stop),

@@ -16,7 +16,7 @@ import traceback
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future, wait
 from contextlib import contextmanager, redirect_stdout, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import ray
@@ -35,7 +35,7 @@ from model.training.launch._ray_mailbox import Arrival, Line, Link, Mailbox, Sto
 from model.training.launch._ray_nodes import Placement, Room
 from model.training.launch._ray_rank import PermanentError, RankOrder, run_rank
 from model.training.launch.failures import Interrupted
-from model.training.launch.history import FAULTS_OF_A_BAD_HOST, Fault, History
+from model.training.launch.history import FAULTS_OF_A_BAD_HOST, Fault, History, Position
 from model.training.launch.signals import StopRequest
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import render
@@ -57,6 +57,7 @@ class _RayAttempt:
     number: int
     placement: Placement
     ranks: dict[int, Arrival] = field(default_factory=dict)
+    reached: Position = field(default_factory=Position)
     stop: StopRequest = field(default_factory=StopRequest)
     stopped: Stopped | None = None
     error: BaseException | None = None
@@ -196,6 +197,8 @@ class Driver:
                 log.log(letter.level, "%s", letter.text)
             elif isinstance(letter, Arrival):
                 attempt.ranks[letter.rank] = letter
+            elif isinstance(letter, Position):
+                attempt.reached = letter
             else:
                 attempt.stopped = letter
 
@@ -244,7 +247,8 @@ class Driver:
             return
         self._outages = 0
         self._keep_tracebacks(attempt, ray_said)
-        failed = history.close_failed(self._launch, attempt.placement.workers, self._fault(attempt, errors, cause))
+        seen = replace(self._fault(attempt, errors, cause), reached=attempt.reached)
+        failed = history.close_failed(self._launch, attempt.placement.workers, seen)
         pause_s = history.announce_restart(failed, 0 if self._stop.is_asked() else self._retries)
         if failed.host and history.faults_by_host()[failed.host] >= FAULTS_OF_A_BAD_HOST:
             self._room.set_aside(failed.host, failed.cause)

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import ray
 
+from model.training.launch.history import Position
 from model.training.launch.signals import StopRequest
 
 _POLL_S = 0.5
@@ -40,7 +41,7 @@ class Stopped(NamedTuple):
     message: str
 
 
-Letter = Line | Arrival | Stopped
+Letter = Line | Arrival | Position | Stopped
 
 
 class Mailbox:
@@ -73,6 +74,10 @@ class Link(NamedTuple):
 
     def post(self, letter: Letter) -> None:
         ray.get(self.mailbox.post.remote(self.attempt, letter))
+
+    def post_progress(self, reached: Position) -> None:
+        """Tell the driver without waiting. After one rank's death, Ray kills the others before they can record it."""
+        self.mailbox.post.remote(self.attempt, reached)
 
     @contextmanager
     def opened(self, stop: StopRequest) -> Iterator[None]:

@@ -31,11 +31,13 @@ def run_rank(order: RankOrder) -> None:
     os.environ[RUN_ID] = order.launch
     with order.link.opened(worker_stop):
         try:
+            config = parse_config(order.text)
             # A worker that was given no GPU may still see those of its node.
             if order.measures:
-                measure_into_output(parse_config(order.text), cpu=order.cpu)
+                measure_into_output(config, cpu=order.cpu)
             else:
-                run(parse_config(order.text), cpu=order.cpu, retries=order.retries, stop=worker_stop)
+                on_progress = order.link.post_progress
+                run(config, cpu=order.cpu, retries=order.retries, stop=worker_stop, on_progress=on_progress)
         except Interrupted as error:
             order.link.post(Stopped(str(error)))
         except Exception as error:

@@ -40,12 +40,21 @@ def launch_id(ranks: Ranks) -> str:
 class Attempt:
     """Every rank has one. Outside `running` it records nothing and ends no hang, as for a trainer that only reads.
 
+    Args:
+        on_progress: called on the first rank after each step.
+
     Attributes:
         history: only on the first rank.
     """
 
-    def __init__(self, config: TrainConfig, ranks: Ranks, stop: StopRequest | None = None) -> None:
-        self._config, self._ranks = config, ranks
+    def __init__(
+        self,
+        config: TrainConfig,
+        ranks: Ranks,
+        stop: StopRequest | None = None,
+        on_progress: Callable[[Position], None] | None = None,
+    ) -> None:
+        self._config, self._ranks, self._on_progress = config, ranks, on_progress
         self.stop = stop or StopRequest()
         self.watch = StallWatch(ranks, config.recovery.hang_after_s, self._end_now)
         self.history: History | None = None
@@ -101,6 +110,8 @@ class Attempt:
             self.history.kept_s[self._reached.stage_name] = kept_s
             self.history.records[-1].reached = self._reached
             self.history.records[-1].ended = time.time()
+            if self._on_progress is not None:
+                self._on_progress(self._reached)
 
     def note_checkpoint(self, step: int) -> None:
         """Note that a checkpoint is complete."""

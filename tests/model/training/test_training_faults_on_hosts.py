@@ -247,6 +247,7 @@ def test_on_ray_bad_hosts_are_avoided_and_preemption_and_ctrl_c_save(tmp_path, s
         assert command.wait() == 143, command.output
     killed, drained, *_, stopped = History(str(hosts.shared / "run")).records[2:]
     assert (killed.ranks, drained.ranks) == (3, 2)
+    assert killed.reached.step >= 14, "the step of the kill, not that of the last checkpoint"
     assert "bare cannot take part: " in command.output
     assert (drained.cause, drained.saved) == ("preempted is about to be shut down", drained.reached)
     assert (stopped.cause, stopped.saved) == ("SIGINT", stopped.reached)
