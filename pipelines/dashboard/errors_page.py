@@ -35,7 +35,8 @@ def show_errors(groups: list[dict[str, Any]]) -> None:
         notice("Nothing went wrong: every video gave a clip, and every clip has every score that applies to it.")
     with ui.element("div").classes("below"):
         _show_table("What went wrong", "None of this is counted as filtered.", failures)
-        _show_table("Scores that do not apply", "These are no failures. A rule on one follows on_error.", inapplicable)
+        about = "These are no failures. A filter on such a score drops the clip, unless it keeps clips without a score."
+        _show_table("Scores that do not apply", about, inapplicable)
 
 
 def _show_table(title: str, about: str, groups: list[dict[str, Any]]) -> None:

@@ -22,6 +22,7 @@ from pipelines.catalog.words.filters import COLORS, Filter
 from pipelines.catalog.words.formatting import (
     clock,
     count,
+    drop_words,
     percent,
     rule_words,
     score,
@@ -224,7 +225,7 @@ def environment() -> jinja2.Environment:
     )
     found.filters |= {"clock": clock, "count": count, "percent": percent, "file_name": file_name}
     found.filters["shell"] = lambda word: shlex.quote(str(word))
-    found.filters |= {"value": value, "score": score, "rule": rule_words}
+    found.filters |= {"value": value, "score": score, "rule": rule_words, "drops": drop_words}
     found.filters |= {"reasons": reasons_words, "no_clip": no_clip_words, "has_thumbnail": has_thumbnail}
     found.filters |= {"capitalized": _capitalized}
     return found

@@ -79,6 +79,13 @@ def score(found: float | str | list[float | None] | None) -> str:
     return found if isinstance(found, str) else value(found)
 
 
+def drop_words(rule: dict[str, Any]) -> str:
+    """Return which values a rule drops, such as 'above 0.07'. After a flaw's name, 'at most 0.07' would mislead."""
+    bounds = [f"{side} {value(rule[key])}" for key, side in (("min", "below"), ("max", "above")) if key in rule]
+    is_plain = set(rule) <= {"min", "max", "frames", "on_error"} and rule.get("frames", "any") == "any"
+    return " or ".join(bounds) if bounds and is_plain else f"(the rule is: {rule_words(rule)})"
+
+
 def rule_words(rule: dict[str, Any]) -> str:
     """A rule as a person says it: 'drop lowest 25%', 'at most 0.07 in every frame'."""
     where = {"any": "", "all": " in at least one frame", "mean": " on average over frames"}[rule.get("frames", "any")]

@@ -91,7 +91,7 @@ class Combiner:
             if is_rounded and not values.cast(pa.int64(), False).equals(table[name]):
                 raise Refused(
                     f"the column {name} has 64-bit integers in one part and floats in another, which would round them; "
-                    "join it again as integers or as text"
+                    "join it again as integers or as text, and merge into a new dataset if this one has the floats"
                 )
             table = table.set_column(table.schema.get_field_index(name), field, values)
         return conformed(table, self.schema)

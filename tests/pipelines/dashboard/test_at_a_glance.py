@@ -20,6 +20,8 @@ def test_a_card_has_clips_on_both_sides_and_leads_to_its_slider(page: Page, serv
     kept, dropped = (card.locator(f".edge .{look} .value").all_inner_texts() for look in ("kept", "dropped"))
     assert max(map(float, kept)) <= 0.07 < min(map(float, dropped))
     expect(card.locator(".threshold")).to_have_text("0.07")
+    expect(card.locator(".rule")).to_contain_text("keeps at most 0.07")
+    expect(page.locator("[data-test=filters] tbody")).to_contain_text("above 0.07")
     expect(card.locator(".level").first).to_have_text(re.compile(r"\d+"))
     expect(page.locator("[data-test=idle]")).to_contain_text("1 filter drops nothing")
     card.get_by_role("link", name="Change").click()
