@@ -129,6 +129,8 @@ def counted_row(name: str, world: int, peak: bool) -> list[object]:
         mode,
         PeakMemory(mode) if peak else nullcontext() as memory,
         Traffic() as traffic,
+        # It checks values on the host, and fake tensors have none.
+        mock.patch("model.tasks.text_to_video.vector_ids", lambda batch, **_: torch.zeros(batch, 3)),
     ):
         passes = replace(trainer.passes, places=trainer.passes.places[:2])
         moments = [torch.empty(2, *local(parameter).shape) for parameter in trainer.trained.values()]
