@@ -1,5 +1,6 @@
 """The nodes of the Ray that is connected."""
 
+import socket
 from collections.abc import Callable
 from typing import Any
 
@@ -8,6 +9,8 @@ from ray._private import state  # it alone tells each node's free resources, and
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from curation.cluster.nodes import RayNode
+
+_CONNECT_S = 3.0
 
 
 def live_nodes() -> list[RayNode]:
@@ -20,6 +23,17 @@ def live_nodes() -> list[RayNode]:
             free_cpus = free.get(name, resources).get("CPU", 0.0)
             nodes.append(RayNode(name, node["NodeManagerHostname"], resources, free_cpus, name in draining))
     return nodes
+
+
+def has_unnoticed_loss() -> bool:
+    """Return whether a node that Ray takes for alive cannot be reached. Ray needs up to a minute to notice that."""
+    try:
+        for node in ray.nodes():
+            if node["Alive"]:
+                socket.create_connection((node["NodeManagerAddress"], node["NodeManagerPort"]), _CONNECT_S).close()
+    except OSError:
+        return True
+    return False
 
 
 def this_node() -> str:

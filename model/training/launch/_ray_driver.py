@@ -24,7 +24,7 @@ from pyarrow.fs import FSSpecHandler, PyFileSystem
 from ray.train import FailureConfig, RunConfig, ScalingConfig, WorkerGroupError
 from ray.train.torch import TorchTrainer
 
-from curation.cluster.view import live_nodes, pinned_to, this_node
+from curation.cluster.view import has_unnoticed_loss, live_nodes, pinned_to, this_node
 from curation.dataset.storage import Storage
 from curation.fetch.location import file_system
 from model.data.faults import is_passing
@@ -48,6 +48,7 @@ _PATIENCE_FOR_MORE_S = 120  # for more than the least number of workers
 _PATIENCE_FOR_LEAST_S = 24 * 3600
 _START_TIMEOUT = "RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S"
 _SAY_WAITING_S = 60.0
+_PATIENCE_FOR_LOSS_S = 120.0
 
 
 @dataclass
@@ -237,6 +238,7 @@ class Driver:
         if type(cause).__name__ == "WorkerGroupStartupTimeoutError":  # waiting is no failure
             self._room.ask_for_fewer(attempt.placement.workers)
             return
+        self._wait_until_ray_knows_its_losses()
         self._room.see(live_nodes())
         try:
             history = History(self._config.output)
@@ -253,6 +255,12 @@ class Driver:
         if failed.host and history.faults_by_host()[failed.host] >= FAULTS_OF_A_BAD_HOST:
             self._room.set_aside(failed.host, failed.cause)
         self._stop.wait(pause_s)
+
+    def _wait_until_ray_knows_its_losses(self) -> None:
+        """Otherwise the next attempt would wait for ranks on a node that is gone."""
+        deadline = time.monotonic() + _PATIENCE_FOR_LOSS_S
+        while not self._stop.is_asked() and time.monotonic() < deadline and has_unnoticed_loss():
+            self._stop.wait(_NODES_EVERY_S)
 
     def _after_refusal(self, attempt: _RayAttempt, refusals: Mapping[int, Exception]) -> None:
         """Raise a permanent error, unless it is that of one newcomer, such as a node that lacks a mount."""

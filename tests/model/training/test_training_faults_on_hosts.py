@@ -216,6 +216,7 @@ def test_a_run_ends_by_itself_with_the_losses_of_an_undisturbed_one(tmp_path, un
     assert 0 < found[-1]["kept_time_fraction"] < 1
     if launcher_class is OnRay:
         assert "Traceback" not in said
+        assert "waiting for 8 CPUs" not in said, "an attempt counted on the lost host"
         assert list(output.glob("ray/*/errors.log"))
 
 
