@@ -37,7 +37,7 @@ compute: {{precision: fp32, micro_batch: 1, checkpointing: none}}
 saving: {{every: 10, validate_every: 0, log_every: 1}}
 recovery: {{bad_update: skip}}
 stages:
-  - {{preset: multi-view, tiny: true, name: a, height: 32, width: 32, frames: 4, global_batch: 4, steps: {steps},
+  - {{preset: video-256, tiny: true, name: a, height: 32, width: 32, frames: 4, global_batch: 4, steps: {steps},
      trainable: '(conv_in|conv_out|add_embedding|.*(conv1|norm1|to_q))\\..*'}}
 """
 DAMAGE = """
@@ -60,7 +60,7 @@ gcs.drain_node(node.node_id.hex(), DRAIN_NODE_REASON_PREEMPTION, "a test", int(1
 
 
 def save_starting_model(root: Path) -> None:
-    model = "{size: tiny, autoencoder: haar, image_encoder: untrained}"
+    model = "{size: tiny, autoencoder: haar, text_encoder: words}"  # CLIP would add seconds of imports to each start
     config = parse_config(RUN_FILE.format(root=root, model=model, steps=1))
     with smallest_network():
         starting_point(config, config.stages[0], None).save(root / "start")
@@ -77,13 +77,13 @@ def undisturbed(tmp_path_factory) -> Path:
     (root / "shards").mkdir()
     for shard in range(4):
         seeds = range(20 * shard, 20 * shard + 20)
-        clips = [clip(seed, size=(32, 48), elevation_deg=10.0) for seed in seeds]
+        clips = [clip(seed, size=(32, 48)) for seed in seeds]
         write_shard(root / f"shards/{shard}.tar", clips)
     save_starting_model(root)
     huge, ends = torch.full((4, 48, 8, 8), 1e30), torch.zeros((2, 32, 32, 3), dtype=torch.uint8)
-    facts = clip(0, frames=4, size=(32, 32), elevation_deg=10.0)[2]
+    facts = clip(0, frames=4, size=(32, 32))[2]
     facts[AUTOENCODER] = autoencoder_hash(VideoModel.load(root / "start").autoencoder)
-    write_shard(root / "shards/4.tar", [("huge", pack_latents(huge, 0 * huge, ends, 12), facts, "")], "latents")
+    write_shard(root / "shards/4.tar", [("huge", pack_latents(huge, 0 * huge, ends, 12), facts, "a")], "latents")
     run(parse_config(RUN_FILE.format(root=root, model=f"{{start: {root}/start}}", steps=STEPS)))
     return root
 
