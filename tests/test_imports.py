@@ -47,7 +47,7 @@ KNOWS = {
 TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
 TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models", "pipelines"}
 """Tables of old names, models, commands, checks and hooks. An entry is loaded when needed, and may be anywhere."""
-PROGRAMS = {"pipelines.commands.main", "model.commands.trial"}
+PROGRAMS = {"pipelines.commands.main", "model.commands.trial", "model.commands.for_service"}
 """Modules that are named to be run with `python -m`, in a process of their own."""
 UNDECLARED = {
     "fastapi": "nicegui is built on it",

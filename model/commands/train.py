@@ -18,6 +18,7 @@ from typing import Any
 import click
 
 from curation.addresses import why_not_head
+from curation.fetch.input_policy import from_environment
 from curation.fetch.path_option import LocalPath
 from model.commands.work_share import work_share
 
@@ -103,9 +104,12 @@ def run_command(
     if is_first_rank:
         logging.getLogger("clipmill.train").info("starting %s: loading PyTorch", config)
     from model.training.run_file.config_file import from_anywhere, load_config
+    from model.training.run_file.untrusted import confined
 
     def act() -> None:
         loaded = load_config(config)
+        if policy := from_environment():  # of the service, whose inputs or their links may have changed since its check
+            loaded = confined(from_anywhere(loaded), policy)
         if on_ray:
             from model.training.launch.on_ray import ray_train
 

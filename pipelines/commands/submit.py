@@ -9,11 +9,14 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
+from curation.data_files import read_yaml
 from curation.fetch.location import local_uri
+from pipelines.catalog.words.formatting import clock
 from pipelines.commands._ray_dashboard import use_dashboard
 from pipelines.commands.curate import (
     RETRY_FAILED,
@@ -42,7 +45,7 @@ _T = TypeVar("_T")
 
 
 @click.command(context_settings=_SETTINGS)
-@click.argument("spec", metavar="SPEC|FOLDER|DATASET")
+@click.argument("spec", metavar="SPEC|RUN|FOLDER|DATASET")
 @_address
 @_ray
 @click.option("-o", "--output", metavar="OUT", help="Dataset folder or URL; replaces the spec's output.")
@@ -56,17 +59,31 @@ _T = TypeVar("_T")
 @click.option("--add", is_flag=True, help="Add the videos in FOLDER to the dataset OUT, with the settings that it has.")
 @retry_option
 @partition_option
+@click.option("--workers", metavar="N|LEAST:MOST", help="Of a training run; default: 1.")
+@click.option(
+    "--gpus/--no-gpus", default=None, help="One GPU for each worker of a run. Default: if the cluster has any."
+)
 def submit(
     spec: str, address: str | None, ray: bool, output: str | None, installed: bool, wait: bool,
     changes: tuple[str, ...] = (), score: bool = False, decision: str | None = None, retry_failed: bool = False,
     preset: str | None = None, add: bool = False, partition: str | None = None, profile: str | None = None,
+    workers: str | None = None, gpus: bool | None = None,
 ) -> None:  # fmt: skip
     """Run SPEC on a cluster; or, with --score, add scores to DATASET. Prints the job's id.
+
+    RUN is a run file of `clipmill train`. Its training run is then a job of the service like any other.
 
     DATASET, and OUT with --add, is the name of a finished job of the service; with --ray, a folder or URL.
 
     Waits up to two minutes for a service or cluster that is still starting. A token is read from $CLIPMILL_TOKEN.
     """
+    run_file = _run_file(spec)
+    if run_file is None and (workers or gpus is not None):
+        refuse("--workers and --gpus go with a run file, which has `stages`")
+    if run_file is not None and ray:
+        refuse(f"{spec} is a run file: submit it to the service, or use `clipmill train {spec} --ray`")
+    if run_file is not None and (score or add or preset or profile or partition):
+        refuse(f"{spec} is a run file; --score, --add, --preset, --profile and --partition go with curation")
     changes = with_profile(changes, profile)
     if (score and output) or (decision and not score):
         refuse("--decision goes with --score, and --output without it")
@@ -104,7 +121,9 @@ def submit(
                 sys.exit(0 if jobs.get(job).status == "SUCCEEDED" else 1)
             return
         service = Client(address)
-        if scoring:
+        if run_file is not None:
+            job = _once_started(lambda: service.submit_run(run_file, output, workers or "1", gpus, changes))
+        elif scoring:
             job = _once_started(lambda: service.score(spec, scoring))
         elif add:
             job = _once_started(lambda: service.add(str(output), [local_uri(spec)]))
@@ -160,12 +179,22 @@ def logs(job: str, address: str | None, ray: bool, follow: bool) -> None:
 
 
 @click.command(context_settings=_SETTINGS)
-@click.argument("job")
+@click.argument("job", required=False)
 @_address
 @_ray
-def stop(job: str, address: str | None, ray: bool) -> None:
-    """Stop JOB. Finished work is kept: resume with `clipmill resume` (with --ray, submit it again)."""
+@click.option("--queue", is_flag=True, help="Pause the queue instead: nothing starts, and what runs continues.")
+def stop(job: str | None, address: str | None, ray: bool, queue: bool = False) -> None:
+    """Stop JOB. Finished work is kept: resume with `clipmill resume` (with --ray, submit it again).
+
+    A training run first saves a checkpoint.
+    """
+    if queue == (job is not None) or (queue and ray):
+        refuse("name a job, or pass --queue alone to pause the service's queue")
     with _faults():
+        if job is None:
+            Client(address).pause_queue()
+            click.echo("The queue is paused. Continue with: clipmill resume --queue")
+            return
         if not ray:
             click.echo(f"{job} {Client(address).cancel(job)['state']}")
             return
@@ -176,15 +205,35 @@ def stop(job: str, address: str | None, ray: bool) -> None:
 
 
 @click.command(context_settings=_SETTINGS)
-@click.argument("job")
+@click.argument("job", required=False)
 @_address
 @retry_option
 @click.option("--set", "changes", multiple=True, metavar="KEY=VALUE",
-              help="Change its resources, e.g. resources.cpus=64, or resources.cpus=null for no limit.")  # fmt: skip
-def resume(job: str, address: str | None, retry_failed: bool = False, changes: tuple[str, ...] = ()) -> None:
+              help="Change its resources, e.g. resources.cpus=64, or resources.cpus=null for no limit. "
+              "For a run: workers=16, or a key of its run file.")  # fmt: skip
+@click.option("--queue", is_flag=True, help="Let the paused queue move again instead.")
+def resume(
+    job: str | None, address: str | None, retry_failed: bool = False, changes: tuple[str, ...] = (), queue: bool = False
+) -> None:
     """Resume a JOB of the service that has ended."""
+    if queue == (job is not None) or (queue and (retry_failed or changes)):
+        refuse("name a job, or pass --queue alone to let the paused queue move again")
     with _faults():
-        click.echo(f"{job} {Client(address).resume(job, retry_failed, changes)['state']}")
+        if job is None:
+            Client(address).resume_queue()
+            click.echo("The queue moves again.")
+        else:
+            click.echo(f"{job} {Client(address).resume(job, retry_failed, changes)['state']}")
+
+
+def _run_file(path: str) -> str | None:
+    """Return the text of a run file, and None for anything else, whose faults are reported where it is read."""
+    with suppress(OSError, ValueError):
+        if path.endswith((".yaml", ".yml")):
+            text = Path(path).read_text(encoding="utf-8")
+            if isinstance(data := read_yaml(text), dict) and "stages" in data:
+                return text
+    return None
 
 
 def _show_status_on_ray(job: RayJob, stack: bool) -> None:
@@ -216,8 +265,19 @@ def describe(job: dict[str, Any], progress: dict[str, Any]) -> str:
 
     state = f"queued, {job['place']} in line" if job["place"] else job["state"]
     done = sentence(progress) if progress["sources_done"] or progress["stage"] else ""
+    if training := progress.get("training"):
+        done = _describe_training(training)
     parts = [state, job.get("waits_for"), done, job["message"]]  # an older service does not say what a job waits for
     return ", ".join(part for part in parts if part)
+
+
+def _describe_training(training: dict[str, Any]) -> str:
+    words = "{stage} (stage {stage_number} of {stages}), step {step:,} of {steps:,}".format(**training)
+    if training["loss"] is not None:
+        words += f", loss {training['loss']:.4f}"
+    if training["left_s"]:
+        words += f", about {clock(training['left_s'])} left in this stage"
+    return words
 
 
 def _list(address: str | None, ray: bool) -> None:

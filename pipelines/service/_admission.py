@@ -1,8 +1,9 @@
 """The checks that a spec passes before it is queued. Each raises JobError."""
 
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from curation.dataset.storage import Storage
 from curation.fetch.input_policy import Forbidden, InputPolicy
@@ -11,14 +12,21 @@ from curation.scoring.custom import installed
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.preflight import Refused, check_weights
 from pipelines.job.resources.admission import admit, least_cpus
-from pipelines.job.resources.demands import demands_of
+from pipelines.job.resources.demands import demands_of, gpus_for, scoring_pools
 from pipelines.job.resources.nodes import nodes_of
 from pipelines.service._store import JobError
 from pipelines.service.record import is_job_id
 from pipelines.spec import Spec
 
 
-def job_name(output: str, root: Storage) -> str:
+class Needs(NamedTuple):
+    """What a job must have to itself."""
+
+    cpus: float
+    gpus: float = 0.0
+
+
+def job_name(output: str, root: Storage, source: str = "spec") -> str:
     """The name of the folder that a spec's output means. Raises JobError(422)."""
     name = output.rstrip("/")
     for base in (root.url(), root.root.rstrip("/")):
@@ -26,7 +34,7 @@ def job_name(output: str, root: Storage) -> str:
     if not is_job_id(name):
         allowed = "use up to 100 letters, digits, and - _ . without spaces, and begin with a letter or digit"
         said = f"{output!r} is not a name for a job and its folder; {allowed}"
-        raise JobError(422, f"spec: output: {said}", {"output": said})
+        raise JobError(422, f"{source}: output: {said}", {"output": said})
     if root.is_local and os.path.islink(root.path(name)):
         raise JobError(409, f"output {name} is a link; choose another")
     return name
@@ -63,14 +71,24 @@ def check_inputs(spec: Spec, policy: InputPolicy) -> None:
             raise JobError(422, f"spec: input.uris: {said}", {"input.uris": said})
 
 
-def least_cpus_of(spec: Spec, ray: RayJobs) -> float:
-    """Return the CPUs that a job needs at least. Raises JobError if it could not run on this cluster even alone."""
+def live_nodes(ray: RayJobs) -> Sequence[Mapping[str, float]]:
+    try:
+        return ray.nodes()
+    except RayUnreachable as error:
+        raise JobError(503, f"the cluster is down, the job was not taken; submit it again later: {error}") from None
+
+
+def least_needs_of(spec: Spec, ray: RayJobs) -> Needs:
+    """Return what a job needs at least. Raises JobError if it could not run on this cluster even alone."""
     tasks = spec.scoring_tasks()
     try:
         check_weights(spec, may_lack_downloads=True)
-        pools = admit(spec, tasks, nodes_of(ray.nodes()))
+        nodes = nodes_of(live_nodes(ray))
+        pools = admit(spec, tasks, nodes)
     except Refused as error:
         raise JobError(422, f"spec: {error}") from None
-    except RayUnreachable as error:
-        raise JobError(503, f"the cluster is down, the job was not taken; submit it again later: {error}") from None
-    return least_cpus(demands_of(spec, tasks, pools))
+    scoring = list(scoring_pools(pools).values())
+    gpus = gpus_for(scoring)
+    if any(pool.footprint for pool in scoring) and any(node.gpus for node in nodes):
+        gpus += 1  # for the models that the job places by itself
+    return Needs(least_cpus(demands_of(spec, tasks, pools)), gpus)

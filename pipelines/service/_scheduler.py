@@ -1,13 +1,13 @@
-"""Hands queued jobs to Ray, records how their attempts end, and restarts those whose driver died."""
+"""Hands queued jobs and runs to Ray, records how their attempts end, and restarts those whose driver died."""
 
 import logging
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from curation.cluster.connection import KEPT
 from curation.fetch.input_policy import VARIABLE, InputPolicy
-from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, UnknownRayJob
+from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, Reservation, UnknownRayJob
 from pipelines.service._admission import check_scorers
 from pipelines.service._logs import last_message, save_log
 from pipelines.service._store import JobError, JobStore
@@ -16,6 +16,8 @@ from pipelines.service.record import (
     Record,
     now,
 )
+from pipelines.service.run_progress import saved_steps
+from pipelines.service.runs import run_policy
 from pipelines.spec.changes import Scoring, named_scorers
 
 _MOST_DEATHS = 3
@@ -36,52 +38,87 @@ class Scheduler:
         self.seen: dict[str, RayJob] = {}  # by Ray's id, as of the last tick
         self.not_before: dict[str, float] = {}  # by job, on the monotonic clock
         self._refusals: dict[str, str] = {}  # by job, why Ray did not take its last submission
-        self._cpus: float | None = None  # of the cluster at the last tick; None if it did not answer
+        self._size: tuple[float, float] | None = None  # the cluster's CPUs and GPUs; None if it did not answer
+        self._reserved: Mapping[str, Reservation] = {}  # by the driver of each run
 
-    def why_waiting(self, record: Record) -> str:
-        """What a queued job waits for. Hold the store's lock."""
-        if self._cpus is None:
+    def why_waiting(self, record: Record) -> str | None:
+        """What a queued job waits for, or a run that has started without its workers. Hold the store's lock."""
+        if record.launched:
+            return self._why_without_workers(record)
+        if self._store.paused_by is not None:
+            return f"waits for the queue, which {self._store.paused_by} has paused"
+        if self._size is None:
             return "waits for Ray to answer"
-        waiting, active = self._store.unfinished(launched=False), self._store.unfinished(launched=True)
-        return why_waiting(record, waiting, active, self._limit, self._cpus)
+        return why_waiting(record, self._store.unfinished(launched=False), self._active(), self._limit, *self._size)
+
+    def is_starting(self, record: Record) -> bool:
+        """Whether a launched job has no driver yet, or a run no workers."""
+        seen = self.seen.get(record.ray_id)
+        if seen is None or seen.status == "PENDING":
+            return True
+        reserved = self._reservation(record)
+        return record.kind == "run" and (reserved is None or reserved.is_pending)
+
+    def _why_without_workers(self, record: Record) -> str | None:
+        reserved = self._reservation(record)
+        if reserved is None or not reserved.is_pending:
+            return None
+        wanted = f"{reserved.gpus:g} GPUs" if reserved.gpus else f"{reserved.cpus:g} CPUs"
+        if others := sorted(each.id for each in self._active() if each.id != record.id):
+            return f"waits for {wanted} at once, until there is room beside {' and '.join(others)}"
+        return f"waits for {wanted} at once: its nodes have yet to start, or are used from outside the service"
+
+    def _reservation(self, record: Record) -> Reservation | None:
+        seen = self.seen.get(record.ray_id)
+        return self._reserved.get(seen.driver) if seen and seen.driver and record.kind == "run" else None
+
+    def _active(self) -> list[Record]:
+        """The launched jobs. A run with a range of workers needs all that it has, as it gives none back."""
+        active = []
+        for record in self._store.unfinished(launched=True):
+            reserved = self._reservation(record)
+            if reserved is not None and not reserved.is_pending:
+                record = record.but(cpus=max(record.cpus, reserved.cpus), gpus=max(record.gpus, reserved.gpus))
+            active.append(record)
+        return active
 
     def tick(self) -> None:
         """Ask Ray once, take note of what has ended, and start what may start."""
+        with self._store.lock:
+            active = self._store.unfinished(launched=True)
         try:
             seen = {job.id: job for job in self._ray.list()}
-            cpus = self._ray.cpus_and_gpus()[0]
+            size = self._ray.cpus_and_gpus()
+            reserved = self._ray.reservations() if any(each.kind == "run" for each in active) else {}
         except RayUnreachable as error:
             log.debug("%s", error)
-            self._cpus = None
+            self._size = None
             return
         with self._store.lock:
-            self.seen, self._cpus = seen, cpus
+            self.seen, self._size, self._reserved = seen, size, reserved
             active = self._store.unfinished(launched=True)
         for record in active:
             self._settle(record, seen.get(record.ray_id))
-        self._start_what_may(cpus)
+        self._start_what_may(*size)
 
-    def _start_what_may(self, cpus: float) -> None:
+    def _start_what_may(self, cpus: float, gpus: float) -> None:
         while True:
             with self._store.lock:
                 waiting = self._store.unfinished(launched=False)
                 waiting = [each for each in waiting if self.not_before.get(each.id, 0.0) <= time.monotonic()]
-                active = self._store.unfinished(launched=True)
-                record = next_to_start(waiting, active, self._limit, cpus)
-                if record is None:
+                record = next_to_start(waiting, self._active(), self._limit, cpus, gpus)
+                if record is None or self._store.paused_by is not None:
                     return
-                done = self._store.tally(record.id).sources_done
+                done = self._work_done(record)
                 record = record.but(
                     launched=True, seen=False, attempt=record.attempt + 1, started=now(), sources_done=done
                 )
                 self._store.write(record)
             try:
-                limits = {VARIABLE: self._policy.dumps(), "CLIPMILL_JOB": record.id, "CLIPMILL_OWNER": record.owner}
-                spec = self._store.spec(record.id).with_input(retry_failed=record.retry_failed)
-                scoring = None if record.changes is None else Scoring(tuple(record.changes), record.decision)
-                # Again, because a resumed job may be from before the operator withdrew a scorer.
-                check_scorers(named_scorers(scoring.changes) if scoring else spec.scorers, self._scorers)
-                self._ray.submit(spec, id=record.ray_id, installed=self._installed, environment=limits, scoring=scoring)
+                if record.kind == "run":
+                    self._submit_run(record)
+                else:
+                    self._submit_job(record)
                 log.info("job %s handed to Ray as %s", record.id, record.ray_id)
             except RayUnreachable as error:
                 log.warning("job %s: %s", record.id, error)
@@ -89,6 +126,30 @@ class Scheduler:
                 return  # Ray will not know its id: then it is queued again
             except JobError as error:
                 self._store.write(record.but(ended="failed", finished=now(), message=str(error)))
+
+    def _submit_job(self, record: Record) -> None:
+        limits = {VARIABLE: self._policy.dumps(), "CLIPMILL_JOB": record.id, "CLIPMILL_OWNER": record.owner}
+        spec = self._store.spec(record.id).with_input(retry_failed=record.retry_failed)
+        scoring = None if record.changes is None else Scoring(tuple(record.changes), record.decision)
+        # Again, because a resumed job may be from before the operator withdrew a scorer.
+        check_scorers(named_scorers(scoring.changes) if scoring else spec.scorers, self._scorers)
+        self._ray.submit(spec, id=record.ray_id, installed=self._installed, environment=limits, scoring=scoring)
+
+    def _submit_run(self, record: Record) -> None:
+        environment = {
+            VARIABLE: run_policy(self._policy, self._store.root).dumps(),
+            # One launch for all attempts, so that each takes the output from ranks that have outlived their driver.
+            "CLIPMILL_RUN_ID": f"{record.epoch}-{len(record.history)}",
+        }
+        self._ray.submit_run(
+            self._store.root.url(record.id), self._store.run_file(record.id), str(record.workers),
+            gpus=bool(record.gpus), id=record.ray_id, installed=self._installed, environment=environment,
+        )  # fmt: skip
+
+    def _work_done(self, record: Record) -> int:
+        if record.kind == "run":
+            return saved_steps(self._store.storage(record.id))
+        return self._store.tally(record.id).sources_done
 
     def _settle(self, record: Record, seen: RayJob | None) -> None:
         """Take note of what has become of an attempt."""
@@ -117,7 +178,7 @@ class Scheduler:
         if seen is not None and seen.status == "STOPPED":
             return record.but(ended="cancelled", finished=now(), message="stopped through Ray")
         reason = last_message(self._store.storage(record.id), record)
-        if seen is not None and _ended_by_itself(seen, reason):
+        if seen is not None and _ended_by_itself(record, seen, reason):
             return record.but(ended="failed", finished=now(), message=reason or seen.message)
         if seen is None and not record.seen:  # it never got there: the same attempt again, under the same id
             said = f"Ray has not taken the job yet{self._refusals.pop(record.id, '')}; trying again"
@@ -128,18 +189,19 @@ class Scheduler:
         said = "Ray lost the job" if seen is None else f"the driver died ({_first_line(seen.message)})"
         if seen is not None and (seen.exit_code or 0) > 0 and reason:
             said += f": {reason}"
-        done = self._store.tally(record.id).sources_done
+        done = self._work_done(record)
         deaths = 1 if done > record.sources_done else record.deaths + 1
         if deaths >= _MOST_DEATHS:
-            said += f", {deaths} times without finishing a source"
+            said += f", {deaths} times without {'a new checkpoint' if record.kind == 'run' else 'finishing a source'}"
             return record.but(ended="failed", finished=now(), message=said, deaths=deaths)
         log.warning("job %s: %s; it is started again", record.id, said)
         return record.but(launched=False, message=f"{said}; started again", deaths=deaths)
 
 
-def _ended_by_itself(seen: RayJob, reason: str | None) -> bool:
+def _ended_by_itself(record: Record, seen: RayJob, reason: str | None) -> bool:
     """Whether a driver has said its last word: see commands/curate.py. With 1 it also ends when its raylet is gone."""
-    return seen.exit_code in (0, 2) or (seen.exit_code == 1 and reason is not None and KEPT in reason)
+    is_last_word = reason is not None and (record.kind == "run" or KEPT in reason)
+    return seen.exit_code in (0, 2) or (seen.exit_code == 1 and is_last_word)
 
 
 def _first_line(text: str) -> str:

@@ -1,15 +1,19 @@
 """The jobs below the service's root: their records, specs and dataset directories."""
 
+import json
 import logging
 import os
 import threading
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 
 from curation.dataset.storage import Storage
-from curation.url_secrets import PublicError, public
+from curation.dataset.versions import Versions
+from curation.url_secrets import PublicError, public, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs.sources import absolute
 from pipelines.service.record import (
+    RUN_FILE,
     BadRecord,
     Record,
     is_job_id,
@@ -18,6 +22,8 @@ from pipelines.service.record import (
 )
 from pipelines.service.tally import Tallies, Tally
 from pipelines.spec import Spec, SpecError, parse_spec, read_yaml_text
+
+_PAUSED = ".paused"  # in the root, with the name of who has paused the queue
 
 log = logging.getLogger("clipmill.service")
 
@@ -42,6 +48,9 @@ class JobStore:
         self.records: dict[str, Record] = {}
         self.tallies = Tallies()
         self.root.make_folder()
+        self.paused_by: str | None = None
+        with suppress(FileNotFoundError):
+            self.paused_by = self.root.read(_PAUSED).decode().strip() or "the operator"
         for name in self._folders():
             try:
                 record = read_record(self.storage(name), name)
@@ -70,6 +79,20 @@ class JobStore:
         except (OSError, SpecError) as error:
             raise JobError(500, f"{job}: its spec cannot be read ({error})") from None
 
+    def run_file(self, run: str) -> str:
+        try:
+            return self.storage(run).read(RUN_FILE).decode()
+        except (OSError, ValueError) as error:
+            raise JobError(500, f"{run}: its run file cannot be read ({error})") from None
+
+    def pause(self, by: str | None) -> None:
+        """Record who has paused the queue; with None, that it moves again."""
+        if by is None:
+            self.root.remove(_PAUSED)
+        else:
+            self.root.write(_PAUSED, f"{by}\n".encode())
+        self.paused_by = by
+
     def write(self, record: Record) -> None:
         write_record(self.storage(record.id), record)
         self.records[record.id] = record
@@ -77,6 +100,8 @@ class JobStore:
     def delete(self, job: str) -> None:
         """Delete a dataset directory; what makes it a job goes last, so that a kill leaves something to go on with."""
         storage = self.storage(job)
+        if self.records[job].kind == "run":
+            _release_versions(storage)
         for entry in storage.fs.ls(storage.path(), detail=True):
             if not str(entry["name"]).endswith("/service.json"):
                 storage.fs.rm(entry["name"], recursive=True)
@@ -91,3 +116,17 @@ class JobStore:
         names = [str(entry["name"]).rstrip("/").rpartition("/")[2] for entry in entries if entry["type"] == "directory"]
         real = [name for name in names if not (self.root.is_local and os.path.islink(self.root.path(name)))]
         return [name for name in real if is_job_id(name)]
+
+
+def _release_versions(run: Storage) -> None:
+    """End a run's holds on its data, which would otherwise keep their shards for ever."""
+    try:
+        exports = json.loads(run.read("data.json"))["exports"] if run.exists("data.json") else []
+        for each in exports:
+            versions = Versions(Storage(each["dataset"]), each["export"])
+            for hold in versions.holds():
+                if hold.kind == "run" and hold.holder == without_secrets(run.url()):
+                    versions.drop(hold.name)
+                    versions.collect()
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        log.warning("%s may still hold its data (%s); `clipmill export --release` ends that", run.url(), error)

@@ -20,13 +20,15 @@ from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.ownership import Ownership
 from pipelines.service.pages import pages
 from pipelines.service.routes import Fault, api
+from pipelines.service.run_routes import run_api
 from pipelines.service.tokens import TokenError, TokenStore
 from pipelines.spec import Spec
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _LOCAL_NAMES = ["127.0.0.1", "localhost", "[::1]"]
 _TAGS = [
-    {"name": "jobs", "description": "Curation jobs."},
+    {"name": "jobs", "description": "Curation jobs and training runs."},
+    {"name": "runs", "description": "Starting a training run."},
     {"name": "service", "description": "The service itself."},
 ]
 log = logging.getLogger("clipmill.service")
@@ -55,7 +57,7 @@ def create_app(
 
     app = FastAPI(
         title="Clipmill",
-        summary="Curation jobs on a Ray cluster.",
+        summary="Curation jobs and training runs on a Ray cluster.",
         version="1",
         lifespan=lifespan,
         openapi_url="/api/openapi.json",
@@ -65,6 +67,7 @@ def create_app(
     )
     failures = Failures()
     app.include_router(api(jobs))
+    app.include_router(run_api(jobs))
     app.include_router(pages(jobs, tokens, failures, https=https))
     _answer_in_one_sentence(app)
     app.openapi = lambda: _openapi(app, needs_token=require_token)  # type: ignore[method-assign]
@@ -74,7 +77,7 @@ def create_app(
         from pipelines.dashboard.registry import Registry
         from pipelines.dashboard.server import attach
 
-        datasets = Registry(lambda: {job.record.id: jobs.storage(job.record.id).root for job in jobs.list()})
+        datasets = Registry(lambda: {job.record.id: job.output for job in jobs.list() if job.record.kind == "job"})
         attach(app, datasets, home="Jobs")
     app.add_middleware(Ownership, jobs=jobs)
     app.add_middleware(Gate, tokens=tokens, failures=failures, require_token=require_token)

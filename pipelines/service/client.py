@@ -18,6 +18,7 @@ from pipelines.spec.changes import Scoring
 DEFAULT_ADDRESS = "http://127.0.0.1:8080"
 _PATIENCE_S = 60.0  # with a service that has gone away while a log is followed: it may be started again
 _RETRY_S = 1.0
+_CHECK_S = 300.0  # the service opens the shards of a run before it answers
 _NO_ROUTE = "there is nothing at "
 
 
@@ -60,6 +61,22 @@ class Client:
         data["input"]["uris"] = [absolute(uri) for uri in spec.input.uris]
         return str(self._ask("POST", "/api/jobs", json=data)["id"])
 
+    def submit_run(
+        self, text: str, name: str | None = None, workers: str = "1", gpus: bool | None = None,
+        changes: Sequence[str] = (),
+    ) -> str:  # fmt: skip
+        """Submit the text of a run file as a training run (`run_routes.RunIn`). Returns its id."""
+        data = {"run_file": text, "name": name, "workers": workers, "gpus": gpus, "changes": list(changes)}
+        return str(self._ask("POST", "/api/runs", json=data | {"folder": os.getcwd()}, timeout=_CHECK_S)["id"])
+
+    def pause_queue(self) -> None:
+        """Have the service start nothing, until `resume_queue`."""
+        self._ask("POST", "/api/queue/pause")
+
+    def resume_queue(self) -> None:
+        """Let a paused queue move again."""
+        self._ask("POST", "/api/queue/resume")
+
     def score(self, job: str, scoring: Scoring) -> str:
         """Have scores added to the dataset of an ended job. Returns the job's id."""
         data = {"changes": list(scoring.changes), "decision": scoring.decision}
@@ -90,7 +107,8 @@ class Client:
     def resume(self, job: str, retry_failed: bool = False, changes: Sequence[str] = ()) -> dict[str, Any]:
         """Resume a job. `retry_failed`: try every video that has failed again. `changes`: `resources.KEY=VALUE`."""
         query = "?retry_failed=true" if retry_failed else ""
-        return dict(self._ask("POST", f"/api/jobs/{_segment(job)}/resume{query}", json={"changes": list(changes)}))
+        path = f"/api/jobs/{_segment(job)}/resume{query}"
+        return dict(self._ask("POST", path, json={"changes": list(changes)}, timeout=_CHECK_S))
 
     def holders(self, job: str) -> list[dict[str, Any]]:
         """Who still needs a job's dataset (`holders.Holder`)."""
@@ -151,7 +169,8 @@ class Client:
             said = str(answer.json()["detail"])
         except (ValueError, KeyError, TypeError):
             raise self._no_service(answer) from None
-        if answer.status_code == 422 or said.startswith(_NO_ROUTE):
+        # A route that the service lacks is for admins only, so others get 403.
+        if answer.status_code in (403, 422) or said.startswith(_NO_ROUTE):
             said += self._other_version()
         error = ServiceError(f"service at {self.address}: {' '.join(said.split())}")
         error.is_starting = answer.status_code == 503

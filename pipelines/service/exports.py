@@ -48,7 +48,7 @@ class Exports:
 
     def plan(self, job: str, order: Order) -> Export:
         """What an export would hold. Raises JobError: 404 no such job, 409 it cannot be met."""
-        self.jobs.get(job)
+        self.jobs.check_has_dataset(job)
         dataset = Dataset(self.jobs.storage(job).root)
         try:
             folder = place(dataset, order)

@@ -9,6 +9,7 @@ from curation.dataset.versions import Versions
 from curation.url_secrets import public
 from pipelines.errors import Refused
 from pipelines.service._store import JobError
+from pipelines.service.record import Record
 from pipelines.store.dependents import dependents
 
 
@@ -22,6 +23,16 @@ class Holder(BaseModel):
 def holders_of(storage: Storage) -> list[Holder]:
     """Return the holders of a dataset. A record of one that cannot be read counts as a holder too."""
     return [*_version_holders(storage), *_merged_datasets(storage)]
+
+
+def readers_of(job: str, records: Collection[Record], known: Sequence[Holder], root: Storage) -> list[Holder]:
+    """Return the unfinished runs that need a job's folder without a hold: they wait, or start from its model."""
+    readers = []
+    for run in records:
+        has_hold = any(f" {public(root.url(run.id))} " in holder.about for holder in known)
+        if job in run.reads and run.id != job and run.ended is None and not has_hold:
+            readers.append(Holder(id=f"run:{run.id}", about=f"the training run {run.id} of {run.owner} reads it"))
+    return readers
 
 
 def check_confirmed(job: str, holders: Sequence[Holder], confirmed: Collection[str]) -> None:

@@ -1,5 +1,7 @@
 """The service's jobs. Each is a dataset directory below one root; Ray runs it; a thread keeps all of them going.
 
+A training run is such a job too: its directory is the run's output, and Ray runs `clipmill train --ray` for it.
+
 What a job is doing follows from its record (`service.json`) and from what Ray says of its last attempt. Neither is kept
 anywhere else, so a service that is killed and started again shows the same jobs and goes on with them. A job whose
 driver died (a kill, a lost node, a lost cluster) is started again; one that ended by itself is not.
@@ -11,8 +13,10 @@ import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import count
 from typing import Any
 
+from curation.data_files import read_yaml
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
 from curation.fetch.input_policy import InputPolicy
@@ -23,17 +27,19 @@ from pipelines.inputs.sources import is_there
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
 from pipelines.job.status.live import LiveJob, read_live
-from pipelines.service._admission import check_chat, check_inputs, check_scorers, job_name, least_cpus_of
+from pipelines.service._admission import Needs, check_chat, check_inputs, check_scorers, job_name, least_needs_of
 from pipelines.service._logs import LOG, headline, log_so_far
 from pipelines.service._scheduler import Scheduler
 from pipelines.service._store import JobError, JobStore
-from pipelines.service.holders import Holder, check_confirmed, holders_of
+from pipelines.service.holders import Holder, check_confirmed, holders_of, readers_of
 from pipelines.service.record import (
     ENDED,
+    RUN_FILE,
     Record,
     State,
     now,
 )
+from pipelines.service.runs import CheckedRun, RunOrder, check_run, read_run_file, resumed_order
 from pipelines.service.tally import Tally
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import Scoring, named_scorers, resolve
@@ -42,6 +48,7 @@ from pipelines.spec.presets import with_own_preset
 __all__ = ["LOG", "Job", "JobError", "Jobs"]
 
 _TICK_S = 1.0
+_LONGEST_STEM = 90  # of a name, which leaves room for a number
 
 log = logging.getLogger("clipmill.service")
 
@@ -54,7 +61,7 @@ class Job:
     state: State
     output: str
     place: int | None  # in the queue, from 1
-    waits_for: str | None = None  # why it is still in the queue
+    waits_for: str | None = None  # why it is still in the queue, or why a run has no workers yet
 
 
 class Jobs:
@@ -107,8 +114,19 @@ class Jobs:
 
     def spec(self, job: str) -> Spec:
         """The resolved spec of a job. Raises JobError."""
-        self.get(job)
+        self.check_has_dataset(job)
         return self._store.spec(job)
+
+    def settings(self, job: str) -> dict[str, Any]:
+        """A job's spec or a run's run file, with every default written out. Raises JobError."""
+        if self.get(job).record.kind == "run":
+            return dict(read_yaml(self._store.run_file(job)))
+        return self.spec(job).model_dump(mode="json")
+
+    def check_has_dataset(self, job: str) -> None:
+        """Raises JobError: 404 no such job, 409 a training run."""
+        if self.get(job).record.kind == "run":
+            raise JobError(409, f"{job} is a training run, and this works only for a job with a dataset")
 
     def submit(self, data: Any, owner: str) -> Job:
         """Take a job in: its spec is checked, its folder made, and its turn will come.
@@ -127,12 +145,12 @@ class Jobs:
         check_chat(spec, self.policy)
         check_scorers(spec.scorers, self._scorers)
         check_inputs(spec, self.policy)
-        cpus = least_cpus_of(spec, self._ray)
+        needs = least_needs_of(spec, self._ray)
         with self._store.lock:
             self._check_free(name)
             try:
                 open_output(spec)
-                record = Record(name, owner, now(), cpus, epoch=secrets.token_hex(4))
+                record = Record(name, owner, now(), needs.cpus, gpus=needs.gpus, epoch=secrets.token_hex(4))
                 self._store.write(record)
             except Refused as error:
                 raise JobError(409, str(error)) from None
@@ -141,6 +159,51 @@ class Jobs:
             log.info("job %s submitted by %s", name, owner)
             self._wake.set()
             return self._job(record)
+
+    def check_run(self, order: RunOrder) -> CheckedRun:
+        """Check a new training run against the policy, its data and the cluster. Raises JobError as `submit`."""
+        name, data = read_run_file(order, self.root)
+        self._check_empty(name)
+        return check_run(order, name, data, self.root, self.policy, self._ray)
+
+    def submit_run(self, order: RunOrder, owner: str) -> Job:
+        """Take a training run in. Raises JobError as `submit`."""
+        run = self.check_run(order)
+        record = run.applied_to(Record(run.name, owner, now(), run.cpus, epoch=secrets.token_hex(4), action="train"))
+        with self._store.lock:
+            self._check_empty(run.name)
+            try:
+                self._store.write(record)  # first, so that a kill leaves nothing that the service cannot delete
+                self.storage(run.name).write(RUN_FILE, run.text.encode())
+            except OSError as error:
+                raise JobError(507, f"{run.name}: cannot write there ({error.strerror or error})") from None
+            log.info("run %s submitted by %s", run.name, owner)
+            self._wake.set()
+            return self._job(record)
+
+    def free_name(self, wanted: str) -> str:
+        """Return this name, with a number if it is taken."""
+        stem = wanted[:_LONGEST_STEM]
+        names = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
+        return next(name for name in names if not self.root.exists(name))
+
+    @property
+    def paused_by(self) -> str | None:
+        """Who has paused the queue; None while it moves."""
+        return self._store.paused_by
+
+    def pause(self, by: str) -> None:
+        """Start nothing until `unpause`, also after a restart of the service. What runs is not disturbed."""
+        with self._store.lock:
+            self._store.pause(by)
+        log.info("queue paused by %s", by)
+
+    def unpause(self, by: str) -> None:
+        """Let the queue move again."""
+        with self._store.lock:
+            self._store.pause(None)
+        log.info("queue resumed by %s", by)
+        self._wake.set()
 
     def cancel(self, job: str) -> Job:
         """Stop a job, or take it out of the queue. What it has finished is kept. Raises JobError."""
@@ -159,14 +222,17 @@ class Jobs:
         """Put a job that has ended into the queue again; it goes on from where it is.
 
         Args:
-            changes: to its resources, each as `resources.KEY=VALUE`. They are stored in its spec.
+            changes: to its resources, each as `resources.KEY=VALUE`. They are stored in its spec. For a run, they are
+                to its run file, or to its `workers`.
 
         Raises:
             JobError: 409 a job that has not ended, and for the changes as `submit`.
         """
         record = self._check_ended(job, "resume")
+        if record.kind == "run":
+            return self._resume_run(record, changes)
         scoring = () if retry_failed else record.changes or ()
-        changed, cpus = self._with_resources(job, changes, scoring) if changes else (None, record.cpus)
+        changed, needs = self._with_resources(job, changes, scoring) if changes else (None, Needs(record.cpus))
         with self._store.lock:
             record = self._check_ended(job, "resume").but(retry_failed=retry_failed)
             if retry_failed:  # it curates again, even if it added scores last
@@ -176,15 +242,29 @@ class Jobs:
                     open_output(changed)
                 except Refused as error:
                     raise JobError(409, str(error)) from None
-                record = record.but(cpus=cpus)
+                record = record.but(cpus=needs.cpus, gpus=needs.gpus)
                 if record.changes is not None:  # else those of its scoring would win over the stored ones
                     record = record.but(changes=[*record.changes, *changes])
             self._store.write(record.queued_again("resume"))
             self._wake.set()
             return self.get(job)
 
-    def _with_resources(self, job: str, changes: Sequence[str], scoring: Sequence[str]) -> tuple[Spec, float]:
-        """The job's spec with these changes, and its least CPUs together with those of an unfinished scoring."""
+    def _resume_run(self, record: Record, changes: Sequence[str]) -> Job:
+        changed = None
+        if changes:
+            order = resumed_order(record, self._store.run_file(record.id), changes)
+            changed = check_run(order, *read_run_file(order, self.root), self.root, self.policy, self._ray)
+        with self._store.lock:
+            record = self._check_ended(record.id, "resume")
+            if changed is not None:
+                self.storage(record.id).write(RUN_FILE, changed.text.encode())
+                record = changed.applied_to(record)
+            self._store.write(record.queued_again("resume"))
+            self._wake.set()
+            return self.get(record.id)
+
+    def _with_resources(self, job: str, changes: Sequence[str], scoring: Sequence[str]) -> tuple[Spec, Needs]:
+        """The job's spec with these changes, and its least needs together with those of an unfinished scoring."""
         for change in changes:
             if not change.startswith("resources."):
                 raise JobError(422, f"--set {change}: only keys of resources can change when a job is resumed")
@@ -193,7 +273,7 @@ class Jobs:
             running = resolve(self.root.url(job), (*scoring, *changes))
         except SpecError as error:
             raise JobError(422, str(error), error.faults) from None
-        return stored, least_cpus_of(running, self._ray)
+        return stored, least_needs_of(running, self._ray)
 
     def score(self, job: str, scoring: Scoring) -> Job:
         """Put an ended job into the queue again, to add scores to the clips of its dataset.
@@ -202,6 +282,7 @@ class Jobs:
             JobError: 409 a job that has not ended, 422 changes that cannot be made or a decision that is not there,
                 403 a server that may not be asked, 503 a cluster that is down.
         """
+        self.check_has_dataset(job)
         self._check_ended(job, "score")
         try:
             spec = resolve(self.root.url(job), scoring.changes)
@@ -211,10 +292,10 @@ class Jobs:
             raise JobError(422, str(error), getattr(error, "faults", None)) from None
         check_chat(spec, self.policy)
         check_scorers(named_scorers(scoring.changes), self._scorers)
-        cpus = least_cpus_of(spec, self._ray)
+        needs = least_needs_of(spec, self._ray)
         with self._store.lock:
             record = self._check_ended(job, "score").but(changes=list(scoring.changes), decision=scoring.decision)
-            self._store.write(record.but(cpus=cpus).queued_again("score"))
+            self._store.write(record.but(cpus=needs.cpus, gpus=needs.gpus).queued_again("score"))
             self._wake.set()
             return self.get(job)
 
@@ -226,7 +307,7 @@ class Jobs:
         """
         with self._store.lock:
             record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
-            spec = self._store.spec(job)
+            spec = self.spec(job)
             check_inputs(spec.with_input(uris=list(uris)), self.policy)
             every = distinct([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
             try:
@@ -247,7 +328,9 @@ class Jobs:
         """Who still needs a job's dataset. Raises JobError(404)."""
         self.get(job)
         with afresh():
-            return holders_of(self.storage(job))
+            holders = holders_of(self.storage(job))
+        with self._store.lock:
+            return [*holders, *readers_of(job, self._store.records.values(), holders, self.root)]
 
     def delete(self, job: str, despite: Collection[str] = (), by: str = "the operator") -> None:
         """Delete an ended job and its dataset.
@@ -338,12 +421,19 @@ class Jobs:
             place = 1 + sorted(waiting, key=lambda each: (each.submitted, each.id)).index(record)
             waits_for = self._scheduler.why_waiting(record)
         else:
-            seen = self._scheduler.seen.get(record.ray_id)
-            state = "starting" if seen is None or seen.status == "PENDING" else "running"
+            state = "starting" if self._scheduler.is_starting(record) else "running"
+            waits_for = self._scheduler.why_waiting(record)
         return Job(record, state, self.root.url(record.id), place, waits_for)
 
     def _check_free(self, name: str) -> None:
         with self._store.lock:
-            if name in self._store.records:
-                said = f"{name} is taken by a job of {self._store.records[name].owner}; choose another"
+            if taken := self._store.records.get(name):
+                said = f"{name} is taken by a {taken.kind} of {taken.owner}; choose another"
                 raise JobError(409, f"output {said}", {"output": said})
+
+    def _check_empty(self, name: str) -> None:
+        """A run would resume from what is there, and a checkpoint has a pickle."""
+        self._check_free(name)
+        if self.root.exists(name) and (name not in self.root.folders("") or self.storage(name).names("")):
+            said = f"{name} is there already, and is not empty; choose another"
+            raise JobError(409, f"output {said}", {"output": said})

@@ -1,11 +1,11 @@
-"""The pages that a browser gets besides the dashboard: jobs, the form for a new one, and the log-in.
+"""The pages that a browser gets besides the dashboard: jobs, the forms for a new job and a new run, and the log-in.
 
 They are plain documents with a little script that speaks to the HTTP interface, so what a person may do there is what
 their token may do. The form is made from the JSON schema of the spec: a new key of the spec is a new field of the form.
 """
 
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 from urllib.parse import parse_qs
 
 from fastapi import APIRouter, Request
@@ -23,7 +23,7 @@ _POLICY = {
     "Cache-Control": "no-store",
 }
 _TOKEN_BYTES = 1000
-_SCRIPT = Path(__file__).with_name("static") / "jobs.js"
+_SCRIPTS = Path(__file__).with_name("static")
 
 
 def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: bool) -> APIRouter:
@@ -47,9 +47,21 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
             "jobs", who=who, may_submit=may_submit, login=who is not LOCAL, sections=sections(), folders=offered
         )
 
+    @router.get("/train")
+    def train_page(request: Request, dataset: str = "") -> Response:
+        who = principal_of(request)
+        if dataset:
+            jobs.check_has_dataset(dataset)
+        return page("train", who=who, may_submit=who.may("submit"), dataset=dataset)
+
     @router.get("/service.js")
-    def script() -> Response:
-        return Response(_SCRIPT.read_bytes(), media_type="text/javascript", headers={"Cache-Control": "no-cache"})
+    def former_script() -> Response:
+        return RedirectResponse("/service/jobs.js", 308)
+
+    @router.get("/service/{name}.js")
+    def script(name: Literal["jobs", "train", "ask"]) -> Response:
+        text = (_SCRIPTS / f"{name}.js").read_bytes()
+        return Response(text, media_type="text/javascript", headers={"Cache-Control": "no-cache"})
 
     @router.get("/login")
     def login_page(request: Request) -> Response:

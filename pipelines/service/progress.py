@@ -8,6 +8,7 @@ from pipelines.catalog.decisions.files import read_decision
 from pipelines.report.usage import Usage
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.record import ENDED, State
+from pipelines.service.run_progress import Training, training_of
 
 
 class Kept(BaseModel):
@@ -41,12 +42,14 @@ class ProgressOut(BaseModel):
     usage: Usage | None = Field(default=None, description="Stages and nodes, with totals of the last half minute.")
     bottleneck: str | None = Field(default=None, description="A sentence that names it, and what would relieve it.")
     kept: Kept | None = Field(default=None, description="Null until the job has ended with a saved decision.")
+    training: Training | None = Field(default=None, description="Of a run that has begun. Its other counts are 0.")
 
 
 def progress_of(jobs: Jobs, job: str) -> ProgressOut:
     """A job's progress: its own word while it runs, its dataset otherwise. How many videos there are in all it has
     said before it was stopped or killed, too. Raises JobError."""
-    state = jobs.get(job).state
+    found = jobs.get(job)
+    state, is_run = found.state, found.record.kind == "run"
     said, tally = jobs.progress(job)
     live = said if said and said.running and state in ("starting", "running", "stopping") else None
     rate = clips_rate = None
@@ -75,7 +78,8 @@ def progress_of(jobs: Jobs, job: str) -> ProgressOut:
         left_s=live.left_s if live else None,
         usage=live.usage if live else None,
         bottleneck=live.usage.advice() if live and live.usage else None,
-        kept=_kept(jobs, job) if state in ENDED else None,
+        kept=_kept(jobs, job) if state in ENDED and not is_run else None,
+        training=training_of(jobs.storage(job), is_running=state == "running") if is_run else None,
     )
 
 

@@ -12,11 +12,14 @@ from typing import Any, Literal
 from curation.dataset.storage import Storage
 
 NAME = "service.json"
+RUN_FILE = "run.yaml"
+"""Of a training run, in place of a job's `job.yaml`."""
 JOB_ID = r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,99}$"
 """A job is called what its dataset folder is called."""
 
 State = Literal["queued", "starting", "running", "stopping", "succeeded", "failed", "cancelled"]
-Action = Literal["curate", "add", "score", "resume"]
+Kind = Literal["job", "run"]
+Action = Literal["curate", "add", "score", "resume", "train"]
 ENDED: tuple[State, ...] = ("succeeded", "failed", "cancelled")
 _OF_A_TURN = ("action", "submitted", "started", "finished", "ended", "message")
 
@@ -27,23 +30,25 @@ class BadRecord(Exception):
 
 @dataclass(frozen=True)
 class Record:
-    """One job.
+    """One job, or one training run.
 
     Attributes:
         id: the name of its folder.
-        cpus: that it needs at least. It starts only while the running jobs need no more than the rest.
+        cpus, gpus: that it needs at least. It starts only while the running jobs need no more than the rest.
         wanted: what its owner wants of it.
         attempt: how often it was handed to Ray; the last time under the id `ray_id`. 0: not yet.
         launched: whether the last attempt has been handed to Ray, or is about to be.
         seen: whether Ray has been heard to know it.
-        deaths: attempts in a row that died without finishing a source.
-        sources_done: of the dataset, when the last attempt began.
+        deaths: attempts in a row that died without finishing a source, or a run's without a new checkpoint.
+        sources_done: of the dataset, or the saved steps of a run, when the last attempt began.
         ended: how it ended; None while it is queued or running.
         message: why it failed, or what happened last.
         changes, decision: of `pipelines.spec.changes.Scoring`, where scores are added; None for a job that curates.
         retry_failed: whether it was resumed to try all failed videos again.
         action: what it was last put into the queue for.
         history: the `_OF_A_TURN` of each earlier time in the queue, the oldest first.
+        workers: of a run, as `clipmill train --workers` takes them.
+        reads: the jobs and runs whose folders a run reads.
     """
 
     id: str
@@ -67,6 +72,10 @@ class Record:
     retry_failed: bool = False
     action: Action = "curate"
     history: list[dict[str, Any]] = field(default_factory=list)
+    kind: Kind = "job"
+    gpus: float = 0.0
+    workers: str | None = None
+    reads: list[str] = field(default_factory=list)
 
     @property
     def ray_id(self) -> str:

@@ -20,7 +20,7 @@ from pipelines.service.jobs import Job, JobError, Jobs
 from pipelines.service.ownership import check_may_change
 from pipelines.service.progress import ProgressOut, progress_of
 from pipelines.service.pulse import Pulse
-from pipelines.service.record import ENDED, JOB_ID, Action, State
+from pipelines.service.record import ENDED, JOB_ID, Action, Kind, State
 from pipelines.service.tokens import Principal, Role
 from pipelines.spec import Spec
 from pipelines.spec.changes import Scoring, job_models
@@ -50,7 +50,7 @@ class Turn(BaseModel):
 
 
 class JobOut(BaseModel):
-    """A job."""
+    """A job, or a training run."""
 
     id: str = Field(description="The name of its dataset folder.")
     owner: str
@@ -64,9 +64,13 @@ class JobOut(BaseModel):
     cpus: float = Field(description="The CPUs that it needs at least. Its share of the cluster is usually larger.")
     message: str | None = Field(description="Why it failed, or what happened last.")
     ray_id: str | None = Field(description="Its last attempt's id in Ray.")
-    waits_for: str | None = Field(default=None, description="Why it is still in the queue.")
+    waits_for: str | None = Field(default=None, description="Why it is still in the queue, or has no workers yet.")
     action: Action = Field(default="curate", description="What it was last put into the queue for.")
     history: list[Turn] = Field(default=[], description="Its earlier times in the queue, the oldest first.")
+    kind: Kind = Field(default="job", description="A `job` curates, and a `run` trains.")
+    gpus: float = Field(default=0.0, description="The GPUs that it needs at least.")
+    workers: str | None = Field(default=None, description="Of a run: a number, or LEAST:MOST.")
+    reads: list[str] = Field(default=[], description="The jobs and runs whose folders a run reads.")
 
     @classmethod
     def of(cls, job: Job) -> "JobOut":
@@ -76,11 +80,12 @@ class JobOut(BaseModel):
             submitted=record.submitted, started=record.started, finished=record.finished, attempt=record.attempt,
             cpus=record.cpus, message=public(record.message), ray_id=record.ray_id if record.attempt else None,
             waits_for=job.waits_for, action=record.action, history=[Turn(**public(each)) for each in record.history],
+            kind=record.kind, gpus=record.gpus, workers=record.workers, reads=record.reads,
         )  # fmt: skip
 
 
 class JobWithSpec(JobOut):
-    """A job and its spec, with every default written out, and without the secrets of its URLs."""
+    """A job and its spec or run file, with every default written out, and without the secrets of its URLs."""
 
     spec: dict[str, Any]
 
@@ -122,7 +127,9 @@ class ResumeIn(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     changes: list[Annotated[str, Field(max_length=10_000)]] = Field(
-        [], description="To the spec's resources, each as KEY=VALUE: resources.cpus=64.", max_length=100
+        [],
+        description="Each as KEY=VALUE. To a job's resources: resources.cpus=64. To a run's file, or its workers.",
+        max_length=100,
     )
 
 
@@ -195,6 +202,12 @@ class Health(BaseModel):
     version: str = Field(default=__version__, description="Of the service's Clipmill.")
 
 
+class Queue(BaseModel):
+    """Whether the queue moves."""
+
+    paused_by: str | None = Field(description="Null unless it is paused.")
+
+
 JobId = Annotated[str, Path(pattern=JOB_ID, description="The job's id.")]
 
 
@@ -211,9 +224,11 @@ def needs(role: Role) -> Any:
 
 
 Submitter = Annotated[Principal, needs("submit")]
+Admin = Annotated[Principal, needs("admin")]
 
 
-def _faults(*statuses: int) -> dict[int | str, dict[str, Any]]:
+def fault_responses(*statuses: int) -> dict[int | str, dict[str, Any]]:
+    """Describe a route's errors: these, and those that every route has."""
     said = {"application/json": {"schema": {"$ref": "#/components/schemas/Fault"}}}
     return {
         status: {"description": HTTPStatus(status).phrase, "content": said}
@@ -241,33 +256,52 @@ def api(jobs: Jobs) -> APIRouter:
     router = APIRouter(prefix="/api", dependencies=[Depends(owned)])
     pulse, cluster_view, exports = Pulse(jobs.ray), ClusterView(jobs), Exports(jobs)
 
-    @router.get("/health", responses=_faults(), tags=["service"])
+    @router.get("/health", responses=fault_responses(), tags=["service"])
     def health() -> Health:
         """Whether the service and its cluster answer. Needs no token."""
         fault = pulse.fault()
         return Health(ray="down" if fault else "up", message=fault)
 
-    @router.get("/cluster", responses=_faults(), tags=["service"], dependencies=[needs("read")])
+    @router.get("/cluster", responses=fault_responses(), tags=["service"], dependencies=[needs("read")])
     def cluster() -> Cluster:
         """The nodes, their busy CPUs and GPUs, and those that a running job has set aside."""
         return cluster_view.now()
 
-    @router.get("/spec/schema", responses=_faults(), tags=["service"], dependencies=[needs("read")])
+    @router.get("/queue", responses=fault_responses(), tags=["service"], dependencies=[needs("read")])
+    def queue() -> Queue:
+        """Whether the queue is paused."""
+        return Queue(paused_by=jobs.paused_by)
+
+    @router.post("/queue/pause", responses=fault_responses(), tags=["service"])
+    def pause_queue(principal: Admin) -> Queue:
+        """Start nothing, also after a restart of the service. What runs continues, and submissions are taken."""
+        jobs.pause(principal.name)
+        return queue()
+
+    @router.post("/queue/resume", responses=fault_responses(), tags=["service"])
+    def resume_queue(principal: Admin) -> Queue:
+        """Let a paused queue move again."""
+        jobs.unpause(principal.name)
+        return queue()
+
+    @router.get("/spec/schema", responses=fault_responses(), tags=["service"], dependencies=[needs("read")])
     def schema() -> dict[str, Any]:
         """The JSON schema of a job spec."""
         return Spec.model_json_schema()
 
     @router.post(
-        "/jobs", status_code=201, responses=_faults(409, 413, 415, 503, 507), tags=["jobs"], openapi_extra=_BODY
+        "/jobs", status_code=201, responses=fault_responses(409, 413, 415, 503, 507), tags=["jobs"], openapi_extra=_BODY
     )
     async def submit(request: Request, response: Response, principal: Submitter) -> JobOut:
         """Submit a job spec (JSON or YAML). It is checked now; the job runs when its turn comes."""
         data = _parse(await _body(request), request.headers.get("content-type", ""))
+        if isinstance(data, dict) and "stages" in data:
+            raise JobError(422, "this is the run file of a training run; send it to /api/runs, as `run_file`")
         job = await asyncio.to_thread(jobs.submit, data, principal.name)
         response.headers["Location"] = f"/api/jobs/{job.record.id}"
         return JobOut.of(job)
 
-    @router.get("/jobs", responses=_faults(), tags=["jobs"], dependencies=[needs("read")])
+    @router.get("/jobs", responses=fault_responses(), tags=["jobs"], dependencies=[needs("read")])
     def list_jobs(
         state: Annotated[State | None, Query(description="Only jobs in this state.")] = None,
         owner: Annotated[str | None, Query(description="Only this owner's jobs.", max_length=100)] = None,
@@ -276,20 +310,20 @@ def api(jobs: Jobs) -> APIRouter:
         found = [JobOut.of(job) for job in jobs.list()]
         return [job for job in found if state in (None, job.state) and owner in (None, job.owner)]
 
-    @router.get("/jobs/{job}", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])
+    @router.get("/jobs/{job}", responses=fault_responses(404), tags=["jobs"], dependencies=[needs("read")])
     def inspect(job: JobId) -> JobWithSpec:
         """One job with its spec."""
-        spec = public(jobs.spec(job).model_dump(mode="json"))
+        spec = public(jobs.settings(job))
         return JobWithSpec(**JobOut.of(jobs.get(job)).model_dump(), spec=spec)
 
-    @router.get("/jobs/{job}/progress", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])
+    @router.get("/jobs/{job}/progress", responses=fault_responses(404), tags=["jobs"], dependencies=[needs("read")])
     def progress(job: JobId) -> ProgressOut:
         """How far a job is, how fast, what failed, and how long it will take."""
         return progress_of(jobs, job)
 
     @router.get(
         "/jobs/{job}/logs",
-        responses=_faults(404, 503) | {200: {"content": {"text/plain": {"schema": {"type": "string"}}}}},
+        responses=fault_responses(404, 503) | {200: {"content": {"text/plain": {"schema": {"type": "string"}}}}},
         response_class=PlainTextResponse,
         tags=["jobs"],
         dependencies=[needs("read")],
@@ -301,32 +335,32 @@ def api(jobs: Jobs) -> APIRouter:
             return PlainTextResponse(text)
         return StreamingResponse(_followed(jobs, job, text), media_type="text/plain; charset=utf-8")
 
-    @router.post("/jobs/{job}/cancel", responses=_faults(404, 409), tags=["jobs"])
+    @router.post("/jobs/{job}/cancel", responses=fault_responses(404, 409), tags=["jobs"])
     def cancel(job: JobId) -> JobOut:
         """Stop a job or take it out of the queue. What it has finished is kept."""
         return JobOut.of(jobs.cancel(job))
 
-    @router.post("/jobs/{job}/resume", responses=_faults(404, 409, 503), tags=["jobs"])
+    @router.post("/jobs/{job}/resume", responses=fault_responses(404, 409, 503), tags=["jobs"])
     def resume(job: JobId, retry_failed: bool = False, wanted: ResumeIn | None = None) -> JobOut:
         """Queue an ended job again. It resumes where it stopped; with `retry_failed`, also with all failed videos."""
         return JobOut.of(jobs.resume(job, retry_failed, wanted.changes if wanted else ()))
 
-    @router.post("/jobs/{job}/score", responses=_faults(404, 409, 503), tags=["jobs"])
+    @router.post("/jobs/{job}/score", responses=fault_responses(404, 409, 503), tags=["jobs"])
     def score(job: JobId, wanted: ScoreIn) -> JobOut:
         """Queue an ended job again, to add scores to its clips. Sources are not read."""
         return JobOut.of(jobs.score(job, Scoring(tuple(wanted.changes), wanted.decision)))
 
-    @router.post("/jobs/{job}/inputs", responses=_faults(404, 409, 503), tags=["jobs"])
+    @router.post("/jobs/{job}/inputs", responses=fault_responses(404, 409, 503), tags=["jobs"])
     def add_inputs(job: JobId, wanted: InputsIn) -> JobOut:
         """Queue an ended job again, with more inputs. They are curated with the settings that it has."""
         return JobOut.of(jobs.add(job, wanted.uris))
 
-    @router.get("/jobs/{job}/exports", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])
+    @router.get("/jobs/{job}/exports", responses=fault_responses(404), tags=["jobs"], dependencies=[needs("read")])
     def list_exports(job: JobId) -> list[ExportOut]:
         """The exports for trainers that were asked for since the service was started."""
         return [ExportOut.of(export) for export in exports.list(job)]
 
-    @router.post("/jobs/{job}/exports", status_code=202, responses=_faults(404, 409), tags=["jobs"])
+    @router.post("/jobs/{job}/exports", status_code=202, responses=fault_responses(404, 409), tags=["jobs"])
     def export(job: JobId, wanted: ExportIn) -> ExportOut:
         """Write a decision's clips for a trainer, into the job's dataset. Repeating it updates the export."""
         order = Order(
@@ -345,12 +379,12 @@ def api(jobs: Jobs) -> APIRouter:
         )
         return ExportOut.of(exports.plan(job, order) if wanted.dry_run else exports.start(job, order))
 
-    @router.get("/jobs/{job}/holders", responses=_faults(404), tags=["jobs"], dependencies=[needs("read")])
+    @router.get("/jobs/{job}/holders", responses=fault_responses(404), tags=["jobs"], dependencies=[needs("read")])
     def list_holders(job: JobId) -> list[Holder]:
         """Who still needs a job's dataset: training runs, named versions of its shards, and merged datasets."""
         return list(jobs.holders(job))
 
-    @router.delete("/jobs/{job}", status_code=204, responses=_faults(404, 409), tags=["jobs"])
+    @router.delete("/jobs/{job}", status_code=204, responses=fault_responses(404, 409), tags=["jobs"])
     def delete(
         job: JobId,
         principal: Submitter,

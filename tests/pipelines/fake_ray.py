@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from pipelines.job.cluster.ray_jobs import NodeLoad, RayJob, RayJobs, RayUnreachable, Status, UnknownRayJob
+from pipelines.job.cluster.ray_jobs import NodeLoad, RayJob, RayJobs, RayUnreachable, Reservation, Status, UnknownRayJob
 from pipelines.spec import Spec
 from pipelines.spec.changes import Scoring
 
@@ -16,6 +16,7 @@ class FakeRay(RayJobs):
     up: bool = True
     fate: Status = "PENDING"
     last_words: str = "clipmill: the disk is full; what is finished is kept. Continue with: clipmill curate job.yaml"
+    gpus: float = 0.0
 
     def __post_init__(self) -> None:
         self.address = "http://ray.test"
@@ -23,6 +24,8 @@ class FakeRay(RayJobs):
         self.environments: list[Mapping[str, str]] = []
         self.specs: list[Spec] = []
         self.scorings: list[Scoring | None] = []
+        self.runs: list[tuple[str, str, bool]] = []
+        self.reserved: dict[str, Reservation] = {}  # by the name of a run
 
     def _there(self) -> None:
         if not self.up:
@@ -50,6 +53,17 @@ class FakeRay(RayJobs):
         self.jobs.setdefault(id, RayJob(id, self.fate, spec.output, "", None))
         return id
 
+    def submit_run(self, output, run_file, workers, *, gpus, id, installed=False, environment={}) -> str:  # noqa: B006
+        self._there()
+        self.runs.append((run_file, workers, gpus))
+        self.environments.append(environment)
+        self.jobs.setdefault(id, RayJob(id, self.fate, output, "", None, driver=output.rpartition("/")[2]))
+        return id
+
+    def reservations(self) -> Mapping[str, Reservation]:
+        self._there()
+        return dict(self.reserved)
+
     def list(self) -> list[RayJob]:
         self._there()
         return list(self.jobs.values())
@@ -75,7 +89,7 @@ class FakeRay(RayJobs):
 
     def nodes(self):
         self._there()
-        return [{"CPU": self.cpus}]
+        return [{"CPU": self.cpus, "GPU": self.gpus}]
 
     def node_loads(self):
         self._there()

@@ -37,6 +37,7 @@ from model.training.launch._ray_rank import PermanentError, RankOrder, run_rank
 from model.training.launch.failures import Interrupted
 from model.training.launch.history import FAULTS_OF_A_BAD_HOST, Fault, History, Position
 from model.training.launch.signals import StopRequest
+from model.training.output_lock import RUN_ID
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import render
 
@@ -92,7 +93,8 @@ class Driver:
         self._measures = measures
         self._config, self._least, self._each, self._retries, self._stop = config, least, each, retries, stop
         self._room = Room(least, most, each)
-        self._launch = secrets.token_hex(8)
+        self._id = secrets.token_hex(8)
+        self._launch = os.environ.get(RUN_ID) or self._id  # the service's, which restarts a driver that has died
         options = {"num_cpus": 0, "max_restarts": -1, "max_task_retries": -1} | pinned_to(this_node())
         self._mailbox = ray.remote(**options)(Mailbox).remote()
         self._outages = 0
@@ -190,7 +192,7 @@ class Driver:
         )
 
     def _name(self, attempt: _RayAttempt) -> str:
-        return f"{self._launch}-{attempt.number}"
+        return f"{self._id}-{attempt.number}"
 
     def _read_mail(self, attempt: _RayAttempt) -> None:
         for letter in ray.get(self._mailbox.exchange.remote(attempt.number, attempt.stop.reason)):

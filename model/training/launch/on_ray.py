@@ -8,11 +8,12 @@ import os
 import secrets
 import signal
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from curation.cluster.connection import ClusterError, cluster, is_running_here, local_cpus
+from curation.cluster.nodes import RayNode
 from model.training._output import output_folder, read_file
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.run_file.config import TrainConfig
@@ -63,6 +64,13 @@ def ray_train(
         config, cores = with_cores(config, live_nodes(), most, gpus=gpus)
         each = {"CPU": float(cores)} | ({"GPU": 1.0} if gpus else {})
         Driver(config, least=workers, most=most, each=each, retries=retries, stop=stop, measures=measures).run()
+
+
+def cores_of_a_rank(config: TrainConfig, nodes: Sequence[RayNode], workers: int, *, gpus: bool) -> int:
+    """Return the cores that `ray_train` would ask for on these nodes, for each of at most so many workers."""
+    from model.training.launch._ray_cores import with_cores
+
+    return with_cores(config, nodes, workers, gpus=gpus)[1]
 
 
 def measure_on_ray(config: TrainConfig, *, ranks: int, gpus: bool | None, address: str | None) -> dict[str, Any]:

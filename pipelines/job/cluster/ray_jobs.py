@@ -40,6 +40,8 @@ _NOBODY = "nobody answers there; `clipmill cluster` starts Ray on this machine"
 _UPLOAD_LOGGERS = ("ray.dashboard.modules.dashboard_sdk", "ray._private.runtime_env.packaging")
 _COMMAND_BYTES = 100_000
 """Linux gives a shell commands of up to 128 KiB; a longer spec is uploaded."""
+_SAVING_S = 1800
+"""So long a run that is stopped may take for its checkpoint. By default, Ray kills a job after three seconds."""
 _NOTHING: Mapping[str, str] = MappingProxyType({})
 _SILENT_S, _SILENT_AT_WORK_S = 30.0, 300.0
 """So long a dashboard may say nothing: when it is asked, and when it is told to do something."""
@@ -66,6 +68,7 @@ class RayJob:
     Attributes:
         output: the dataset it writes; None for a job that is not one of ours.
         exit_code: of `clipmill curate`; None while it runs, and where Ray could not see it end.
+        driver: the id that its driver has got from Ray, once it has connected.
     """
 
     id: str
@@ -73,10 +76,20 @@ class RayJob:
     output: str | None
     message: str
     exit_code: int | None
+    driver: str | None = None
 
     @property
     def ended(self) -> bool:
         return self.status in ("STOPPED", "SUCCEEDED", "FAILED")
+
+
+@dataclass(frozen=True)
+class Reservation:
+    """What a training run has for its workers, or waits for if it `is_pending`. Between attempts, that is nothing."""
+
+    cpus: float = 0.0
+    gpus: float = 0.0
+    is_pending: bool = False
 
 
 @dataclass(frozen=True)
@@ -175,11 +188,7 @@ class RayJobs:
         Raises:
             RayUnreachable: nothing was submitted.
         """
-        runtime: dict[str, Any] = {"env_vars": {"PYTHONUNBUFFERED": "1", **environment}}
         own = _own_code(named_scorers(scoring.changes) if scoring else spec.scorers)
-        ours = [] if installed else [Path(str(importlib.import_module(name).__file__)).parent for name in PACKAGES]
-        if packages := [str(folder) for folder in (*ours, *own) if folder.is_dir()]:
-            runtime |= {"py_modules": packages, "excludes": ["__pycache__"]}
         spec, options = absolute_paths(spec), "--address auto --add" if add else "--address auto"
         if scoring is not None:
             command: str | None = (
@@ -187,20 +196,47 @@ class RayJobs:
             )
         else:
             command = _command_with(spec, options) if installed else None
+        files = {} if command else {"job.yaml": spec.as_yaml()}
+        command = command or f"{_CURATE} job.yaml {options}"
+        return self._start(command, spec.output, files, [*_our_code(installed), *own], id, environment)
+
+    def submit_run(
+        self, output: str, run_file: str, workers: str, *, gpus: bool, id: str, installed: bool = False,
+        environment: Mapping[str, str] = _NOTHING,
+    ) -> str:  # fmt: skip
+        """Hand `clipmill train --ray` to Ray Jobs, as `submit` does a spec. Stopping it waits for a checkpoint.
+
+        Args:
+            run_file: the text of `run.yaml` in `output`. It is sent along if that is a URL.
+        """
+        path, files = ("run.yaml", {"run.yaml": run_file}) if "://" in output else (f"{output}/run.yaml", {})
+        options = ["--ray", "--address", "auto", "--workers", workers, "--gpus" if gpus else "--no-gpus"]
+        command = f"{_CLIPMILL} {shlex.join(['train', 'run', path, *options])}"
+        environment = {"RAY_JOB_STOP_WAIT_TIME_S": str(_SAVING_S), **environment}
+        return self._start(command, output, files, _our_code(installed), id, environment)
+
+    def _start(
+        self, command: str, output: str, files: Mapping[str, str], code: Sequence[Path], id: str | None,
+        environment: Mapping[str, str],
+    ) -> str:  # fmt: skip
+        """Submit a command, with these texts in its folder, and with these modules and packages."""
+        runtime: dict[str, Any] = {"env_vars": {"PYTHONUNBUFFERED": "1", **environment}}
+        if packages := [str(folder) for folder in code if folder.is_dir()]:
+            runtime |= {"py_modules": packages, "excludes": ["__pycache__"]}
         with self._asking() as client, tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
-            for module in filter(Path.is_file, own):  # Ray Jobs takes only folders as `py_modules`
+            for module in filter(Path.is_file, code):  # Ray Jobs takes only folders as `py_modules`
                 shutil.copy(module, folder)
-            if command is None:
-                Path(folder, "job.yaml").write_text(spec.as_yaml(), encoding="utf-8")
+            for name, text in files.items():
+                Path(folder, name).write_text(text, encoding="utf-8")
             if os.listdir(folder):
                 runtime["working_dir"] = folder
             try:
                 return _submit_once_ready(
                     client,
                     submission_id=id,
-                    entrypoint=command or f"{_CURATE} job.yaml {options}",
+                    entrypoint=command,
                     runtime_env=runtime,
-                    metadata={"clipmill": spec.output},
+                    metadata={"clipmill": output},
                 )
             except RuntimeError as error:
                 if id is not None and "already exists" in str(error):
@@ -248,6 +284,20 @@ class RayJobs:
                 raise RuntimeError("it is still starting and has no node yet")
             return [node["resources_total"] for node in nodes]
 
+    def reservations(self) -> Mapping[str, Reservation]:
+        """What each driver that has ever asked for a placement group has now. Raises RayUnreachable."""
+        with self._asking() as client:
+            answer = client._do_request("GET", "/api/v0/placement_groups?detail=1&limit=10000")
+            if answer.status_code != 200:
+                raise RuntimeError(f"/api/v0/placement_groups answers {answer.status_code}")
+            groups = answer.json()["data"]["result"]["result"]
+        found = {group["creator_job_id"]: Reservation() for group in groups}
+        for group in groups:
+            if group["state"] != "REMOVED":
+                asked = total(bundle["unit_resources"] for bundle in group["bundles"])
+                found[group["creator_job_id"]] = Reservation(asked["CPU"], asked["GPU"], group["state"] != "CREATED")
+        return found
+
     def node_loads(self) -> Sequence[NodeLoad]:
         """The live nodes as Ray's dashboard lists them, the head first. Raises RayUnreachable."""
         with self._asking() as client:
@@ -282,6 +332,10 @@ def _busy(usage: str, resource: str) -> float | None:
     return used - used_in_groups + reserved
 
 
+def _our_code(installed: bool) -> list[Path]:
+    return [] if installed else [Path(str(importlib.import_module(name).__file__)).parent for name in PACKAGES]
+
+
 def _own_code(scorers: list[str]) -> list[Path]:
     """The modules and packages of these scorers that are in the current folder. They are not imported."""
     modules = {each.partition(":")[0].partition(".")[0] for each in scorers if ":" in each}
@@ -311,6 +365,7 @@ def _ray_job(details: Any) -> RayJob:
         output=(details.metadata or {}).get("clipmill"),
         message=str(details.message or ""),
         exit_code=details.driver_exit_code,
+        driver=details.job_id,
     )
 
 

@@ -1,12 +1,14 @@
 // The service's page of jobs: the cluster, the form for a new job, and the list, which it keeps up to date.
+import {ask} from "./ask.js";
+
 const list = document.getElementById("jobs"), form = document.getElementById("submit");
 const trouble = document.getElementById("trouble"), said = document.getElementById("said");
-const search = document.getElementById("search"), sort = document.getElementById("sort");
+const search = document.getElementById("search"), sort = document.getElementById("sort"), pause = document.getElementById("pause");
 const shown = new Map();
 const POLL_MS = 2000, NODES_UNFOLDED = 4;
 const ENDED = ["succeeded", "failed", "cancelled"], ACTIVE = ["running", "starting", "stopping"];
 const STATES = [...ACTIVE, "queued", "failed", "cancelled", "succeeded"];
-const ACTIONS = {curate: "submitted", add: "videos added", score: "scores added", resume: "resumed"};
+const ACTIONS = {curate: "submitted", add: "videos added", score: "scores added", resume: "resumed", train: "submitted"};
 const ORDERS = {
   newest: (a, b) => b.job.submitted.localeCompare(a.job.submitted),
   name: (a, b) => a.job.id.localeCompare(b.job.id, undefined, {numeric: true}),
@@ -15,20 +17,15 @@ const ORDERS = {
   kept: (a, b) => (b.progress?.kept?.seconds ?? -1) - (a.progress?.kept?.seconds ?? -1),
 };
 
-async function ask(method, path, body) {
-  const answer = await fetch(path, {method, headers: body ? {"Content-Type": "application/json"} : {}, body: body && JSON.stringify(body)});
-  if (answer.status === 401) location.assign("/login?next=/jobs");
-  const data = answer.status === 204 ? null : await answer.json();
-  if (!answer.ok) throw Object.assign(new Error(data.detail), {faults: data.faults});
-  return data;
-}
-
 function make(tag, text, name) {
   const node = document.createElement(tag);
   if (text !== undefined) node.textContent = text;
   if (name) node.className = name;
   return node;
 }
+
+const link = (text, href) => Object.assign(make("a", text), {href});
+const pageOf = (id, isRun) => `/${isRun ? "r" : "d"}/${id}`;
 
 function clock(seconds) {
   seconds = Math.round(seconds);
@@ -128,16 +125,16 @@ function addingForm(id) {
   return adding;
 }
 
-function entry(id) {
+function entry(id, isRun) {
   const parts = {
     node: make("div"), name: make("span", id, "name"), state: make("span"), sent: make("p", "", "soft"),
-    result: make("p", "", "result"), counts: make("p", "", "soft"), acts: make("div", undefined, "actions"),
+    result: make("p", "", "result"), counts: make("p", "", "soft"), links: make("p", "", "soft links"), acts: make("div", undefined, "actions"),
     bar: make("progress", undefined, "whole"), status: make("p", "", "status whole"), errors: make("p", "", "soft whole"),
     history: make("details", undefined, "history whole"), log: make("pre", "", "log whole"),
   };
   const head = make("div"), outcome = make("div");
   head.append(parts.name, parts.state, parts.sent);
-  outcome.append(parts.result, parts.counts);
+  outcome.append(parts.result, parts.counts, parts.links);
   parts.history.append(make("summary", "History"), make("div"));
   parts.log.hidden = true;
   parts.node.dataset.job = id;
@@ -152,24 +149,23 @@ function entry(id) {
     });
     parts.acts.append(parts[name]);
   };
-  parts.open = make("a", "Results");
-  parts.open.href = `/d/${encodeURIComponent(id)}`;
-  parts.live = make("a", "Live");
-  parts.live.href = `/d/${encodeURIComponent(id)}/live`;
-  parts.acts.append(parts.open, parts.live);
+  parts.open = link(isRun ? "Loss and samples" : "Results", pageOf(id, isRun));
+  parts.live = link("Live", `/d/${id}/live`);
+  parts.train = link("Train", `/train?dataset=${id}`);
+  parts.acts.append(parts.open, parts.live, parts.train);
   button("show", "Log", async () => { parts.log.hidden = !parts.log.hidden; });
   button("add", "Add videos", async () => {
     const adding = parts.node.querySelector(".adding");
     if (adding) adding.remove();
     else parts.node.appendChild(addingForm(id)).elements.uris.focus();
   });
-  button("cancel", "Cancel", () => ask("POST", `/api/jobs/${id}/cancel`));
+  button("cancel", isRun ? "Stop" : "Cancel", () => ask("POST", `/api/jobs/${id}/cancel`));
   button("resume", "Resume", () => ask("POST", `/api/jobs/${id}/resume`));
   button("retry", "Retry failed videos", () => ask("POST", `/api/jobs/${id}/resume?retry_failed=true`));
   button("remove", "Delete", async () => {
     const holders = await ask("GET", `/api/jobs/${id}/holders`);
     const held = `${id} is still needed:\n\n${holders.map(each => `• ${each.about}\n`).join("")}\nThey will lose this data for good. `;
-    if (!confirm(`${holders.length ? held : ""}Delete ${id} and its whole dataset?`)) return;
+    if (!confirm(`${holders.length ? held : ""}Delete ${id} and ${isRun ? "all its checkpoints and models" : "its whole dataset"}?`)) return;
     await ask("DELETE", `/api/jobs/${id}?${new URLSearchParams(holders.map(each => ["despite", each.id]))}`);
   });
   parts.remove.classList.add("bad");
@@ -191,6 +187,7 @@ function statusWords(job, progress) {
   const facts = [job.waits_for && `It ${job.waits_for}.`, progress?.stage];
   if (progress?.video_hours_per_hour) facts.push(`${progress.video_hours_per_hour.toFixed(1)} video-hours per hour`);
   if (progress?.stage === "curating" && progress.left_s !== null) facts.push(`about ${clock(progress.left_s)} left`);
+  if (progress?.training?.left_s) facts.push(`about ${clock(progress.training.left_s)} left in this stage`);
   return [...facts, job.message].filter(Boolean).join(" · ");
 }
 
@@ -201,8 +198,27 @@ function errorWords(progress) {
   return [...videos, ...clips].join(" · ");
 }
 
+function drawTraining(parts, job, training) {
+  const workers = `${job.workers.replace(":", " to ")} ${job.gpus ? "GPU" : "CPU"} worker${job.workers === "1" ? "" : "s"}`;
+  parts.result.textContent = training ? `${training.stage}: step ${count(training.step)} of ${count(training.steps)}` : "Training run";
+  const loss = training?.loss != null && `loss ${training.loss.toFixed(4)}`;
+  parts.counts.textContent = [training && `stage ${training.stage_number} of ${training.stages}`, loss, workers].filter(Boolean).join(" · ");
+  parts.bar.value = training?.fraction ?? 0;
+}
+
+// A run links to what it reads, and that links back.
+function drawLinks(job, jobs) {
+  const isRun = job.kind === "run", {links} = shown.get(job.id);
+  const others = jobs.filter(other => isRun ? job.reads.includes(other.id) : other.reads.includes(job.id));
+  const names = others.map(other => other.id).join(" ");
+  if (links.dataset.names === names) return;
+  links.dataset.names = names;
+  links.replaceChildren(...names ? [isRun ? "reads" : "runs:"] : [], ...others.map(other => link(other.id, pageOf(other.id, other.kind === "run"))));
+}
+
 function draw(job, progress) {
-  if (!shown.has(job.id)) shown.set(job.id, entry(job.id));
+  const isRun = job.kind === "run";
+  if (shown.get(job.id)?.job.kind !== job.kind) shown.set(job.id, entry(job.id, isRun));
   const parts = Object.assign(shown.get(job.id), {job, progress}), ended = ENDED.includes(job.state);
   const mine = list.dataset.admin === "true" || (list.dataset.may === "true" && job.owner === list.dataset.me);
   const turns = [...job.history, job], took = turns.reduce((sum, turn) => sum + tookSeconds(turn), 0);
@@ -213,7 +229,8 @@ function draw(job, progress) {
   parts.status.textContent = statusWords(job, progress);
   parts.history.hidden = !job.history.length;
   parts.history.lastChild.replaceChildren(...turns.map(turn => make("div", turnWords(turn))));
-  if (progress) {
+  if (isRun) drawTraining(parts, job, progress?.training);
+  else if (progress) {
     const videos = progress.sources ? `${count(progress.sources_done)} of ${counted(progress.sources, "video")}` : counted(progress.sources_done, "video");
     parts.result.textContent = resultWords(progress);
     parts.counts.textContent = progress.sources || progress.sources_done ? `${videos} read${progress.video_s ? `, ${clock(progress.video_s)} long` : ""}` : "";
@@ -222,23 +239,30 @@ function draw(job, progress) {
     parts.bar.value = progress.sources ? progress.sources_done : 0;
   }
   parts.bar.hidden = !ACTIVE.includes(job.state);
-  parts.live.hidden = ended || job.state === "queued";
-  parts.open.hidden = !progress?.sources_done; // without clips its pages say what went wrong
+  parts.train.hidden = !progress?.kept?.clips || list.dataset.may !== "true";
+  parts.live.hidden = isRun || ended || job.state === "queued";
+  parts.open.hidden = !isRun && !progress?.sources_done; // without clips its pages say what went wrong
   parts.cancel.hidden = ended || !mine;
   parts.resume.hidden = !ended || job.state === "succeeded" || !mine;
   parts.retry.hidden = !ended || !mine || !progress?.failed;
-  parts.add.hidden = parts.remove.hidden = !ended || !mine;
+  parts.remove.hidden = !ended || !mine;
+  parts.add.hidden = isRun || parts.remove.hidden;
   return parts;
 }
 
 // Rows are put in again only when their order changes, since that takes the focus from a field in one.
 function arrange() {
   const words = search.value.toLowerCase().split(/\s+/), none = document.getElementById("none");
-  const found = [...shown.values()].filter(({job}) => words.every(word => `${job.id} ${job.owner} ${job.state}`.toLowerCase().includes(word)));
+  const found = [...shown.values()].filter(({job}) => words.every(word => `${job.id} ${job.owner} ${job.state} ${job.kind === "run" ? "training" : "job"}`.toLowerCase().includes(word)));
   const nodes = found.sort(ORDERS.newest).sort(ORDERS[sort.value]).map(parts => parts.node);
   if (nodes.length !== list.children.length || nodes.some((node, k) => node !== list.children[k])) list.replaceChildren(...nodes);
   none.hidden = nodes.length > 0;
   none.textContent = shown.size ? "No job matches the search." : "There is no job yet.";
+}
+
+function drawQueue({paused_by}) {
+  Object.assign(document.getElementById("paused"), {hidden: !paused_by, textContent: `${paused_by} has paused the queue. Nothing starts, and what runs continues.`});
+  if (pause) Object.assign(pause, {hidden: false, value: paused_by ? "resume" : "pause", textContent: paused_by ? "Resume queue" : "Pause queue"});
 }
 
 async function refresh() {
@@ -247,6 +271,7 @@ async function refresh() {
     for (const job of jobs) {
       const known = shown.get(job.id), hasEndedBefore = job.finished && known?.progress && known.job.finished === job.finished;
       if (!hasEndedBefore) draw(job, await ask("GET", `/api/jobs/${job.id}/progress`).catch(() => null));
+      drawLinks(job, jobs);
       const parts = shown.get(job.id);
       if (!parts.log.hidden) {
         const text = await (await fetch(`/api/jobs/${job.id}/logs`)).text();
@@ -255,6 +280,7 @@ async function refresh() {
     }
     for (const id of shown.keys()) if (!jobs.some(job => job.id === id)) shown.delete(id);
     arrange();
+    drawQueue(await ask("GET", "/api/queue"));
     trouble.hidden = true;
   } catch (error) {
     trouble.textContent = `The service does not answer: ${error.message}`;
@@ -310,5 +336,6 @@ async function repeat(work) {
 
 search.addEventListener("input", arrange);
 sort.addEventListener("change", arrange);
+pause?.addEventListener("click", () => ask("POST", `/api/queue/${pause.value}`).then(refresh, error => alert(error.message)));
 repeat(refresh);
 repeat(refreshCluster);

@@ -28,6 +28,7 @@ QUICK_TO_NOTICE = {
 }
 """The environment of a Ray that notices within seconds that a node is dead."""
 _ACTOR = "ray::Worker"  # the title of its process
+_RANK = "ray::RayTrainWorker"
 
 
 def free_port() -> int:
@@ -79,12 +80,20 @@ class Rig:
         self.start_service()
         return self
 
-    def _start_cluster(self) -> None:
+    def restart_cluster(self) -> None:
+        """Kill Ray, and start another at the same address, which knows nothing of its jobs."""
+        for each in self._processes():
+            with suppress(psutil.Error):
+                each.kill()
+        self._cluster.shutdown()
+        self._start_cluster(self.dashboard)
+
+    def _start_cluster(self, port: int | None = None) -> None:
         from ray.cluster_utils import Cluster
 
         from curation.ray_usage import no_usage_requests
 
-        self.dashboard = free_port()  # another one at each attempt: a dashboard that came up late keeps its own
+        self.dashboard = port or free_port()  # another at each attempt: a dashboard that came up late keeps its own
         shared = {"object_store_memory": 256 << 20, "dashboard_agent_listen_port": 0}
         head = shared | {"num_cpus": 2, "include_dashboard": True, "dashboard_port": self.dashboard}
         self._cluster = Cluster()
@@ -160,6 +169,11 @@ class Rig:
     def kill_worker(self, which: random.Random) -> bool:
         """Kill one actor that works on sources or writes segments."""
         return _kill(which, [each for each in self._processes() if _ACTOR in _command(each)])
+
+    def kill_rank(self, which: random.Random) -> bool:
+        """Kill one worker of a training run. Its decoding processes have the same title."""
+        found = [each for each in self._processes() if _RANK in _command(each)]
+        return _kill(which, [each for each in found if each.parent() not in found])
 
     def kill_node(self, which: random.Random) -> bool:
         """Kill everything of the second node at once. Another node takes its place."""

@@ -41,8 +41,8 @@ class Service:
         return str(self.http.get(f"/api/jobs/{job}").json()["state"])
 
 
-def held_job(service: Service) -> Path:
-    """The dataset of the ended job `corpus`, whose shards a training run holds."""
+def exported_job(service: Service) -> Path:
+    """The dataset of the ended job `corpus`, with its shards."""
     service.submit("corpus")
     service.jobs.cancel("corpus")
     root = service.folder / "data/corpus"
@@ -50,6 +50,12 @@ def held_job(service: Service) -> Path:
     shutil.copytree(made, root, dirs_exist_ok=True, ignore=shutil.ignore_patterns("job.yaml"))
     decide(str(root), {}, "default")
     export(str(root), "default")
+    return root
+
+
+def held_job(service: Service) -> Path:
+    """The same, and a training run holds the shards."""
+    root = exported_job(service)
     versions = Versions(Storage(str(root)), "default")
     versions.take(Hold("run-1", versions.newest(), "run", "/runs/first"))
     return root

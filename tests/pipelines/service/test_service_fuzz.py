@@ -51,11 +51,13 @@ OPERATIONS = [
     ("GET", "/api/jobs/{job}/logs"), ("POST", "/api/jobs/{job}/cancel"), ("POST", "/api/jobs/{job}/resume"),
     ("GET", "/api/jobs/{job}/exports"), ("POST", "/api/jobs/{job}/exports"),
     ("POST", "/api/jobs/{job}/score"), ("POST", "/api/jobs/{job}/inputs"), ("GET", "/api/jobs/{job}/holders"),
-    ("GET", "/api/cluster"),
+    ("GET", "/api/cluster"), ("GET", "/api/queue"), ("POST", "/api/queue/pause"), ("POST", "/api/queue/resume"),
+    ("POST", "/api/runs"), ("POST", "/api/runs/check"), ("GET", "/api/jobs/{job}/recipe"),
 ]  # fmt: skip
 
 
 @pytest.mark.hypothesis
+@pytest.mark.usefixtures("trainer_in_process")
 @pytest.mark.parametrize("mode", ["positive", "negative"])
 @pytest.mark.parametrize(("method", "path"), OPERATIONS)
 def test_the_interface_keeps_to_its_description(

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 FOR_EVERYBODY = {"POST /login", "POST /logout", "POST /d/{name}/browse/image"}
-NEW_JOB = "POST /api/jobs"
+NEW_JOB = {"POST /api/jobs", "POST /api/runs", "POST /api/runs/check"}
+FOR_ADMINS = {"POST /api/queue/pause", "POST /api/queue/resume", "PUT /new"}
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +27,8 @@ def test_every_route_that_writes_refuses_all_but_the_owner_and_admins(answers: d
     }
     assert {"POST /d/{name}/browse/edit", "DELETE /api/jobs/{job}", "PUT /d/{name}/new"} <= refused.keys()
     expected = {route: {"reader", "stranger"} for route in refused} | {route: set() for route in FOR_EVERYBODY}
-    expected |= {NEW_JOB: {"reader"}, "PUT /new": {"reader", "stranger", "owner"}}
+    expected |= {route: {"reader"} for route in NEW_JOB}
+    expected |= {route: {"reader", "stranger", "owner"} for route in FOR_ADMINS}
     assert refused == expected
 
 

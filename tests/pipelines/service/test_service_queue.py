@@ -40,9 +40,47 @@ def test_a_large_job_is_not_passed_by_small_ones_for_ever() -> None:
     assert next_to_start(queued, active, limit=3, cpus=4) is None
     assert next_to_start(queued, [], limit=3, cpus=4) == queued[0]
     assert [why_waiting(each, queued, active, limit=3, cpus=4) for each in queued] == [
-        "waits for CPUs: it needs 4, and the cluster has 4, of which running jobs need 2",
+        "waits for CPUs: it needs 4, and the cluster has 4, of which r needs 2",
         "waits behind large, whose turn is next",
     ]
+
+
+def run(name: str, owner: str, at: int, gpus: float, **more: object) -> Record:
+    return record(name, owner, at, kind="run", gpus=gpus, **more)
+
+
+def test_a_run_needs_no_free_place_among_the_jobs_and_takes_none() -> None:
+    job = record("job", "ann", 0, started="1", launched=True)
+    queued = [record("next", "bob", 1), run("run", "bob", 2, gpus=8)]
+    assert next_to_start(queued, [job], limit=1, cpus=8, gpus=8) == queued[1]
+    assert next_to_start(queued[:1], [queued[1]], limit=1, cpus=8, gpus=8) == queued[0]
+
+
+def test_a_run_leaves_a_job_its_least_gpus_and_names_it() -> None:
+    job = record("captions", "ann", 0, gpus=1, started="1", launched=True)
+    assert next_to_start([run("small", "bob", 1, gpus=7)], [job], limit=2, cpus=8, gpus=8)
+    queued = [run("large", "bob", 1, gpus=8), record("later", "ann", 2)]
+    assert [why_waiting(each, queued, [job], limit=2, cpus=8, gpus=8) for each in queued] == [
+        "waits for GPUs: it needs 8, and the cluster has 8, of which captions needs 1",
+        "waits behind large, whose turn is next",
+    ]
+
+
+def test_whoever_waits_for_a_run_holds_up_no_job() -> None:
+    active = [run("weeks", "ann", 0, gpus=8, started="1", launched=True)]
+    queued = [run("second", "bob", 1, gpus=8), record("captions", "bob", 2, gpus=1), run("on-cpus", "bob", 3, gpus=0)]
+    queued.append(record("cuts", "bob", 4))
+    assert [why_waiting(each, queued, active, limit=2, cpus=8, gpus=8) for each in queued] == [
+        "waits for GPUs: it needs 8, and the cluster has 8, of which weeks needs 8",
+        "waits for GPUs: it needs 1, and the cluster has 8, of which weeks needs 8",
+        "waits behind second, whose turn is next",
+        "is about to start",
+    ]
+
+
+def test_jobs_still_share_one_gpu() -> None:
+    job = record("first", "ann", 0, gpus=1, started="1", launched=True)
+    assert next_to_start([record("second", "bob", 1, gpus=1)], [job], limit=2, cpus=8, gpus=1)
 
 
 jobs = st.lists(st.tuples(st.sampled_from(["ann", "bob", "cid"]), st.integers(0, 59), st.integers(1, 4)), max_size=12)

@@ -1,0 +1,118 @@
+"""What the service asks the trainer: one JSON request on standard input, and one JSON answer on standard output.
+
+It is a process of its own, so the service needs no PyTorch, and can end a check that a run file makes endless.
+"""
+
+import json
+import math
+import os
+import sys
+from contextlib import redirect_stdout, suppress
+from typing import Any
+
+from curation.cluster.nodes import RayNode
+from curation.dataset.storage import Storage
+from curation.dataset.versions import Versions
+from curation.fetch.input_policy import Forbidden, InputPolicy
+from model.data.shards import DataError
+from model.training.run_file.config import TrainConfig
+from model.training.run_file.config_file import ConfigError, check, parse_config, render
+from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
+
+_SOURCE = "run file"
+_LARGEST_SIZE_MULTIPLE = 64
+
+
+def answer(request: dict[str, Any]) -> dict[str, Any]:
+    """Return the result of the request's `action`, or its `error` and whether that `is_forbidden`."""
+    arguments = dict(request)
+    action: Any = {"check": _check_run, "recipe": _recipe}[arguments.pop("action")]
+    try:
+        return dict(action(**arguments))
+    except NotAllowed as error:
+        return {"error": f"{_SOURCE}: {error}", "is_forbidden": True}
+    except (ConfigError, DataError, OSError) as error:
+        return {"error": str(error), "is_forbidden": False}
+
+
+def _check_run(
+    text: str, roots: list[str], datasets: str, folder: str | None, nodes: list[dict[str, float]], ranks: int,
+    gpus: bool,
+) -> dict[str, Any]:  # fmt: skip
+    """Check the keys, the paths, and that each stage has clips. Weights and memory are left to the run's own start.
+
+    Args:
+        datasets, folder: a relative path is taken from the submitter's `folder` if it is there, else from `datasets`.
+    """
+    policy, places = InputPolicy(tuple(roots)), []
+
+    def locate(path: str) -> str:
+        if not path.startswith("/") and "://" not in path:
+            path = path.removeprefix("./")
+            path = f"{folder if folder and _is_in(folder, path, policy) else datasets}/{path}"
+        places.append(path)
+        return path
+
+    config = confined(parse_config(text, _SOURCE), policy, locate)
+    check(config, _SOURCE)
+    for key, names in BUILT_IN.items():
+        if (path := getattr(config.model, key)) not in names and not os.path.exists(path):
+            raise ConfigError(f"{_SOURCE}: model.{key}: {path} is not there")
+    notes = _describe_data(config)
+    from model.training.launch.on_ray import cores_of_a_rank
+
+    cores = cores_of_a_rank(config, [RayNode("", "", resources) for resources in nodes], ranks, gpus=gpus)
+    return {"text": render(config), "places": places, "notes": notes, "cores": cores}
+
+
+def _is_in(folder: str, path: str, policy: InputPolicy) -> bool:
+    """Nothing is looked up outside of what may be read."""
+    first = os.path.join(folder, path.partition("/")[0])
+    with suppress(Forbidden):
+        policy.check(first)
+        return os.path.exists(first)
+    return False
+
+
+def _describe_data(config: TrainConfig) -> list[str]:
+    """Return a line for each stage and each warning. Raises ConfigError if a stage has no clips."""
+    from model.training.stage_data.run_data import RunData
+    from model.training.stage_data.samples import stage_data
+    from model.training.stage_data.stage_shards import held_out_shards
+
+    pinned, lines = RunData(config.output).pinned(config), []
+    for stage in pinned.stages:
+        multiple = math.gcd(stage.height, stage.width, _LARGEST_SIZE_MULTIPLE)  # the model's own needs its weights
+        try:
+            held_out = held_out_shards(pinned)
+            data = stage_data(pinned.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out)
+        except (DataError, ValueError) as error:
+            raise ConfigError(f"{_SOURCE}: stage {stage.name}: {error}") from error
+        epochs = " and ".join(f"{usage.epochs:,.1f}" for usage in data.usage(stage.steps))
+        lines.append(f"{stage.name}: {data.summary}; {epochs} epochs")
+        lines += [f"{stage.name}: {warning}" for warning in (data.advice, *data.warnings) if warning]
+    return lines
+
+
+def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dict[str, Any]:
+    """Return `train recipe` with `export` in stage I, and in the later stages too unless they have their own shards."""
+    from model.training.run_file.recipe import recipe
+
+    options: dict[str, Any] = {"tiny": size == "tiny", "mini": size == "mini", "output": output, "samples": True}
+    if not hold and not (made := recipe(dataset, {"I": export}, **options)).missing:
+        return {"text": made.text, "notes": made.notes}
+    versions = Versions(Storage(dataset), export)
+    if not (versions.hold(hold) if hold else versions.newest()):
+        raise ConfigError(f"{dataset}/{versions.folder(hold)} has no shards; write them first")
+    made = recipe(dataset, dict.fromkeys(("I", "II", "III"), export), **options)
+    if hold:
+        text = made.text.replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")
+        return {"text": text, "notes": [f"all stages read the version {hold}; their sizes fit the newest shards"]}
+    note = f"all stages read {export}, as the decisions `paper` and `finetune` are not both ready"
+    return {"text": made.text, "notes": [note, *made.notes]}
+
+
+if __name__ == "__main__":
+    with redirect_stdout(sys.stderr):
+        result = answer(json.load(sys.stdin))
+    json.dump(result, sys.stdout)

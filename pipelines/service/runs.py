@@ -1,0 +1,136 @@
+"""What a training run passes before it is queued. The trainer's own part of that is `model.commands.for_service`."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+
+import yaml
+
+from curation.data_files import read_yaml
+from curation.dataset.storage import Storage
+from curation.fetch.input_policy import InputPolicy
+from pipelines.job.cluster.ray_jobs import RayJobs
+from pipelines.job.resources.nodes import largest, total
+from pipelines.service._admission import job_name, live_nodes
+from pipelines.service._store import JobError
+from pipelines.service._trainer import ask_trainer
+from pipelines.service.record import Record
+from pipelines.spec import SpecError
+from pipelines.spec.changes import apply
+
+_WORKERS = re.compile(r"([1-9]\d{0,5})(?::([1-9]\d{0,5}))?", re.ASCII)
+
+
+@dataclass(frozen=True)
+class RunOrder:
+    """A run as it is submitted.
+
+    Attributes:
+        text: the run file.
+        name: in place of its `output`.
+        workers, gpus: as for `clipmill train --ray`. Without `gpus`, it gets them if the cluster has any.
+        changes: to the run file, each as KEY=VALUE.
+        folder: the submitter's, for relative paths.
+    """
+
+    text: str
+    name: str | None = None
+    workers: str = "1"
+    gpus: bool | None = None
+    changes: Sequence[str] = ()
+    folder: str | None = None
+
+
+class CheckedRun(NamedTuple):
+    """A run that may be queued. `text` is its run file with every default, and with absolute paths."""
+
+    name: str
+    text: str
+    notes: list[str]
+    workers: str
+    cpus: float
+    gpus: float
+    reads: list[str]
+
+    def applied_to(self, record: Record) -> Record:
+        return record.but(kind="run", workers=self.workers, cpus=self.cpus, gpus=self.gpus, reads=self.reads)
+
+
+def run_policy(policy: InputPolicy, root: Storage) -> InputPolicy:
+    """Return what a run may read: the service's own folder, and its inputs."""
+    return InputPolicy.of([root.url(), *policy.roots])
+
+
+def resumed_order(record: Record, text: str, changes: Sequence[str]) -> RunOrder:
+    """Return the order of a stored run with these changes, among which `workers=` is not a key of the file."""
+    order = RunOrder(text, record.id, str(record.workers), bool(record.gpus))
+    for change in changes:
+        key, _, value = change.partition("=")
+        if key == "output":
+            raise JobError(422, f"--set {change}: a run keeps its folder")
+        order = replace(order, workers=value) if key == "workers" else replace(order, changes=(*order.changes, change))
+    return order
+
+
+def read_run_file(order: RunOrder, root: Storage) -> tuple[str, dict[str, Any]]:
+    """Return the run's name, and its run file with the changes and with its own folder as output. Raises JobError."""
+    try:
+        data = read_yaml(order.text, aliases=False)
+    except ValueError as error:
+        way_out = "; `clipmill train render` writes them out" if "aliases" in str(error) else ""
+        raise JobError(422, f"run file: {error}{way_out}") from None
+    if not isinstance(data, dict) or not isinstance(data.get("stages"), list):
+        raise JobError(422, "run file: a mapping with `output`, `data` and a list of `stages` is needed")
+    data["stages"] = {str(number): stage for number, stage in enumerate(data["stages"])}  # as in `stages.0.steps=`
+    try:
+        for change in order.changes:
+            apply(data, change)
+    except SpecError as error:
+        raise JobError(422, str(error)) from None
+    if isinstance(data["stages"], dict):
+        data["stages"] = list(data["stages"].values())
+    output = order.name or str(data.get("output", "")).removeprefix("runs/")  # where templates and recipes put it
+    name = job_name(output, root, "run file")
+    return name, data | {"output": root.url(name)}
+
+
+def check_run(
+    order: RunOrder, name: str, data: dict[str, Any], root: Storage, policy: InputPolicy, ray: RayJobs
+) -> CheckedRun:
+    """Check what `read_run_file` has returned. Raises JobError, also if the run would not fit the empty cluster."""
+    least, most = _worker_range(order.workers)
+    nodes = live_nodes(ray)
+    all_cpus, all_gpus = largest(total(nodes))
+    uses_gpus = all_gpus > 0 if order.gpus is None else order.gpus
+    if uses_gpus and least > all_gpus:
+        said = f"too few GPUs: the run has {least} workers, and the cluster has {all_gpus:g} GPUs"
+        raise JobError(422, f"{said}; lower --workers, or pass --no-gpus", {"workers": said})
+    answer = ask_trainer(
+        "check", text=yaml.safe_dump(data), roots=run_policy(policy, root).roots, datasets=root.url(),
+        folder=order.folder, nodes=nodes, ranks=most, gpus=uses_gpus,
+    )  # fmt: skip
+    cpus = least * answer["cores"]
+    if cpus > all_cpus:
+        said = f"too few CPUs: {least} workers need {cpus}, and the cluster has {all_cpus:g}"
+        raise JobError(422, f"{said}; lower --workers", {"workers": said})
+    reads = _folders_among(answer["places"], root)
+    return CheckedRun(name, answer["text"], answer["notes"], order.workers, cpus, least if uses_gpus else 0, reads)
+
+
+def _worker_range(workers: str) -> tuple[int, int]:
+    found = _WORKERS.fullmatch(workers)
+    if found is None or int(found[1]) > int(found[2] or found[1]):
+        said = f"{workers!r} is neither a number of at least 1 nor a range such as 32:48"
+        raise JobError(422, f"workers: {said}", {"workers": said})
+    return int(found[1]), int(found[2] or found[1])
+
+
+def _folders_among(places: Sequence[str], root: Storage) -> list[str]:
+    """Return the names of the service's folders in which these paths and URLs lie."""
+    names = set()
+    for place in places:
+        top, inside = InputPolicy.of([root.url(), place]).roots  # without links
+        if inside.startswith(f"{top}/"):
+            names.add(inside.removeprefix(f"{top}/").partition("/")[0])
+    return sorted(names)

@@ -1,0 +1,235 @@
+"""Training runs in the service's queue. Ray obeys the test, and the trainer's checks are the real ones."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from curation.dataset.storage import Storage
+from curation.dataset.versions import Versions
+from curation.fetch.input_policy import VARIABLE
+from pipelines.commands.main import main
+from pipelines.job.cluster.ray_jobs import Reservation
+from pipelines.service.client import Client
+from tests.pipelines.fake_ray import FakeRay
+from tests.pipelines.service.stepped_service import LOCAL, Service, exported_job, refused
+
+RUN = {
+    "output": "runs/first",
+    "data": {"shards": ["corpus/shards/default"], "workers": 1},
+    "model": {"size": "tiny", "autoencoder": "haar-1", "text_encoder": "untrained"},
+    "stages": [{"name": "images", "task": "text_to_video", "frames": 1, "height": 16, "width": 16, "steps": 10,
+                "global_batch": 2, "uncaptioned": "train"}],
+}  # fmt: skip
+pytestmark = pytest.mark.usefixtures("trainer_in_process")
+
+
+@pytest.fixture(scope="module")
+def corpus(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return exported_job(Service(tmp_path_factory.mktemp("corpus"), FakeRay()))
+
+
+@pytest.fixture
+def service(tmp_path: Path, corpus: Path) -> Service:
+    shutil.copytree(corpus, tmp_path / "data/corpus")
+    return Service(tmp_path, FakeRay())
+
+
+def submit(service: Service, route: str = "/api/runs", **more: object):
+    return service.http.post(route, json={"run_file": yaml.safe_dump(RUN)} | more)
+
+
+def start(service: Service, run: str = "first", cpus: float = 2) -> None:
+    service.jobs.tick()
+    service.ray.set(run, "RUNNING")
+    service.ray.reserved[run] = Reservation(cpus)
+    service.jobs.tick()
+
+
+def train_to(folder: Path, step: int) -> None:
+    """Write what a run has when it has saved this step."""
+    attempt = {"reached": [1, step, "images"], "saved": [1, step, "images"]}
+    (folder / "attempts.json").write_text(json.dumps({"attempts": [attempt]}))
+    (folder / "01-images").mkdir(exist_ok=True)
+    lines = [json.dumps({"step": each, "time": 3.0 * each, "loss": 0.5}) for each in range(1, step + 1)]
+    (folder / "01-images/metrics.jsonl").write_text("\n".join([*lines, '{"step": ']))
+
+
+def test_the_commands_work_for_a_run_as_for_a_job(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pipelines.commands.submit.Client", lambda address: Client(LOCAL, service.http))
+    monkeypatch.chdir(service.folder)
+    Path("run.yaml").write_text(yaml.safe_dump(RUN))
+
+    def clipmill(line: str) -> str:
+        return CliRunner().invoke(main, line.split(), catch_exceptions=False).output
+
+    assert clipmill("submit run.yaml --workers 1:2 --set stages.0.steps=20") == "first\n"
+    assert "first   queued" in clipmill("list")
+    start(service)
+    ((text, workers, gpus),) = service.ray.runs
+    sent, folder = yaml.safe_load(text), service.folder / "data/first"
+    assert (sent["output"], workers, gpus) == (str(folder), "1:2", False)
+    assert sent["data"]["shards"] == [str(service.folder / "data/corpus/shards/default")]
+    assert json.loads(service.ray.environments[0][VARIABLE])["roots"][0] == str(service.folder / "data")
+    train_to(folder, 4)
+    assert clipmill("status first").startswith("running, images (stage 1 of 1), step 4 of 20, loss 0.5000, about 48")
+    assert f"log of {folder}" in clipmill("logs first")
+    assert clipmill("stop first") == "first stopping\n"
+    service.jobs.tick()
+    service.jobs.tick()
+    assert "compute.micro_batch: 0; at least 1" in clipmill("resume first --set compute.micro_batch=0")
+    assert "data.only: /secret: not below" in clipmill("resume first --set data.only=/secret")
+    assert "keeps its folder" in clipmill("resume first --set output=other")
+    assert clipmill("resume first --set workers=2 --set compute.micro_batch=1") == "first queued\n"
+    service.jobs.tick()
+    assert (yaml.safe_load(service.ray.runs[1][0])["compute"]["micro_batch"], service.ray.runs[1][1]) == (1, "2")
+    assert "clipmill train run.yaml --ray" in clipmill("submit run.yaml --ray")
+    assert "go with a run file" in clipmill("submit films -o more --workers 2")
+    assert "The queue is paused" in clipmill("stop --queue")
+    assert service.jobs.paused_by == "local"
+    assert "moves again" in clipmill("resume --queue")
+    assert "name a job" in clipmill("stop")
+
+
+@pytest.mark.parametrize(
+    ("order", "status", "words"),
+    [
+        ({"run_file": "a: [b"}, 422, "run file: "),
+        ({"run_file": "a: &a 1\nb: *a"}, 422, "train render"),
+        ({"run_file": "stages: !!python/object/apply:os.getcwd []"}, 422, "python/object"),
+        ({"changes": ["output=../elsewhere"]}, 422, "is not a name"),
+        ({"changes": ["output=/tmp/elsewhere"]}, 422, "is not a name"),
+        ({"changes": ["output=memory://elsewhere"]}, 422, "is not a name"),
+        ({"name": "corpus"}, 409, "taken by a job"),
+        ({"name": "foreign"}, 409, "is not empty"),
+        ({"changes": ["stages.0.stepz=1"]}, 422, "stepz"),
+        ({"changes": ["stages.0.frames=5000"]}, 422, "stage images"),
+        ({"changes": ["data.shards=[nowhere]"]}, 422, "no shard there"),
+        ({"changes": ["data.shards=[/secret]"]}, 403, "data.shards.0: /secret: not below"),
+        ({"changes": ["data.shards=[secret]"], "folder": "/"}, 422, "/data/secret: no shard there"),
+        ({"changes": ["model.start=svd-xt"]}, 422, "svd-xt is not there"),
+        ({"workers": "2:1"}, 422, "a range such as"),
+        ({"workers": "1; echo"}, 422, "a range such as"),
+        ({"workers": 5}, 422, "too few CPUs"),
+        ({"gpus": True}, 422, "too few GPUs"),
+    ],
+)
+def test_a_bad_run_is_refused_and_leaves_nothing(service: Service, order: dict, status: int, words: str) -> None:
+    (service.folder / "data/foreign/01-images").mkdir(parents=True)
+    refused(submit(service, **order), status, words)
+    assert {path.name for path in (service.folder / "data").iterdir()} == {"corpus", "foreign"}
+
+
+def test_a_relative_path_may_be_one_of_the_submitter(service: Service, corpus: Path) -> None:
+    shutil.copytree(corpus, service.folder / "films/corpus")
+    assert submit(service, folder=str(service.folder / "films")).json()["reads"] == []
+    shards = service.http.get("/api/jobs/first").json()["spec"]["data"]["shards"]
+    assert shards == [str(service.folder / "films/corpus/shards/default")]
+
+
+def test_what_only_a_dataset_can_do_is_refused_for_a_run(service: Service) -> None:
+    submit(service)
+    service.jobs.cancel("first")
+    for route, body in {"score": {}, "inputs": {"uris": ["a"]}, "exports": {"trainer": "folder"}}.items():
+        refused(service.http.post(f"/api/jobs/first/{route}", json=body), 409, "is a training run")
+    refused(service.http.post("/api/jobs", json=RUN), 422, "/api/runs")
+
+
+def test_whoever_waits_is_told_for_whom(service: Service) -> None:
+    service.submit("cuts")
+    submit(service, workers="1:2")
+    service.jobs.tick()
+    service.ray.set("first", "RUNNING")
+    service.ray.reserved["first"] = Reservation(4, is_pending=True)
+    service.jobs.tick()
+    waiting = service.jobs.get("first")
+    assert (waiting.state, waiting.waits_for) == (
+        "starting",
+        "waits for 4 CPUs at once, until there is room beside cuts",
+    )
+    service.ray.set("cuts", "SUCCEEDED", 0)
+    start(service, cpus=4)
+    service.submit("later")
+    service.jobs.tick()
+    assert (service.state("first"), service.state("later")) == ("running", "queued")
+    assert service.jobs.get("later").waits_for.endswith("of which first needs 4")
+
+
+def test_a_run_outlives_the_service_and_is_restarted_as_long_as_it_saves(service: Service) -> None:
+    submit(service)
+    start(service)
+    service = Service(service.folder, service.ray)
+    service.jobs.tick()
+    assert (service.state("first"), len(service.ray.runs)) == ("running", 1)
+    for step in (1, 2, 3, 4, 4):
+        train_to(service.folder / "data/first", step)
+        service.ray.jobs.clear()  # Ray's head was restarted
+        start(service)
+        assert service.state("first") == "running"
+    assert len({each["CLIPMILL_RUN_ID"] for each in service.ray.environments}) == 1
+    service.ray.jobs.clear()
+    service.jobs.tick()
+    assert service.jobs.get("first").record.message == "Ray lost the job, 3 times without a new checkpoint"
+
+
+@pytest.mark.parametrize(("last_words", "state"), [("Error: stage one cannot fit", "failed"), ("Aborted", "starting")])
+def test_only_the_trainers_own_error_ends_a_run(service: Service, last_words: str, state: str) -> None:
+    submit(service)
+    start(service)
+    service.ray.last_words = last_words
+    service.ray.set("first", "FAILED", 1)
+    service.jobs.tick()
+    assert service.state("first") == state
+    assert (service.jobs.get("first").record.message == "stage one cannot fit") == (state == "failed")
+
+
+def test_a_paused_queue_starts_nothing_even_after_a_restart(service: Service) -> None:
+    submit(service)
+    start(service)
+    assert service.http.post("/api/queue/pause").json() == {"paused_by": "local"}
+    assert service.submit("next").status_code == 201
+    service = Service(service.folder, service.ray)
+    service.jobs.tick()
+    assert service.state("first") == "running"
+    assert service.jobs.get("next").waits_for == "waits for the queue, which local has paused"
+    service.http.post("/api/queue/resume")
+    service = Service(service.folder, service.ray)
+    service.jobs.tick()
+    assert service.state("next") == "starting"
+
+
+def test_a_run_holds_its_dataset_from_its_submission_until_it_is_deleted(service: Service) -> None:
+    from model.training.run_file.config_file import load_config
+    from model.training.stage_data.run_data import RunData
+
+    assert submit(service).json()["reads"] == ["corpus"]
+    refused(service.http.delete("/api/jobs/corpus"), 409, "the training run first of local reads it")
+    config = load_config(service.folder / "data/first/run.yaml")
+    RunData(config.output).hold(config)
+    assert len(service.jobs.holders("corpus")) == 1
+    service.jobs.cancel("first")
+    assert service.http.delete("/api/jobs/first").status_code == 204
+    assert not Versions(Storage(service.folder / "data/corpus"), "default").holds()
+
+
+@pytest.mark.parametrize("size", ["mini", "tiny"])
+def test_the_recipe_passes_the_check_as_it_is(service: Service, size: str) -> None:
+    text = service.http.get("/api/jobs/corpus/recipe", params={"size": size}).json()["run_file"]
+    assert yaml.safe_load(text)["saving"]["validate_every"]
+    checked = submit(service, "/api/runs/check", run_file=text).json()
+    assert checked["name"] == f"corpus-{size}", checked
+    assert [job.record.id for job in service.jobs.list()] == ["corpus"]
+    refused(service.http.get("/api/jobs/corpus/recipe", params={"hold": "paper"}), 422, "has no shards")
+
+
+def test_the_recipe_of_a_kept_version_reads_that(service: Service) -> None:
+    root = service.folder / "data/corpus"
+    assert CliRunner().invoke(main, ["export", str(root), "--keep", "paper"]).exit_code == 0
+    text = service.http.get("/api/jobs/corpus/recipe", params={"size": "tiny", "hold": "paper"}).json()["run_file"]
+    assert [stage["data"] for stage in yaml.safe_load(text)["stages"]] == 3 * [
+        {"shards": [f"{root}/versions/default/paper"]}
+    ]
+    assert submit(service, run_file=text).status_code == 201

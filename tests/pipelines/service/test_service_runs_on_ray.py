@@ -1,0 +1,63 @@
+"""A training run of the service on a real cluster: it saves when stopped, and outlives Ray's head."""
+
+import json
+import random
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.pipelines.fake_ray import FakeRay
+from tests.pipelines.service.service_rig import Rig
+from tests.pipelines.service.stepped_service import Service, exported_job
+from tests.pipelines.service.test_service_runs import RUN
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]  # wall seconds on a busy machine
+
+
+def wait_until(rig: Rig, is_reached: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 400
+    while not is_reached():
+        assert rig.state("first") != "failed", rig.client.logs("first")
+        assert time.monotonic() < deadline, (rig.client.jobs(), rig.client.logs("first"))
+        time.sleep(1)
+
+
+def step_of(rig: Rig) -> int:
+    return (rig.client.progress("first")["training"] or {"step": 0})["step"]
+
+
+def test_a_run_saves_when_stopped_and_outlives_the_service_and_the_head(tmp_path: Path) -> None:
+    exported_job(Service(tmp_path, FakeRay()))
+    changes = ["stages.0.steps=100000", "saving={every: 100000, every_minutes: 0, validate_every: 0}"]
+    changes.append("compute={precision: fp32, checkpointing: none}")
+    with Rig(tmp_path, tmp_path / "films") as rig:
+        rig.client.submit_run(yaml.safe_dump(RUN), changes=changes)
+        wait_until(rig, lambda: step_of(rig) >= 3)
+        assert rig.state("first") == "running"
+        rig.client.cancel("first")
+        assert rig.wait("first") == "cancelled"
+        saved = step_of(rig)
+        assert list((tmp_path / "data/first/01-images/checkpoints").glob(f"*0{saved}")), rig.client.logs("first")
+
+        rig.client.resume("first")
+        rig.wait("first", until=("running",))
+        assert rig.kill_service(random.Random(0))
+        wait_until(rig, lambda: step_of(rig) > saved)
+        assert rig.client.job("first")["attempt"] == 2
+
+        rig.restart_cluster()
+        attempts = tmp_path / "data/first/attempts.json"
+        wait_until(rig, lambda: len(json.loads(attempts.read_text())["attempts"]) == 3)
+        lost = step_of(rig)
+        wait_until(rig, lambda: step_of(rig) > lost)
+        rig.client.cancel("first")
+        assert rig.wait("first") == "cancelled"
+        assert [each["outcome"] for each in json.loads(attempts.read_text())["attempts"]] == [
+            "stopped", "failed", "stopped",
+        ]  # fmt: skip
+        lines = (tmp_path / "data/first/01-images/metrics.jsonl").read_text().splitlines()
+        assert [json.loads(line)["step"] for line in lines] == list(range(1, len(lines) + 1))
+        print(rig.client.logs("first"))
