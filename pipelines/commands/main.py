@@ -53,7 +53,7 @@ _COMMANDS_BY_TASK: dict[str, dict[str, tuple[str, str]]] = {
         "cluster": ("pipelines.commands.cluster:cluster_command", "run Ray on this machine, for serve and submit"),
         "serve": ("pipelines.commands.serve:serve_command", "queue jobs over HTTP, with their dashboards"),
         "token": ("pipelines.commands.serve:token_command", "manage the access tokens of the service"),
-        "submit": ("pipelines.commands.submit:submit", "send a job to the service, or straight to Ray"),
+        "submit": ("pipelines.commands.submit:submit", "send a job or a training run to the service"),
         "list": ("pipelines.commands.submit:list_jobs", "list submitted jobs"),
         "status": ("pipelines.commands.submit:status", "show the state and progress of a job"),
         "logs": ("pipelines.commands.submit:logs", "print the log of a job"),
