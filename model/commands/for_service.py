@@ -98,7 +98,7 @@ def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dic
     """Return `train recipe` with `export` in stage I, and in the later stages too unless they have their own shards."""
     from model.training.run_file.recipe import recipe
 
-    options: dict[str, Any] = {"tiny": size == "tiny", "mini": size == "mini", "output": output, "samples": True}
+    options: dict[str, Any] = {"tiny": size == "tiny", "mini": size == "mini", "output": output}
     if not hold and not (made := recipe(dataset, {"I": export}, **options)).missing:
         return {"text": made.text, "notes": made.notes}
     versions = Versions(Storage(dataset), export)

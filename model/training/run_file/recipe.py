@@ -88,7 +88,6 @@ _MINI = {
     "compute": {"precision": "fp32", "checkpointing": "none", "micro_batch": 4, "exact": False},
     "saving": {"every": 200, "log_every": 50, "held_out_every": 200, "held_out_clips": 16, "validate_every": 0},
 }
-_MINI_SAMPLES = {"validate_every": 100, "validation_clips": 4, "validation_steps": 12}
 
 
 @dataclass
@@ -100,22 +99,13 @@ class Recipe:
     missing: list[str] = field(default_factory=list)
 
 
-def recipe(
-    dataset: str,
-    decisions: Mapping[str, str],
-    *,
-    tiny: bool,
-    mini: bool = False,
-    output: str = "",
-    samples: bool = False,
-) -> Recipe:
+def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool = False, output: str = "") -> Recipe:
     """The run file for a dataset.
 
     Args:
         decisions: by stage (I, II, III), those that are not to be looked for.
         mini: for simple videos with short captions, which it can really learn; it implies `tiny`.
         output: in place of a folder in `runs/`.
-        samples: `mini` writes validation samples too, as the other sizes always do.
 
     Raises:
         ConfigError: no dataset, or no such decision.
@@ -129,8 +119,6 @@ def recipe(
     head: dict[str, Any] = {"output": "runs/three-stages"} | (_MINI if mini else _TINY if tiny else _FULL)
     head |= {"data": head.get("data", {}) | {"bad_sample": "replace"}, "recovery": {"bad_update": "skip"}}
     head["output"] = output or head["output"]
-    if mini and samples:
-        head["saving"] = head["saving"] | _MINI_SAMPLES
     multiple = _TINY_SIZE_MULTIPLE if tiny else _SIZE_MULTIPLE
     lines = [yaml.safe_dump(head, sort_keys=False, default_flow_style=None, width=120) + "stages:"]
     earlier, top = "", dataset.rstrip("/")

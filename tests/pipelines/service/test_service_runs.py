@@ -218,7 +218,6 @@ def test_a_run_holds_its_dataset_from_its_submission_until_it_is_deleted(service
 @pytest.mark.parametrize("size", ["mini", "tiny"])
 def test_the_recipe_passes_the_check_as_it_is(service: Service, size: str) -> None:
     text = service.http.get("/api/jobs/corpus/recipe", params={"size": size}).json()["run_file"]
-    assert yaml.safe_load(text)["saving"]["validate_every"]
     checked = submit(service, "/api/runs/check", run_file=text).json()
     assert checked["name"] == f"corpus-{size}", checked
     assert [job.record.id for job in service.jobs.list()] == ["corpus"]
