@@ -48,6 +48,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
         )
 
     @router.get("/train")
+    @router.get("/jobs/{dataset}/train")
     def train_page(request: Request, dataset: str = "") -> Response:
         who = principal_of(request)
         if dataset:

@@ -151,7 +151,7 @@ function entry(id, isRun) {
   };
   parts.open = link(isRun ? "Loss and samples" : "Results", pageOf(id, isRun));
   parts.live = link("Live", `/d/${id}/live`);
-  parts.train = link("Train", `/train?dataset=${id}`);
+  parts.train = link("Train", `/jobs/${id}/train`);
   parts.acts.append(parts.open, parts.live, parts.train);
   button("show", "Log", async () => { parts.log.hidden = !parts.log.hidden; });
   button("add", "Add videos", async () => {
