@@ -81,6 +81,7 @@ SMOKE_RUNS = {
     "object_store VIDEOS/a.mp4 --videos 2 --delay-ms 0": "| pages |",
     "overlay_networks VIDEOS NETWORK/a.npz": "logos found | 2 |",
     "overlay_regions VIDEOS VIDEOS": "regions are overlays",
+    "run_page work --steps 20000": "with its cache",
     "search VIDEOS conse": "R@10 1.00",
     "search_recall MSR --model conse --frames 8 --part tuning": "200 candidates: 1.000",
     "review VIDEOS work": "as the audit draws",

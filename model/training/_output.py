@@ -169,6 +169,7 @@ def log_folder(folder: Folder, *appended: str) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
         for name in appended:
             if (folder / name).exists():
+                Path(scratch, name).parent.mkdir(exist_ok=True)
                 Path(scratch, name).write_text((folder / name).read_text())
         try:
             yield Path(scratch)
@@ -176,13 +177,16 @@ def log_folder(folder: Folder, *appended: str) -> Iterator[Path]:
             upload_logs(Path(scratch), folder)
 
 
-def upload_logs(local: Path, folder: Folder) -> None:
-    """Bring a `log_folder` up to date. Logs and validation videos are no reason to stop training."""
-    if isinstance(folder, StorePath):
-        try:
-            folder.upload(local)
-        except OSError as error:
-            log.warning("%s: logs or samples could not be uploaded: %s", folder, error)
+def upload_logs(local: Path, folder: Folder) -> bool:
+    """Bring a `log_folder` up to date, and return whether it was uploaded. Logs are no reason to stop training."""
+    if not isinstance(folder, StorePath):
+        return False
+    try:
+        folder.upload(local)
+    except OSError as error:
+        log.warning("%s: logs or samples could not be uploaded: %s", folder, error)
+        return False
+    return True
 
 
 @contextmanager

@@ -214,7 +214,7 @@ class StageTrainer:
             if validate and saving.validate_every and self.step % saving.validate_every == 0 and not result.stop:
                 values |= validate(self.step)
             if self._log is not None:
-                self._log.step(self.step, values)
+                self._log.step(self.step, values, result)
             if result.stop:
                 return True
             if self.step < stage.steps:

@@ -1,7 +1,8 @@
-"""`clipmill dashboard`: choose thresholds on a web page."""
+"""`clipmill dashboard`: choose thresholds on a web page, or watch a training run."""
 
 import socket
 import sys
+from urllib.parse import quote
 
 import click
 
@@ -9,17 +10,24 @@ from pipelines.catalog.dataset import Dataset
 
 
 @click.command("dashboard")
-@click.argument("datasets", nargs=-1, required=True, metavar="DATASET...")
+@click.argument("datasets", nargs=-1, required=True, metavar="DATASET|RUN...")
 @click.option("--port", type=click.IntRange(0, 65535), default=8080, show_default=True, help="0: any free port.")
 @click.option("--all-clips", is_flag=True, hidden=True, help="No effect: the pages always see all clips.")
 def dashboard_command(datasets: tuple[str, ...], port: int, all_clips: bool = False) -> None:
     """Serve a page on which the thresholds of each DATASET are chosen, saved and exported.
 
+    A RUN is the output folder or URL of `clipmill train`. It gets a live page, and its datasets are shown too.
+
     It listens on 127.0.0.1 only. From elsewhere, forward the port: ssh -L 8080:127.0.0.1:8080 HOST
     """
+    from pipelines.dashboard.run_page.folder import is_run
+
+    runs = []
     for dataset in datasets:
         try:
             said = None if Dataset(dataset).storage.exists() else f"{dataset} does not exist"
+            if said is None and is_run(dataset):
+                runs.append(dataset)
         except (OSError, ValueError, ImportError) as error:
             said = f"{dataset}: {error}"
         if said is not None:
@@ -33,7 +41,10 @@ def dashboard_command(datasets: tuple[str, ...], port: int, all_clips: bool = Fa
             click.echo(f"error: port {port} is taken; choose another with --port, or --port 0 for any", err=True)
             sys.exit(2)
         port = probe.getsockname()[1]
+    from pipelines.dashboard.registry import Runs
     from pipelines.dashboard.server import serve  # takes seconds, for which nobody waits to be refused
 
-    address = f"http://127.0.0.1:{port}/   (Ctrl-C ends it)"
-    serve(datasets, port=port, all_clips=all_clips, on_listening=lambda: click.echo(address))
+    first_page = f"r/{quote(next(iter(Runs(runs).listed())))}" if datasets[0] in runs else ""
+    address = f"http://127.0.0.1:{port}/{first_page}   (Ctrl-C ends it)"
+    roots = [dataset for dataset in datasets if dataset not in runs]
+    serve(roots, port=port, all_clips=all_clips, on_listening=lambda: click.echo(address), runs=runs)

@@ -268,7 +268,7 @@ def _listed(data: OpenDataset, asked: QueryParams, wanted: _Wanted, images: Mapp
     if concept and not key:
         question, cutoff, least = _concepts.question_of(data, concept), None, 0.0
     query = listing.Query(asked.getlist("where"), source, verdict, "", sort, cutoff, question, least)
-    key = key or browser.start(query)
+    key = key or browser.start(query, [each for each in asked.get("ids", "").split(",") if each])
     shown = browser.summary(key) | {"clips": browser.tiles(key, offset, query.sort, details=not is_first)}
     timeline = browser.timeline(query.source) if query.source else None
     if timeline and timeline["short_s"]:

@@ -15,7 +15,7 @@ import numpy as np
 from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
 from curation.decisions.by_part import ClipSet
-from curation.decisions.clip_ids import known_places
+from curation.decisions.clip_ids import known_places, with_ids
 from curation.decisions.columns import Column, suggested
 from curation.decisions.decide import outcome
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, choices, crop_limit, has_masks, overridden, reasons
@@ -62,10 +62,10 @@ class Browser:
         self.bounds: list[Bound] = data.bounds(view.rules, view.recorded)
         self._listings: dict[str, listing.Answer] = self.scores.once("listings", dict)
 
-    def start(self, query: listing.Query) -> str:
+    def start(self, query: listing.Query, ids: Sequence[str] = ()) -> str:
         """Answer a query. Returns the key of the result, which stays as it is while its clips are edited: further
-        pages skip no clip, and "select all" means the clips that were counted."""
-        return self.remember(self._listed(query))
+        pages skip no clip, and "select all" means the clips that were counted. `ids` limits it to these clips."""
+        return self.remember(self._listed(query, ids))
 
     def saved_decision(self) -> str:
         """Return the name of the decision that is shown. Raises DatasetError if the filters are not saved."""
@@ -81,13 +81,15 @@ class Browser:
             self._listings.pop(oldest, None)
         return key
 
-    def _listed(self, query: listing.Query) -> listing.Answer:
+    def _listed(self, query: listing.Query, ids: Sequence[str] = ()) -> listing.Answer:
         """Only here, where a person sees the result before editing it, does a part of a name select sources."""
         scores, by_column = self.scores, replace(query, source="", sort=_column_sort(query.sort))
         within = clips_of_sources(scores, _sources.matching_ids(scores, query.source)) if query.source else None
+        if ids:
+            within = with_ids(scores, ids) if within is None else within & with_ids(scores, ids)
         result = listing.answer(scores, self.edits, self.bounds, by_column, self._search, within=within)
         if query.question and not len(result.clips) and query.min_similarity is query.min_probability is None:
-            closest = self._listed(replace(query, min_probability=0.0, sort=""))
+            closest = self._listed(replace(query, min_probability=0.0, sort=""), ids)
             notes = ["no clip reaches the cut-off; these are the closest"] if len(closest.clips) else []
             clips = ClipList.of(scores, closest.clips.page(0, PAGE))
             return replace(closest, clips=clips, notes=result.notes + notes, cutoff=result.cutoff)

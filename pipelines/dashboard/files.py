@@ -119,7 +119,7 @@ def routes(registry: Registry) -> APIRouter:
             raise HTTPException(404, str(error)) from None
         if data is None:
             return Response(status_code=204)
-        return _ranged(request, len(data), f"{clip_id}-{plan.key}", "video/mp4", lambda at, n: data[at : at + n])
+        return ranged(request, len(data), f"{clip_id}-{plan.key}", "video/mp4", lambda at, n: data[at : at + n])
 
     @router.get("/d/{name}/clip/{clip_id}.jpg")
     @as_listed(shared=True)
@@ -143,7 +143,7 @@ def routes(registry: Registry) -> APIRouter:
         if not stored:
             raise HTTPException(404, "this clip has no thumbnail")
         data = delivered_thumbnail(stored, plan)
-        return _ranged(request, len(data), f"{clip_id}-{plan.key}", "image/jpeg", lambda at, n: data[at : at + n])
+        return ranged(request, len(data), f"{clip_id}-{plan.key}", "image/jpeg", lambda at, n: data[at : at + n])
 
     @router.get("/d/{name}/download.{kind}")
     def download(request: Request, name: str, kind: str) -> Response:
@@ -196,7 +196,7 @@ def as_cells(column: pa.Array) -> pa.Array:
 def _piece(request: Request, where: OpenDataset, row: dict[str, Any], what: str, kind: str) -> Response:
     """A clip or a thumbnail, whole or the range asked for. Raises FileNotFoundError without its tar."""
     size, read = _member(where, row, what)
-    return _ranged(request, size, f"{row['clip_id']}-{what}", kind, read)
+    return ranged(request, size, f"{row['clip_id']}-{what}", kind, read)
 
 
 def _member(where: OpenDataset, row: dict[str, Any], what: str) -> tuple[int, _Read]:
@@ -215,7 +215,8 @@ def _member(where: OpenDataset, row: dict[str, Any], what: str) -> tuple[int, _R
     return size, lambda at, count: storage.read_range(path, offset + at, count)
 
 
-def _ranged(request: Request, size: int, tag: str, kind: str, read: _Read) -> Response:
+def ranged(request: Request, size: int, tag: str, kind: str, read: _Read) -> Response:
+    """Answer with the range of `size` bytes that the request asks for. `tag` names their content."""
     first, last, partial = _asked(request.headers.get("range"), size)
     headers = {
         "Accept-Ranges": "bytes",

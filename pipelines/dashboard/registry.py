@@ -1,9 +1,12 @@
-"""The datasets that a dashboard shows. Nothing else on the machine can be named by a request."""
+"""The datasets and runs that a dashboard shows. Nothing else on the machine can be named by a request."""
 
+import os
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
+from curation.fetch.location import local_path
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.part_cache import use_server_memory
 from pipelines.dashboard.datasets import OpenDataset
@@ -45,6 +48,10 @@ class Registry:
     def __len__(self) -> int:
         return len(self._listed())
 
+    def names_by_place(self) -> dict[str, str]:
+        """Return the name of each dataset by its `real_place`."""
+        return {real_place(root): name for name, root in self._listed().items()}
+
     def get(self, name: str) -> OpenDataset | None:
         """The dataset of that name, if it is one of those shown. Others that were not asked for lately are closed."""
         self._now()
@@ -56,6 +63,51 @@ class Registry:
         for each in idle:
             each.close()
         return found
+
+
+class ListedRun(NamedTuple):
+    """A run's output. A service also knows its `state`, such as "queued", and a sentence about that."""
+
+    output: str
+    state: str = ""
+    detail: str = ""
+
+
+class Runs:
+    """The training runs by the name that links use, given as a `Registry`'s datasets are.
+
+    Args:
+        state_of: returns the `state` and `detail` of a run, for a service that looks them up one at a time.
+    """
+
+    def __init__(
+        self,
+        outputs: Iterable[str] | Callable[[], Mapping[str, str | ListedRun]] = (),
+        *,
+        state_of: Callable[[str], tuple[str, str]] | None = None,
+    ) -> None:
+        if callable(outputs):
+            self._listed = outputs
+        else:
+            named = _named(outputs)
+            self._listed = lambda: named
+        self._state_of = state_of
+
+    def listed(self) -> dict[str, ListedRun]:
+        return {name: ListedRun(run) if isinstance(run, str) else run for name, run in self._listed().items()}
+
+    def state_of(self, name: str) -> tuple[str, str]:
+        """Return what the service says of a run, if anything."""
+        if self._state_of is not None:
+            return self._state_of(name)
+        run = self.listed().get(name, ListedRun(""))
+        return run.state, run.detail
+
+
+def real_place(root: str) -> str:
+    """Return one spelling for all that name the same folder. Nothing is opened for it."""
+    path = local_path(root)
+    return root.rstrip("/") if path is None else os.path.realpath(path)
 
 
 def _named(roots: Iterable[str]) -> dict[str, str]:

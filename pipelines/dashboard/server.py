@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from urllib.parse import quote
 
 from fastapi import FastAPI, Request
 from nicegui import app as pages
@@ -32,7 +33,9 @@ from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.live_page import LivePage
 from pipelines.dashboard.page import background, fault, frame, head, html, notice
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.registry import Registry, Runs, real_place
+from pipelines.dashboard.run_page.folder import datasets_of
+from pipelines.dashboard.run_page.routes import run_routes
 from pipelines.dashboard.statistics_page import read_statistics, show_edges, show_statistics
 from pipelines.dashboard.view import View, read_view
 
@@ -41,7 +44,16 @@ _PATIENCE_S = 120.0  # opening ten million clips takes a while; the page waits
 _RECONNECT_S = 20.0  # NiceGUI derives its ping timeout from this; with its 3 s, pages on a busy machine reload
 
 
-def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", runs_jobs: bool = False) -> None:
+def attach(
+    app: FastAPI,
+    registry: Registry,
+    *,
+    base: str = "",
+    home: str = "",
+    runs_jobs: bool = False,
+    runs: Runs | None = None,
+    train_link: str = "",
+) -> None:
     """Add the dashboard of these datasets to an application, under the path `base` (such as "/dashboard").
 
     How a service mounts it, after its own routes (what is mounted last answers every path that is left below `base`):
@@ -53,11 +65,14 @@ def attach(app: FastAPI, registry: Registry, *, base: str = "", home: str = "", 
     `home` is what the pages call the link to `base`/, where the application has a page of its own there.
     `runs_jobs` lets Browse run `clipmill score` on this machine; without it, the page shows the command. It also lets
     a person at this machine export to any folder.
+    `runs` get their pages at `base`/r/NAME. `train_link` is the application's page that starts one on `{dataset}`.
     """
+    runs = runs or Runs()
     app.include_router(routes(registry), prefix=base)
     app.include_router(browse_routes(registry, base, home, runs_jobs), prefix=base)
     app.include_router(export_routes(registry, base, home, runs_jobs), prefix=base)
-    _pages(registry, base, home)
+    app.include_router(run_routes(runs, registry, base, home), prefix=base)
+    _pages(registry, runs, base, home)
     pages.on_page_exception(lambda error: _broken(error, base))
     ui.run_with(
         app,
@@ -78,10 +93,11 @@ def serve(
     port: int = 8080,
     all_clips: bool = False,
     on_listening: Callable[[], None] = lambda: None,
+    runs: Sequence[str] = (),
 ) -> None:
     """Serve the dashboard until interrupted. On a loopback address only requests that name this machine are answered,
     so that no page elsewhere can reach it through a name of its own. `on_listening` is called once it answers.
-    `all_clips` has no effect."""
+    `all_clips` has no effect. `runs` are the outputs of training runs, whose datasets are shown too."""
     import uvicorn
 
     class Server(uvicorn.Server):
@@ -93,8 +109,9 @@ def serve(
     app = FastAPI(title="Clipmill", docs_url=None, redoc_url=None, openapi_url=None)
     if host in ("127.0.0.1", "localhost", "::1"):
         app.add_middleware(TrustedHostMiddleware, allowed_hosts=_LOCAL)
-    registry = Registry(roots)
-    attach(app, registry, runs_jobs=True)
+    given = set(map(real_place, roots))
+    registry = Registry([*roots, *(root for root in datasets_of(runs) if real_place(root) not in given)])
+    attach(app, registry, home="Runs" if runs else "", runs_jobs=True, runs=Runs(runs))
     threading.Thread(target=_open_all, args=(registry,), daemon=True).start()
     with suppress(KeyboardInterrupt):  # uvicorn raises it again once it has shut down
         Server(uvicorn.Config(app, host=host, port=port, log_level="warning")).run()
@@ -118,7 +135,7 @@ def _open_all(registry: Registry) -> None:
                 dataset.prepare_finding()
 
 
-def _pages(registry: Registry, base: str, home_name: str) -> None:
+def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
     async def opened(name: str, here: str) -> OpenDataset | None:
         """The dataset, its frame drawn and its scores open; None when a sentence stands there instead."""
         shared = registry.get(name)
@@ -171,11 +188,15 @@ def _pages(registry: Registry, base: str, home_name: str) -> None:
     @ui.page("/", response_timeout=_PATIENCE_S)
     async def home() -> None:
         datasets = list(registry)
-        if len(datasets) == 1:
+        if len(datasets) == 1 and not runs.listed():
             ui.navigate.to(f"/d/{datasets[0].name}")  # NiceGUI puts what it is mounted under before it
             return
         frame(registry, None, "", base)
         with ui.element("div").classes("home"):
+            for name in runs.listed():
+                with ui.link(target=f"/r/{quote(name)}").classes("panel"):
+                    ui.label(name).style("font-size: 17px; font-weight: 650")
+                    ui.label("training run").classes("hint")
             for dataset in datasets:
                 with ui.link(target=f"/d/{dataset.name}").classes("panel"):
                     ui.label(dataset.name).style("font-size: 17px; font-weight: 650")

@@ -4,10 +4,12 @@ import hashlib
 from functools import cache
 from pathlib import Path
 
+import nicegui
 from fastapi import HTTPException
 from fastapi.responses import Response
 
 _FOLDER = Path(__file__).with_name("static")
+_ECHARTS = Path(nicegui.__file__).with_name("elements") / "echart" / "dist"  # served as echarts/
 _MEDIA_TYPES = {".js": "text/javascript", ".css": "text/css"}
 
 
@@ -27,7 +29,8 @@ def static_file(version: str, name: str) -> Response:
 @cache
 def _files() -> dict[str, bytes]:
     paths = sorted(path for path in _FOLDER.rglob("*") if path.suffix in _MEDIA_TYPES)
-    return {path.relative_to(_FOLDER).as_posix(): path.read_bytes() for path in paths}
+    own = {path.relative_to(_FOLDER).as_posix(): path.read_bytes() for path in paths}
+    return own | {f"echarts/{path.name}": path.read_bytes() for path in sorted(_ECHARTS.glob("*.js"))}
 
 
 @cache

@@ -55,6 +55,7 @@ class Trial:
         self.subjects = SEEN * repeats or SEEN[:2]
         decisions = dict.fromkeys(("I", "II", "III"), "usable")
         self._recipe = yaml.safe_load(recipe(str(work / "shapes"), decisions, tiny=True, mini=True).text)
+        self._recipe["saving"]["validate_every"] = 0  # nobody looks at these videos
         self.stages: list[dict[str, Any]] = self._recipe["stages"]
 
     def train(self, name: str, stages: Sequence[dict[str, Any]], start: Path | None = None) -> list[Path]:

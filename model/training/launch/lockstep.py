@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,6 +22,7 @@ from model.data.shards import DataError
 from model.training.launch.failures import RankLost, is_permanent
 from model.training.launch.ranks import Ranks
 from model.training.launch.stalls import LOADING, StallWatch
+from model.training.reports.batches import BatchClip, gather_clips
 from model.training.stage_data.feed import WaitAbandoned
 from model.training.stage_data.run_data import DataWatch
 from model.training.step.update import RankResult
@@ -57,6 +58,7 @@ class StepResult:
     replaced: int
     is_save_due: bool = False
     is_skipped: bool = False
+    clips: Sequence[BatchClip] = ()  # in order, and only on the first rank
 
 
 class Lockstep:
@@ -128,7 +130,7 @@ class Lockstep:
         return StepResult(
             losses=ordered(losses), sigmas=ordered(sigmas), waited_s=float(told["waited_s"].max()), flops=mine.flops,
             stop=bool(told["stop"].any()), replaced=int(told["replaced"].sum()),
-            is_save_due=bool(told["is_save_due"][0]),
+            is_save_due=bool(told["is_save_due"][0]), clips=gather_clips(samples, self._ranks.control),
         )  # fmt: skip
 
     def _left_s(self, done: int) -> float:

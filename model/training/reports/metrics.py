@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 import torch
 
+from curation.runs.files import METRICS
 from model.training.reports._metrics_file import INTERRUPTIONS, MetricsFile
 
 log = logging.getLogger("clipmill.train")
@@ -70,7 +71,7 @@ class Metrics:
     def __init__(self, folder: Path, *, every: int, steps: int, first: int = 0) -> None:
         """`first`: updates that were done before; what an earlier attempt wrote beyond them is taken back."""
         folder.mkdir(parents=True, exist_ok=True)
-        self.path = folder / "metrics.jsonl"
+        self.path = folder / METRICS
         self._file = MetricsFile(self.path, first)
         self._every, self._steps = every, steps
         self._timed_from: tuple[int, float] | None = None  # the first step of this attempt, and its end

@@ -1,16 +1,24 @@
-"""What the first rank writes while a stage trains: its metrics, and how far the attempt has come."""
+"""What the first rank writes while a stage trains: its metrics, each step's clips, and how far it has come."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from curation.dataset.storage import Storage
+from curation.runs.curves import Curves
+from curation.runs.files import METRICS, batches_file
 from model.training._output import Folder, log_folder, upload_logs
 from model.training.launch.attempt import Attempt
+from model.training.launch.lockstep import StepResult
 from model.training.output_lock import check_current
+from model.training.reports.batches import BatchLog
 from model.training.reports.metrics import Metrics
+
+CACHE_EVERY = 10_000
+"""Steps from which a checkpoint renews the cache of the curves. The run's page parses that many lines in 40 ms."""
 
 
 @dataclass
@@ -19,20 +27,35 @@ class StageLog:
 
     attempt: Attempt
     metrics: Metrics
+    batches: BatchLog
     local: Path
     folder: Folder
+    _step: int = 0
+    _cached_step: int = 0
 
-    def step(self, step: int, values: dict[str, float]) -> None:
-        """Write a step's line, with what the run has lost so far."""
+    def step(self, step: int, values: dict[str, float], result: StepResult) -> None:
+        """Write a step's lines, with what the run has lost so far."""
         check_current()
+        self.batches.append(step, result.clips, result.losses, result.sigmas)
         if self.attempt.history is not None:
             values = values | {"kept_time_fraction": self.attempt.history.kept_fraction()}
         self.metrics.step(step, values, self.attempt.interruptions())
+        self._step = step
 
     def flush(self) -> None:
         """Call this before a checkpoint, so that a resumed log has no gap."""
         check_current()
-        upload_logs(self.local, self.folder)
+        if self._step - self._cached_step >= CACHE_EVERY:
+            self._cache_curves()
+        if upload_logs(self.local, self.folder):
+            self.batches.remove_complete()
+
+    def _cache_curves(self) -> None:
+        with suppress(OSError):  # without it, the page only opens more slowly
+            curves = Curves(Storage(self.local))
+            curves.refresh()
+            curves.write_cache()
+            self._cached_step = self._step
 
 
 @contextmanager
@@ -40,7 +63,8 @@ def stage_log(folder: Folder, attempt: Attempt, *, every: int, first: int, steps
     """Open the log of a stage that trains from step `first`."""
     check_current()
     with (
-        log_folder(folder, "metrics.jsonl") as local,
+        log_folder(folder, METRICS, batches_file(first + 1)) as local,
         closing(Metrics(local, every=every, first=first, steps=steps)) as metrics,
+        closing(BatchLog(local)) as batches,
     ):
-        yield StageLog(attempt, metrics, local, folder)
+        yield StageLog(attempt, metrics, batches, local, folder)

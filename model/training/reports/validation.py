@@ -2,12 +2,13 @@
 
 A clip is taken at the size of its aspect-ratio bucket. Every rank samples its own clips with the same number of
 evaluations, so that a sharded network runs on all of them in step. Written as video, one file per clip: left the clip,
-right the sample.
+right the sample. A JSON file of the same name has its prompt.
 """
 
 from __future__ import annotations
 
 import itertools
+import json
 import logging
 import math
 from collections.abc import Iterator
@@ -21,6 +22,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
+from curation.runs.files import SAMPLES
 from model.data._splits import held_out_folders
 from model.data.dataset import ClipDataset, Source
 from model.data.sample import TrainingSample
@@ -105,7 +107,7 @@ class Validation:
         trainer = self.trainer
         averaged = trainer.ema.swapped_in() if trainer.ema is not None else nullcontext()
         scores = []
-        with log_folder(trainer.folder / "samples") as folder, averaged, evaluating(trainer.model.unet):
+        with log_folder(trainer.folder / SAMPLES) as folder, averaged, evaluating(trainer.model.unet):
             for sample in self.samples:
                 try:
                     made = self._sample(sample)
@@ -120,10 +122,13 @@ class Validation:
                 picture = made if truth is None else torch.cat([truth.expand(len(made), -1, -1, -1), made], dim=-1)
                 key = sample.key[-24:].replace("/", "-")  # a key may name folders of its shard
                 name = f"step-{step:08d}-{key}-{sample.ordinal - 2**62}.mp4"
+                prompt = sample.caption if trainer.stage.task == "text_to_video" else None
+                about = {"clip": sample.key, "prompt": prompt, "is_beside_clip": truth is not None}
                 check_current()
                 try:
+                    (folder / name).with_suffix(".json").write_text(json.dumps(about) + "\n")
                     write_video(picture, folder / name, fps=max(1.0, sample.fps))
-                except VideoFileError as error:  # a full disk does not end the run through its samples
+                except (VideoFileError, OSError) as error:  # a full disk does not end the run through its samples
                     log.error("%s", error)
         everyone: list[Any] = [None] * trainer.ranks.world
         dist.all_gather_object(everyone, scores, group=trainer.ranks.control)

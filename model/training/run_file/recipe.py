@@ -86,8 +86,9 @@ _MINI = {
     "model": {"size": "mini", "autoencoder": "haar-1x4", "text_encoder": "words"},
     # Micro-batches of 4, so that two ranks can share a batch of 8.
     "compute": {"precision": "fp32", "checkpointing": "none", "micro_batch": 4, "exact": False},
-    "saving": {"every": 200, "log_every": 50, "held_out_every": 200, "held_out_clips": 16, "validate_every": 0},
-}
+    "saving": {"every": 200, "log_every": 50, "held_out_every": 200, "held_out_clips": 16, "validate_every": 100,
+               "validation_clips": 4, "validation_steps": 10},
+}  # fmt: skip
 
 
 @dataclass

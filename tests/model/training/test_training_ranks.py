@@ -89,6 +89,8 @@ def test_a_run_stopped_and_killed_ends_on_the_same_bits_whatever_the_number_of_r
     for weights in (UNET, LORA):
         assert same_bits(load_file(one_rank / weights), load_file(output / weights)) == []
     assert not list(checkpoints.glob("*.tmp"))
+    batches = f"{STAGE}/batches/00000001.jsonl"
+    assert (output / batches).read_text() == (one_rank / batches).read_text()
 
 
 def test_muon_resumes_on_another_number_of_ranks(tmp_path: Path, several_shards: Path) -> None:

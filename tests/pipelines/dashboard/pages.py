@@ -36,7 +36,8 @@ def serving(*roots: Path, probe: str = "download.csv?rules=%7B%7D") -> Iterator[
     try:
         assert server.stdout is not None
         address = server.stdout.readline().split()[0].rstrip("/")
-        fetch(f"{address}/d/{roots[0].name}/{probe}")  # at once: it prints its address only when it listens
+        if probe:
+            fetch(f"{address}/d/{roots[0].name}/{probe}")  # at once: it prints its address only when it listens
         yield address
     finally:
         assert server.stdout is not None

@@ -93,7 +93,7 @@ function start() {
     if (event.target.closest("a")) {
       if (modified || isReview()) return;
       event.preventDefault();
-      go({ source: clips[index].source, q: null, like: null, image: null, concept: null, where: null, verdict: null, sort: null });
+      go({ source: clips[index].source, q: null, like: null, image: null, concept: null, where: null, verdict: null, sort: null, ids: null });
     } else if (isAudit()) tileOf(event).querySelector("video")?.requestFullscreen();
     else if (modified || event.shiftKey || selectedCount() || event.target.closest(".check")) select(index, event.shiftKey);
     else openClicked(clips[index].id);

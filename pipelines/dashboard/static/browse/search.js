@@ -82,6 +82,6 @@ export function startSearch() {
   document.addEventListener("drop", (event) => take(event, event.dataTransfer?.files));
   document.addEventListener("dragover", (event) => { if (event.dataTransfer?.types.includes("Files")) event.preventDefault(); });
   $("cutoff").onchange = (event) => go({ min: event.target.value, cutoff: null });
-  $("similar").onclick = () => go({ like: clips[opened].id, q: null, image: null, concept: null, cutoff: null, source: null, sort: null });
+  $("similar").onclick = () => go({ like: clips[opened].id, q: null, image: null, concept: null, cutoff: null, source: null, sort: null, ids: null });
   $("save-view").onclick = askSave;
 }

@@ -101,6 +101,7 @@ function showQuery() {
   const chip = (text, changes) => element("button", { onclick: () => go(changes), ariaLabel: `Remove the filter ${text}` }, text);
   $("chips").replaceChildren(...where.map((each) => chip(each, { where: where.filter((other) => other !== each) })));
   if (query.get("source")) $("chips").append(chip(`source: ${$("source").source.value}`, { source: null }));
+  if (query.get("ids")) $("chips").append(chip("the clips of a training step", { ids: null }));
   emit("asked", chip);
 }
 

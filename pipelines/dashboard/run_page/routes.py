@@ -1,0 +1,152 @@
+"""The page's requests. None of them changes anything."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+from urllib.parse import quote
+
+from fastapi import APIRouter, HTTPException, Query, Request
+from fastapi.responses import HTMLResponse, JSONResponse, Response
+
+from curation.runs.files import SAMPLES
+from curation.url_secrets import without_secrets
+from pipelines.dashboard.files import ranged
+from pipelines.dashboard.page import head
+from pipelines.dashboard.registry import Registry, Runs
+from pipelines.dashboard.run_page import _differences
+from pipelines.dashboard.run_page._charts import Charts
+from pipelines.dashboard.run_page._download import tar_of
+from pipelines.dashboard.run_page._status import read_status
+from pipelines.dashboard.run_page._step import link_clips, read_step
+from pipelines.dashboard.run_page._videos import VIDEO_NAME, sampled_steps, videos_of
+from pipelines.dashboard.run_page.folder import RunFolder
+from pipelines.dashboard.static_files import static_link
+from pipelines.report import figures
+
+_TILES = 24  # of a step, at a time
+_POLL_MS, _STORE_POLL_MS = 2000, 10_000
+
+
+def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRouter:
+    """The clips of a run are shown only if their dataset is one of `datasets`."""
+    router = APIRouter(prefix="/r/{name}", include_in_schema=False)
+    charts = Charts()
+
+    @contextmanager
+    def opened(name: str) -> Iterator[RunFolder]:
+        listed = runs.listed().get(name)
+        if listed is None:
+            raise HTTPException(404, f"there is no run called {name} here")
+        try:
+            yield RunFolder(listed.output)
+        except OSError as error:
+            code = 404 if isinstance(error, FileNotFoundError) else 400
+            raise HTTPException(code, without_secrets(str(error))) from None
+
+    def link_of(name: str) -> str:
+        return f"{base}/r/{quote(name)}"
+
+    def part(macro: str, name: str, **values: Any) -> str:
+        template = figures.environment().get_template("dashboard/run_page/parts.html.j2")
+        module = template.make_module({"base": base, "link": link_of(name), "name": name})
+        return str(getattr(module, macro)(**values))
+
+    @router.get("")
+    def page(name: str) -> HTMLResponse:
+        with opened(name) as run:
+            poll_ms = _POLL_MS if run.storage.is_local else _STORE_POLL_MS
+        settings = {"link": link_of(name), "name": name, "pollMs": poll_ms}
+        template = figures.environment().get_template("dashboard/run_page/page.html.j2")
+        around = {"head": head(base), "static": static_link(base), "base": base, "home": home}
+        others = sorted(set(runs.listed()) - {name})
+        return HTMLResponse(template.render(name=name, settings=settings, others=others, **around))
+
+    @router.get("/status")
+    def status(name: str, stage: int | None = None) -> dict[str, Any]:
+        """Without a `stage`, the page follows the one that trains."""
+        with opened(name) as run:
+            found = read_status(run)
+            shown = found.current if stage is None else found.stages[run.stage(stage).number - 1]
+            steps = sampled_steps(run, shown.stage) if shown else []
+        state, detail = runs.state_of(name)
+        if state and state != found.state:
+            found.state, found.detail, found.left_s = state, "", None
+        found.detail = detail or found.detail
+        number = shown.stage.number if shown else 0
+        return {
+            "state": found.state,
+            "stage": number,
+            "step": shown.step if shown else 0,
+            "steps": shown.stage.steps if shown else 0,
+            "written": shown.last.get("time") if shown else None,
+            "sampled": steps,
+            "interrupted": [each.step for each in found.interruptions if each.stage == number],
+            "summary": part("summary", name, status=found, shown=number),
+            "interruptions": part("interruptions", name, status=found),
+        }
+
+    @router.get("/curves")
+    def curves(name: str, stage: int, first: int = 0, last: int | None = None, other: str = "") -> JSONResponse:
+        with opened(name) as run:
+            shown = run.stage(stage)
+            found = {"own": charts.series(run, shown, first, last), "other": {}, "latest": charts.latest(run, shown)}
+        if other:
+            with opened(other) as second:
+                if (its_stage := second.stage_like(shown)) is not None:
+                    found["other"] = charts.series(second, its_stage, first, last)
+        return JSONResponse(found)
+
+    @router.get("/data")
+    def data(name: str, stage: int, other: str = "") -> dict[str, str]:
+        """The run's data, and what differs in the `other` run."""
+        with opened(name) as run:
+            rows = {name: _differences.data_rows(run, datasets)}
+            if not other:
+                return {"data": part("data", name, rows=rows), "differences": ""}
+            with opened(other) as second:
+                shown = run.stage(stage)
+                rows[other] = _differences.data_rows(second, datasets)
+                keys = _differences.run_file_differences(run, second)
+                overlap = _differences.clip_overlap(run, second, shown)
+                stages = shown, second.stage_like(shown)
+        differences = part("differences", name, other=other, keys=keys, overlap=overlap, stages=stages)
+        return {"data": part("data", name, rows=rows), "differences": differences}
+
+    @router.get("/step")
+    def step(name: str, stage: int, step: int = Query(ge=1), offset: int = Query(0, ge=0)) -> dict[str, Any]:
+        with opened(name) as run:
+            shown = run.stage(stage)
+            is_taken = step <= read_status(run).stages[stage - 1].step  # a resumed run has taken later ones back
+            clips = read_step(run, shown, step) if is_taken else []
+            tiles = clips[offset : offset + _TILES]
+            links = link_clips(run, tiles, datasets, base)
+        about = {"clips": clips, "tiles": tiles, "links": links, "is_taken": is_taken}
+        return {
+            "about": part("about_step", name, **about),
+            "tiles": part("tiles", name, tiles=tiles, clips=clips),
+            "hasMore": offset + _TILES < len(clips),
+        }
+
+    @router.get("/videos")
+    def videos(name: str, stage: int, step: int) -> dict[str, str]:
+        with opened(name) as run:
+            return {"html": part("videos", name, videos=videos_of(run, run.stage(stage), step), stage=stage)}
+
+    @router.get("/video")
+    def video(request: Request, name: str, stage: int, file: str) -> Response:
+        if not VIDEO_NAME.fullmatch(file):
+            raise HTTPException(404, "this run has no such video")
+        with opened(name) as run:
+            data = run.storage.read(f"{run.stage(stage).folder}/{SAMPLES}/{file}")
+        return ranged(request, len(data), quote(file), "video/mp4", lambda at, size: data[at : at + size])
+
+    @router.get("/model")
+    def model(name: str, stage: int) -> Response:
+        with opened(name) as run:
+            wanted = run.stage(stage)
+            if (result := run.result(wanted)) is None:
+                raise HTTPException(404, f"the stage {wanted.name} has no finished model")
+            folder = f"{name}-{wanted.folder}".replace("/", "-")
+            return tar_of(run.storage.below(f"{wanted.folder}/{result}"), folder)
+
+    return router
