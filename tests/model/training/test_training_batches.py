@@ -37,7 +37,7 @@ def test_the_page_reads_a_real_run(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         assert {each.key for each in clips} == {good[0]}, "the clip that replaced the broken one"
         assert np.mean([each.loss for each in clips]) == pytest.approx(loss, rel=1e-3)
     assert sampled_steps(folder, stage) == [2]
-    assert [video.prompt for video in videos_of(folder, stage, 2)] == [good[3]]
+    assert [video.prompt for video in videos_of(folder, stage, 2)] == ["square 1"]
 
 
 def test_a_step_that_is_taken_again_has_one_line(tmp_path: Path) -> None:

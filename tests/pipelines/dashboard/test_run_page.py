@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 import tarfile
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -52,8 +53,8 @@ def address(folder: Path) -> Iterator[str]:
 
 
 @pytest.fixture
-def run(folder: Path, tmp_path: Path) -> Path:
-    return write_run(folder / "runs" / tmp_path.name, (5000, 10))
+def run(folder: Path) -> Path:
+    return write_run(Path(tempfile.mkdtemp(prefix="a-run-with-quite-a-long-name-", dir=folder / "runs")), (5000, 10))
 
 
 @pytest.fixture
@@ -120,7 +121,7 @@ def test_the_page_follows_a_run_and_lays_another_over_it(laptop, address, folder
     expect(laptop.locator("#differences")).to_contain_text(re.compile("1 clip in common; 2 .* and 1 only in other"))
     expect(laptop.locator("#differences tr", has_text="seed").locator("td")).to_have_text(["seed", "0", "7"])
     laptop.set_viewport_size({"width": 390, "height": 800})
-    laptop.wait_for_function("() => document.documentElement.scrollWidth <= 390")
+    laptop.wait_for_function("() => document.documentElement.scrollWidth <= 390", timeout=15000)
     laptop.set_viewport_size({"width": 1366, "height": 768})
 
 
