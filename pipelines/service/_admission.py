@@ -12,7 +12,7 @@ from curation.scoring.custom import installed
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.preflight import Refused, check_weights
 from pipelines.job.resources.admission import admit, least_cpus
-from pipelines.job.resources.demands import demands_of, gpus_for, scoring_pools
+from pipelines.job.resources.demands import demands_of, gpus_placed_by_ray, scoring_pools, with_footprints
 from pipelines.job.resources.nodes import nodes_of
 from pipelines.service._store import JobError
 from pipelines.service.record import is_job_id
@@ -87,8 +87,9 @@ def least_needs_of(spec: Spec, ray: RayJobs) -> Needs:
         pools = admit(spec, tasks, nodes)
     except Refused as error:
         raise JobError(422, f"spec: {error}") from None
-    scoring = list(scoring_pools(pools).values())
-    gpus = gpus_for(scoring)
-    if any(pool.footprint for pool in scoring) and any(node.gpus for node in nodes):
-        gpus += 1  # for the models that the job places by itself
+    placed, _ = with_footprints(spec, tasks, pools, sum(len(node.gpus) for node in nodes))
+    scoring = list(scoring_pools(placed).values())
+    gpus = gpus_placed_by_ray(scoring)
+    if any(pool.footprint for pool in scoring):
+        gpus += 1  # for the models that the job places by itself, which share GPUs
     return Needs(least_cpus(demands_of(spec, tasks, pools)), gpus)

@@ -45,8 +45,9 @@ def save_log(storage: Storage, ray: RayJobs, record: Record) -> None:
 
 def last_message(storage: Storage, record: Record) -> str | None:
     """The last thing that a job said about itself in this attempt unless it then made progress, or a run's error."""
-    printed = saved_log(storage).rpartition(headline(record))[2].rpartition(_IN_PROGRESS_LINES)[2]
-    mark = "Error: " if record.kind == "run" else "clipmill: "
+    printed, mark = saved_log(storage).rpartition(headline(record))[2], "Error: "
+    if record.kind == "job":
+        printed, mark = printed.rpartition(_IN_PROGRESS_LINES)[2], "clipmill: "
     said = [line for line in printed.splitlines() if line.startswith(mark)]
     return said[-1].removeprefix(mark) if said else None
 

@@ -148,7 +148,7 @@ class Scheduler:
 
     def _work_done(self, record: Record) -> int:
         if record.kind == "run":
-            return saved_steps(self._store.storage(record.id))
+            return saved_steps(self._store.root.url(record.id))
         return self._store.tally(record.id).sources_done
 
     def _settle(self, record: Record, seen: RayJob | None) -> None:

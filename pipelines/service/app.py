@@ -15,6 +15,7 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Match, Route
 from starlette.types import Receive, Scope, Send
 
+from curation.url_secrets import public
 from pipelines.service.auth import Failures, Gate, refusal
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.ownership import Ownership
@@ -74,16 +75,30 @@ def create_app(
     nothing = _Nothing(app.router.routes[:])
     app.router.routes += [Route("/api", nothing), Route("/api/{rest:path}", nothing)]
     if dashboard:
-        from pipelines.dashboard.registry import Registry
-        from pipelines.dashboard.server import attach
-
-        datasets = Registry(lambda: {job.record.id: job.output for job in jobs.list() if job.record.kind == "job"})
-        attach(app, datasets, home="Jobs")
+        _attach_dashboard(app, jobs)
     app.add_middleware(Ownership, jobs=jobs)
     app.add_middleware(Gate, tokens=tokens, failures=failures, require_token=require_token)
     if not require_token:
         app.add_middleware(TrustedHostMiddleware, allowed_hosts=_LOCAL_NAMES)
     return app
+
+
+def _attach_dashboard(app: FastAPI, jobs: Jobs) -> None:
+    from pipelines.dashboard.registry import ListedRun, Registry, Runs
+    from pipelines.dashboard.server import attach
+
+    def datasets() -> dict[str, str]:
+        return {job.record.id: jobs.storage(job.record.id).root for job in jobs.list() if job.record.kind == "job"}
+
+    def runs() -> dict[str, ListedRun]:
+        listed = {}
+        for run in jobs.list():
+            if run.record.kind == "run":
+                detail = f"It {run.waits_for}." if run.waits_for else public(run.record.message or "")
+                listed[run.record.id] = ListedRun(run.output, run.state, detail)
+        return listed
+
+    attach(app, Registry(datasets), home="Jobs", runs=Runs(runs), train_link="/jobs/{dataset}/train")
 
 
 class _Nothing:

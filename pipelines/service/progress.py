@@ -79,7 +79,7 @@ def progress_of(jobs: Jobs, job: str) -> ProgressOut:
         usage=live.usage if live else None,
         bottleneck=live.usage.advice() if live and live.usage else None,
         kept=_kept(jobs, job) if state in ENDED and not is_run else None,
-        training=training_of(jobs.storage(job), is_running=state == "running") if is_run else None,
+        training=training_of(found.output, is_running=state == "running") if is_run else None,
     )
 
 

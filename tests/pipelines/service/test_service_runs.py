@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import time
 from pathlib import Path
 
 import pytest
@@ -51,10 +52,11 @@ def start(service: Service, run: str = "first", cpus: float = 2) -> None:
 
 def train_to(folder: Path, step: int) -> None:
     """Write what a run has when it has saved this step."""
-    attempt = {"reached": [1, step, "images"], "saved": [1, step, "images"]}
+    position, began = [1, step, "images"], time.time() - 3.0 * step
+    attempt = {"id": "a", "ranks": 1, "began": began, "outcome": "running", "reached": position, "saved": position}
     (folder / "attempts.json").write_text(json.dumps({"attempts": [attempt]}))
     (folder / "01-images").mkdir(exist_ok=True)
-    lines = [json.dumps({"step": each, "time": 3.0 * each, "loss": 0.5}) for each in range(1, step + 1)]
+    lines = [json.dumps({"step": each, "time": began + 3.0 * each, "loss": 0.5}) for each in range(1, step + 1)]
     (folder / "01-images/metrics.jsonl").write_text("\n".join([*lines, '{"step": ']))
 
 
@@ -156,6 +158,18 @@ def test_whoever_waits_is_told_for_whom(service: Service) -> None:
     service.jobs.tick()
     assert (service.state("first"), service.state("later")) == ("running", "queued")
     assert service.jobs.get("later").waits_for.endswith("of which first needs 4")
+
+
+def test_a_run_gets_the_gpus_that_a_job_can_give_up(service: Service) -> None:
+    service.ray.cpus, service.ray.gpus = 32, 4
+    assert service.submit("cuts").json()["gpus"] == 0
+    assert service.submit("text", scores={"text": "craft"}).json()["gpus"] == 1
+    service.jobs.tick()
+    assert submit(service, name="all", workers=4).json()["waits_for"].endswith("has 4, of which text needs 1")
+    service.jobs.cancel("all")
+    submit(service, workers=3)
+    service.jobs.tick()
+    assert [(workers, gpus) for _, workers, gpus in service.ray.runs] == [("3", True)]
 
 
 def test_a_run_outlives_the_service_and_is_restarted_as_long_as_it_saves(service: Service) -> None:

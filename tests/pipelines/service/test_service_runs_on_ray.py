@@ -17,16 +17,16 @@ from tests.pipelines.service.test_service_runs import RUN
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]  # wall seconds on a busy machine
 
 
-def wait_until(rig: Rig, is_reached: Callable[[], object]) -> None:
+def wait_until(rig: Rig, run: str, is_reached: Callable[[], object]) -> None:
     deadline = time.monotonic() + 400
     while not is_reached():
-        assert rig.state("first") != "failed", rig.client.logs("first")
-        assert time.monotonic() < deadline, (rig.client.jobs(), rig.client.logs("first"))
+        assert rig.state(run) != "failed", rig.client.logs(run)
+        assert time.monotonic() < deadline, (rig.client.jobs(), rig.client.logs(run))
         time.sleep(1)
 
 
-def step_of(rig: Rig) -> int:
-    return (rig.client.progress("first")["training"] or {"step": 0})["step"]
+def step_of(rig: Rig, run: str) -> int:
+    return (rig.client.progress(run)["training"] or {"step": 0})["step"]
 
 
 def test_a_run_saves_when_stopped_and_outlives_the_service_and_the_head(tmp_path: Path) -> None:
@@ -35,24 +35,24 @@ def test_a_run_saves_when_stopped_and_outlives_the_service_and_the_head(tmp_path
     changes.append("compute={precision: fp32, checkpointing: none}")
     with Rig(tmp_path, tmp_path / "films") as rig:
         rig.client.submit_run(yaml.safe_dump(RUN), changes=changes)
-        wait_until(rig, lambda: step_of(rig) >= 3)
+        wait_until(rig, "first", lambda: step_of(rig, "first") >= 3)
         assert rig.state("first") == "running"
         rig.client.cancel("first")
         assert rig.wait("first") == "cancelled"
-        saved = step_of(rig)
+        saved = step_of(rig, "first")
         assert list((tmp_path / "data/first/01-images/checkpoints").glob(f"*0{saved}")), rig.client.logs("first")
 
         rig.client.resume("first")
         rig.wait("first", until=("running",))
         assert rig.kill_service(random.Random(0))
-        wait_until(rig, lambda: step_of(rig) > saved)
+        wait_until(rig, "first", lambda: step_of(rig, "first") > saved)
         assert rig.client.job("first")["attempt"] == 2
 
         rig.restart_cluster()
         attempts = tmp_path / "data/first/attempts.json"
-        wait_until(rig, lambda: len(json.loads(attempts.read_text())["attempts"]) == 3)
-        lost = step_of(rig)
-        wait_until(rig, lambda: step_of(rig) > lost)
+        wait_until(rig, "first", lambda: len(json.loads(attempts.read_text())["attempts"]) == 3)
+        lost = step_of(rig, "first")
+        wait_until(rig, "first", lambda: step_of(rig, "first") > lost)
         rig.client.cancel("first")
         assert rig.wait("first") == "cancelled"
         assert [each["outcome"] for each in json.loads(attempts.read_text())["attempts"]] == [
@@ -60,4 +60,3 @@ def test_a_run_saves_when_stopped_and_outlives_the_service_and_the_head(tmp_path
         ]  # fmt: skip
         lines = (tmp_path / "data/first/01-images/metrics.jsonl").read_text().splitlines()
         assert [json.loads(line)["step"] for line in lines] == list(range(1, len(lines) + 1))
-        print(rig.client.logs("first"))
