@@ -174,7 +174,8 @@ class Scheduler:
         if seen is not None and seen.status == "SUCCEEDED":
             return record.but(ended="succeeded", finished=now(), message=None, changes=None, decision=None)
         if record.wanted == "stop":
-            return record.but(ended="cancelled", finished=now(), message=None)
+            not_saved = last_message(self._store.storage(record.id), record) if record.kind == "run" else None
+            return record.but(ended="cancelled", finished=now(), message=not_saved)
         if seen is not None and seen.status == "STOPPED":
             return record.but(ended="cancelled", finished=now(), message="stopped through Ray")
         reason = last_message(self._store.storage(record.id), record)

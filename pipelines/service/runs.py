@@ -59,7 +59,7 @@ class CheckedRun(NamedTuple):
 
 def run_policy(policy: InputPolicy, root: Storage) -> InputPolicy:
     """Return what a run may read: the service's own folder, and its inputs."""
-    return InputPolicy.of([root.url(), *policy.roots])
+    return InputPolicy((*InputPolicy.of([root.url()]).roots, *policy.roots))
 
 
 def resumed_order(record: Record, text: str, changes: Sequence[str]) -> RunOrder:

@@ -11,10 +11,11 @@ from click.testing import CliRunner
 
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
-from curation.fetch.input_policy import VARIABLE
+from curation.fetch.input_policy import VARIABLE, InputPolicy
 from pipelines.commands.main import main
 from pipelines.job.cluster.ray_jobs import Reservation
 from pipelines.service.client import Client
+from pipelines.service.runs import run_policy
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import LOCAL, Service, exported_job, refused
 
@@ -198,6 +199,20 @@ def test_only_the_trainers_own_error_ends_a_run(service: Service, last_words: st
     service.jobs.tick()
     assert service.state("first") == state
     assert (service.jobs.get("first").record.message == "stage one cannot fit") == (state == "failed")
+
+
+def test_a_stop_that_could_not_save_says_so(service: Service) -> None:
+    submit(service)
+    start(service)
+    service.ray.last_words = "Error: the checkpoint cannot be written"
+    service.jobs.cancel("first")
+    service.jobs.tick()
+    service.jobs.tick()
+    assert service.jobs.get("first").record.message == "the checkpoint cannot be written"
+
+
+def test_a_run_may_read_every_bucket_that_a_job_may(tmp_path: Path) -> None:
+    assert run_policy(InputPolicy.of(["s3://"]), Storage(tmp_path)).roots == (str(tmp_path), "s3:")
 
 
 def test_a_paused_queue_starts_nothing_even_after_a_restart(service: Service) -> None:
