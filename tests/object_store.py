@@ -84,14 +84,14 @@ def running_server(folder: Path) -> Iterator[str]:
     for attempt in range(1, _STARTS + 1):
         (place := folder / str(attempt)).mkdir()
         with started_server(place) as url:
-            if attempt == _STARTS or not is_spinning(place / "log"):
+            if attempt == _STARTS or not is_spinning((place / "log").read_text()):
                 yield url
                 return
 
 
-def is_spinning(log: Path) -> bool:
+def is_spinning(log: str) -> bool:
     """If a part of SeaweedFS 4.18 reconnects before its master has seen it leave, both keep a core busy for good."""
-    events = re.findall(r" ([+-]) client (\S+)", log.read_text())
+    events = re.findall(r" ([+-]) client (\S+)", log)
     signs = ("".join(sign for sign, name in events if name == client) for _, client in events)
     return any("++" in each for each in signs)
 

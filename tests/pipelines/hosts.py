@@ -14,6 +14,7 @@ files. The network has no route out.
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -24,6 +25,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.object_store import is_spinning
 from tests.pipelines.service.service_rig import QUICK_TO_NOTICE
 
 PROJECT = Path(__file__).parents[2]
@@ -135,7 +137,14 @@ class Host:
         """Start the S3 server that `STORE` names."""
         weed = shutil.which("weed", path=f"{sys.prefix}/seaweedfs/bin") or "weed"
         options = ["-s3", "-dir=/srv", f"-ip={self.address}", "-master.telemetry=false", "-master.peers=none"]
-        self.start(weed, "server", *options, "-volume.max=100", "-volume.minFreeSpace=0", "-volume.port=8088")
+        options += ["-volume.max=100", "-volume.minFreeSpace=0", "-volume.port=8088"]
+        while True:
+            server = self.start(weed, "server", *options)
+            server.wait_for("Start Seaweed S3 API Server")
+            if not is_spinning(server.output):
+                return
+            server.send_signal(signal.SIGKILL)
+            server.wait()
 
     def copy(self, source: object, target: object) -> None:
         """Copy a folder to or from the bucket s3://data."""
