@@ -36,6 +36,7 @@ from model.training.output_lock import own_output
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.validation import Validation, clips_to_sample
+from model.training.reports.weights_and_biases import check_wandb
 from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, compute_of, data_of
 from model.training.run_file.config_file import ConfigError, render
 from model.training.stage import ClipsRemoved, StageTrainer, run_settings
@@ -75,6 +76,7 @@ def run(
         KeepsFailing: it has used up its retries.
     """
     output_folder(config.output)  # refuses a URL that cannot be opened
+    check_wandb(config)
     stop = stop or StopRequest()
     with process_group(threads=config.compute.threads, cpu=cpu) as ranks:
         _quiet(ranks)

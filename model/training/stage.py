@@ -178,10 +178,7 @@ class StageTrainer:
         with ExitStack() as opened:
             if self.ranks.first:
                 self.data.shards.note_clips(self.folder)
-                every = self.config.saving.log_every
-                self._log = opened.enter_context(
-                    stage_log(self.folder, self._attempt, every=every, first=self.step, steps=stage.steps)
-                )
+                self._log = opened.enter_context(stage_log(self.config, stage, self.folder, self._attempt, self.step))
             opened.push(self._settle_checkpoints)
             feed = opened.enter_context(closing(self._feed()))
             try:

@@ -7,7 +7,7 @@ files.py      clips by HTTP range out of the media tars, thumbnails, downloads
 figures.css.j2, page.css.j2 and the templates of `pipelines.report.figures` draw; NiceGUI (on FastAPI) carries the rest
 _browse_*.py, _browser.py, _corrections.py, _scoring.py and browse*.j2   Browse, in plain HTML and JSON
 decide_page.py, statistics_page.py, clip_page.py, compare_page.py, errors_page.py, live_page.py   one page each
-run_page/     the page of a training run, written as Browse is
+export_page/, shards_page/, run_page/   one page each, written as Browse is
 export_dialog.py   an export that a person watches and can end
 server.py     puts them together; `clipmill dashboard` runs it, a service mounts it
 """

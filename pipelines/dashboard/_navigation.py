@@ -7,7 +7,7 @@ STEPS = {
     "Curate": {"/live": "Live", "/errors": "Errors"},
     "Filter": {"/statistics": "Statistics", "": "Decide", "/balance": "Balance", "/compare": "Compare"},
     "Check": {"/browse": "Browse", "/review": "Review", "/marks": "Marks"},
-    "Deliver": {"/export": "Export"},
+    "Deliver": {"/shards": "Shards", "/export": "Export"},
 }
 
 

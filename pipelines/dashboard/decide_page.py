@@ -31,7 +31,7 @@ from pipelines.dashboard._outdated import outdated_words
 from pipelines.dashboard._page_work import Abandoned, query
 from pipelines.dashboard._switches import Switches
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
-from pipelines.dashboard.export_dialog import Cancelled, Export
+from pipelines.dashboard.export_dialog import Cancelled, Export, exported_words
 from pipelines.dashboard.page import background, figure, html, may_change, part
 from pipelines.dashboard.save_dialog import ApplyDialog, SaveDialog, save_decision
 from pipelines.dashboard.score_card import ScoreCard
@@ -447,14 +447,7 @@ class DecidePage:
             return
         finally:
             self.export.set_enabled(True)
-        folder = f"{self.data.dataset}/shards/{name}"
-        text = f"{formatting.count(made['clips'])} clips, {formatting.size(made['bytes'])} in {folder}"
-        if made["by_hand"]["kept"]:
-            text += f", {formatting.count(made['by_hand']['kept'])} of them kept by hand"
-        if made["errors"]:
-            text += f"; {formatting.count(made['errors'])} clips could not be exported, see errors.parquet there"
-        if not made["clips"] and not made["errors"]:
-            text = f"{name} keeps no clip, so no shards were written"
+        text = exported_words(self.data.dataset, name, made)
         good = made["clips"] and not made["errors"]
         ui.notify(text, type="positive" if good else "warning", multi_line=True, timeout=10000)
 

@@ -1,15 +1,18 @@
 """An export that a person watches: how far it is, and a button that ends it."""
 
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from nicegui import ui
 
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.parts import showing
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.page import background
 from pipelines.export.shards.write import Exported, export
+
+_writing: dict[tuple[str, str], threading.Lock] = {}  # by dataset and decision, for all pages
 
 
 class Cancelled(Exception):
@@ -17,10 +20,16 @@ class Cancelled(Exception):
 
 
 class Export:
-    """`await Export(dataset, name).run()`: what index.json holds, or Cancelled."""
+    """`await Export(dataset, name).run()`: what index.json holds, or Cancelled.
 
-    def __init__(self, dataset: Dataset, name: str) -> None:
-        self.dataset, self.name = dataset, name
+    Args:
+        on_progress: gets the clips that are done, all clips, and that in words. It may raise Cancelled.
+    """
+
+    def __init__(
+        self, dataset: Dataset, name: str, *, on_progress: Callable[[int, int, str], None] | None = None
+    ) -> None:
+        self.dataset, self.name, self._on_progress = dataset, name, on_progress
         self._done: Exported | None = None
         self._step = ""
         self._stop = threading.Event()
@@ -35,20 +44,26 @@ class Export:
         timer = ui.timer(0.3, self._show)
         dialog.open()
         try:
-            return await background(self._export)
+            return await background(self.write)
         finally:
             timer.cancel()
             dialog.close()
 
-    def _export(self) -> dict[str, Any]:
-        with showing(self._note_step):
-            return export(self.dataset, self.name, show=self.note)
+    def write(self) -> dict[str, Any]:
+        """Write the shards in this thread. Raises DatasetError while another page is writing them."""
+        lock = _writing.setdefault((self.dataset.storage.uri, self.name), threading.Lock())
+        if not lock.acquire(blocking=False):
+            raise DatasetError(f"the shards of {self.name} are being written from another page; wait for that")
+        try:
+            with showing(self._note_step):
+                return export(self.dataset, self.name, show=self.note)
+        finally:
+            lock.release()
 
     def _note_step(self, step: str, done: int, parts: int) -> None:
         """Of a large dataset, before and after its shards are written. Raises Cancelled."""
         self._step = f"{step}, {formatting.count(done)} of {formatting.count(parts)}" if done < parts else ""
-        if self._stop.is_set():
-            raise Cancelled
+        self._report()
 
     def cancel(self) -> None:
         """Let the export end after the shard that is being written."""
@@ -57,16 +72,39 @@ class Export:
     def note(self, done: Exported) -> None:
         """What `export` tells after every shard. Raises Cancelled."""
         self._done = done
+        self._report()
+
+    def _report(self) -> None:
+        if self._on_progress is not None:
+            self._on_progress(*self._progress())
         if self._stop.is_set():
             raise Cancelled
 
+    def _progress(self) -> tuple[int, int, str]:
+        done = self._done
+        if done is None or not done.total:
+            return 0, 0, self._step
+        failed = f", {formatting.count(done.errors)} could not be" if done.errors else ""
+        clips = f"{formatting.count(done.clips)} of {formatting.count(done.total)} clips"
+        return done.clips + done.errors, done.total, self._step or f"{clips}, {formatting.size(done.bytes)}{failed}"
+
     def _show(self) -> None:
+        done, total, words = self._progress()
+        if total:
+            self._bar.value = done / total
         if self._stop.is_set():
             self._words.text = "stopping after this shard …"
-        elif self._step:
-            self._words.text = self._step
-        elif (done := self._done) is not None and done.total:
-            self._bar.value = (done.clips + done.errors) / done.total
-            failed = f", {formatting.count(done.errors)} could not be" if done.errors else ""
-            clips = f"{formatting.count(done.clips)} of {formatting.count(done.total)} clips"
-            self._words.text = f"{clips}, {formatting.size(done.bytes)}{failed}"
+        elif words:
+            self._words.text = words
+
+
+def exported_words(dataset: Dataset, name: str, made: dict[str, Any]) -> str:
+    """Return what to say of an export that has ended."""
+    if not made["clips"] and not made["errors"]:
+        return f"{name} keeps no clip, so no shards were written"
+    text = f"{formatting.count(made['clips'])} clips, {formatting.size(made['bytes'])} in {dataset}/shards/{name}"
+    if made["by_hand"]["kept"]:
+        text += f", {formatting.count(made['by_hand']['kept'])} of them kept by hand"
+    if made["errors"]:
+        text += f"; {formatting.count(made['errors'])} clips could not be exported, see errors.parquet there"
+    return text

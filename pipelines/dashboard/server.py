@@ -36,6 +36,7 @@ from pipelines.dashboard.page import background, fault, frame, head, html, notic
 from pipelines.dashboard.registry import Registry, Runs, real_place
 from pipelines.dashboard.run_page.folder import datasets_of
 from pipelines.dashboard.run_page.routes import run_routes
+from pipelines.dashboard.shards_page.routes import shards_routes
 from pipelines.dashboard.statistics_page import read_statistics, show_edges, show_statistics
 from pipelines.dashboard.view import View, read_view
 
@@ -71,6 +72,7 @@ def attach(
     app.include_router(routes(registry), prefix=base)
     app.include_router(browse_routes(registry, base, home, runs_jobs), prefix=base)
     app.include_router(export_routes(registry, base, home, runs_jobs), prefix=base)
+    app.include_router(shards_routes(registry, runs, base, home, train_link), prefix=base)
     app.include_router(run_routes(runs, registry, base, home), prefix=base)
     _pages(registry, runs, base, home)
     pages.on_page_exception(lambda error: _broken(error, base))

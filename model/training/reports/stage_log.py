@@ -16,6 +16,8 @@ from model.training.launch.lockstep import StepResult
 from model.training.output_lock import check_current
 from model.training.reports.batches import BatchLog
 from model.training.reports.metrics import Metrics
+from model.training.reports.weights_and_biases import WandbLog, wandb_log
+from model.training.run_file.config import StageConfig, TrainConfig
 
 CACHE_EVERY = 10_000
 """Steps from which a checkpoint renews the cache of the curves. The run's page parses that many lines in 40 ms."""
@@ -28,6 +30,7 @@ class StageLog:
     attempt: Attempt
     metrics: Metrics
     batches: BatchLog
+    wandb: WandbLog | None
     local: Path
     folder: Folder
     _step: int = 0
@@ -40,6 +43,8 @@ class StageLog:
         if self.attempt.history is not None:
             values = values | {"kept_time_fraction": self.attempt.history.kept_fraction()}
         self.metrics.step(step, values, self.attempt.interruptions())
+        if self.wandb is not None:
+            self.wandb.step(step, values)
         self._step = step
 
     def flush(self) -> None:
@@ -59,12 +64,16 @@ class StageLog:
 
 
 @contextmanager
-def stage_log(folder: Folder, attempt: Attempt, *, every: int, first: int, steps: int) -> Iterator[StageLog]:
+def stage_log(
+    config: TrainConfig, stage: StageConfig, folder: Folder, attempt: Attempt, first: int
+) -> Iterator[StageLog]:
     """Open the log of a stage that trains from step `first`."""
     check_current()
+    run_id = attempt.history.records[0].id if attempt.history else ""  # which all later attempts know
     with (
+        wandb_log(config, stage, folder, run_id) as wandb,
         log_folder(folder, METRICS, batches_file(first + 1)) as local,
-        closing(Metrics(local, every=every, first=first, steps=steps)) as metrics,
+        closing(Metrics(local, every=config.saving.log_every, first=first, steps=stage.steps)) as metrics,
         closing(BatchLog(local)) as batches,
     ):
-        yield StageLog(attempt, metrics, batches, local, folder)
+        yield StageLog(attempt, metrics, batches, wandb, local, folder)

@@ -17,6 +17,7 @@ from model.tasks.video_model import VideoModel
 from model.training.checkpoints.starting_point import starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.metrics import peak_tflops
+from model.training.reports.weights_and_biases import check_wandb
 from model.training.run import NO_HELD_OUT_LOSS, check_ranks, check_trainable, checked_data, checked_layout
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError
@@ -47,6 +48,7 @@ def validate(
     Raises:
         ConfigError, DataError: the first thing that is not.
     """
+    check_wandb(config)
     hardware = described_hardware(config, ranks, memory_gib, nodes, cores)
     free = hardware.memory
     previous: VideoModel | None = None

@@ -293,6 +293,8 @@ class SavingConfig:
     """The step of each stage that torch's profiler records on the first rank, into the stage's `traces/`."""
     peak_tflops: float | None = None
     """Dense bf16 peak of one device, for MFU; unset: known for common GPUs, else MFU is left out."""
+    wandb: str | None = None
+    """A project of Weights & Biases, which then gets the run file, the metrics and the validation videos."""
 
     @property
     def held_out_interval(self) -> int:

@@ -1,58 +1,25 @@
-"""An export that the page has started. It outlives the tab, and is resumed by writing it again."""
+"""An export for a trainer that the page has started."""
 
-import logging
-import threading
 from typing import Any
 
-from curation.decisions.score_table import SchemaError
-from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words.formatting import clip_count, count
-from pipelines.dashboard.export_dialog import Cancelled
+from pipelines.dashboard._task import Task
 from pipelines.dashboard.export_page._preview import Preview
-from pipelines.dashboard.page import fault
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.run import export_plan
 from pipelines.trainers.write import Written
 
-log = logging.getLogger("clipmill.export")
 
-
-class Writing:
-    """Writes a previewed plan in a thread of its own."""
+class Writing(Task):
+    """Writes a previewed plan."""
 
     def __init__(self, preview: Preview) -> None:
         self._preview = preview
-        self._stop = threading.Event()
-        self.status: dict[str, Any] = {"running": True, "done": 0, "total": len(preview.plan.clips)}
-        """While it is `running`, how many clips are `done`; then a `message`, and whether it `failed`."""
-        threading.Thread(target=self._run, name="export", daemon=True).start()
+        super().__init__(len(preview.plan.clips))
 
-    @property
-    def is_running(self) -> bool:
-        return "running" in self.status
-
-    def stop(self) -> None:
-        """End it after the clips that are being written."""
-        self._stop.set()
-
-    def _run(self) -> None:
+    def _work(self) -> dict[str, Any]:
         preview = self._preview
-        try:
-            self.status = self._outcome(
-                export_plan(preview.dataset, preview.order, preview.plan, preview.folder, self._note)
-            )
-        except Cancelled:
-            self.status = {"message": "The export was stopped. Write it again to resume.", "failed": False}
-        except (DatasetError, SchemaError, OSError) as error:
-            self.status = {"message": str(error), "failed": True}
-        except Exception as error:  # else the page would show it as running for ever
-            log.exception("export to %s", preview.folder)
-            self.status = {"message": fault(error), "failed": True}
-
-    def _note(self, done: int, total: int) -> None:
-        self.status = {"running": True, "done": done, "total": total}
-        if self._stop.is_set():
-            raise Cancelled
+        return self._outcome(export_plan(preview.dataset, preview.order, preview.plan, preview.folder, self._note))
 
     def _outcome(self, written: Written) -> dict[str, Any]:
         folder = self._preview.folder

@@ -9,6 +9,7 @@ from fastapi import APIRouter, HTTPException, Query, Request
 from fastapi.responses import HTMLResponse, JSONResponse, Response
 
 from curation.runs.files import SAMPLES
+from curation.runs.videos import VIDEO_NAME, sampled_steps, videos_of
 from curation.url_secrets import without_secrets
 from pipelines.dashboard.files import ranged
 from pipelines.dashboard.page import head
@@ -18,12 +19,11 @@ from pipelines.dashboard.run_page._charts import Charts
 from pipelines.dashboard.run_page._download import tar_of
 from pipelines.dashboard.run_page._status import read_status
 from pipelines.dashboard.run_page._step import link_clips, read_step
-from pipelines.dashboard.run_page._videos import VIDEO_NAME, sampled_steps, videos_of
 from pipelines.dashboard.run_page.folder import RunFolder
 from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
 
-_TILES = 24  # of a step, at a time
+_TILES = 24  # clips of a step at a time, and its validation videos
 _POLL_MS, _STORE_POLL_MS = 2000, 10_000
 
 
@@ -67,7 +67,7 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
         with opened(name) as run:
             found = read_status(run)
             shown = found.current if stage is None else found.stages[run.stage(stage).number - 1]
-            steps = sampled_steps(run, shown.stage) if shown else []
+            steps = sampled_steps(run.storage.below(shown.stage.folder)) if shown else []
         state, detail = runs.state_of(name)
         if state and state != found.state:
             found.state, found.detail, found.left_s = state, "", None
@@ -130,7 +130,8 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
     @router.get("/videos")
     def videos(name: str, stage: int, step: int) -> dict[str, str]:
         with opened(name) as run:
-            return {"html": part("videos", name, videos=videos_of(run, run.stage(stage), step), stage=stage)}
+            found = videos_of(run.storage.below(run.stage(stage).folder), step, _TILES)
+        return {"html": part("videos", name, videos=found, stage=stage)}
 
     @router.get("/video")
     def video(request: Request, name: str, stage: int, file: str) -> Response:

@@ -26,13 +26,19 @@ class VersionUse(NamedTuple):
 
 
 def keep_version(
-    versions: Versions, name: str, show: Callable[[int], None] = lambda clips: None, *, verify: bool = True
+    versions: Versions,
+    name: str,
+    show: Callable[[int], None] = lambda clips: None,
+    *,
+    verify: bool = True,
+    holder: str | None = None,
 ) -> Hold:
     """Keep the newest export under a name. The same call finishes an interrupted one, and restores lost copies.
 
     Args:
         show: is told how many clips are done.
         verify: read the shards against their checksums. Without it, only their sizes are checked.
+        holder: who keeps it; by default the user of this process.
 
     Raises:
         DatasetError: the name is taken or not allowed, or a shard is missing or damaged.
@@ -54,7 +60,7 @@ def keep_version(
             raise DatasetError(f"{tar} or its index is missing or damaged; repair it with `{command}`, then keep it")
         clips += entry["nsamples"]
         show(clips // 2)  # publishing is the other half
-    hold = hold or versions.take(Hold(name, newest, "name", os.environ.get("USER", "")))
+    hold = hold or versions.take(Hold(name, newest, "name", holder or os.environ.get("USER", "")))
     for entry in versions.publish(name):
         clips += entry["nsamples"]
         show(clips // 2)

@@ -7,13 +7,13 @@ import numpy as np
 import pytest
 
 from curation.runs.curves import whole_lines
+from curation.runs.videos import sampled_steps, videos_of
 from model.training.reports import stage_log
 from model.training.reports.batches import BatchClip, BatchLog
 from model.training.run import run
 from pipelines.dashboard.run_page._charts import Charts
 from pipelines.dashboard.run_page._status import read_status
 from pipelines.dashboard.run_page._step import read_step
-from pipelines.dashboard.run_page._videos import sampled_steps, videos_of
 from pipelines.dashboard.run_page.folder import RunFolder, is_run
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
@@ -36,8 +36,8 @@ def test_the_page_reads_a_real_run(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         clips = read_step(folder, stage, step)
         assert {each.key for each in clips} == {good[0]}, "the clip that replaced the broken one"
         assert np.mean([each.loss for each in clips]) == pytest.approx(loss, rel=1e-3)
-    assert sampled_steps(folder, stage) == [2]
-    assert [video.prompt for video in videos_of(folder, stage, 2)] == ["square 1"]
+    assert sampled_steps(folder.storage.below(stage.folder)) == [2]
+    assert [video.prompt for video in videos_of(folder.storage.below(stage.folder), 2, 9)] == ["square 1"]
 
 
 def test_a_step_that_is_taken_again_has_one_line(tmp_path: Path) -> None:

@@ -1,0 +1,156 @@
+"""The page's requests. They do what `clipmill export` does, and with `--versions`, `--keep` and `--release`."""
+
+import logging
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from fastapi import APIRouter, HTTPException, Request
+from fastapi.responses import HTMLResponse
+from pydantic import BaseModel
+
+from curation.dataset.versions import Versions
+from curation.decisions.rules import RulesError
+from curation.decisions.score_table import SchemaError
+from curation.url_secrets import public, without_secrets
+from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.decisions.files import check_name
+from pipelines.catalog.words.formatting import size
+from pipelines.dashboard._browse_routes import _check_may_change
+from pipelines.dashboard._navigation import navigation
+from pipelines.dashboard._outdated import outdated_notice
+from pipelines.dashboard._task import Task
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.page import head
+from pipelines.dashboard.registry import Registry, Runs, real_place
+from pipelines.dashboard.run_page.folder import DataVersion, RunFolder
+from pipelines.dashboard.shards_page._exports import export_rows
+from pipelines.dashboard.shards_page._tasks import Keeping, WritingShards
+from pipelines.dashboard.static_files import static_link
+from pipelines.export.shards.named_versions import release_version
+from pipelines.report import figures
+
+log = logging.getLogger("clipmill.export")
+_FAULTS = (DatasetError, RulesError, SchemaError, OSError)
+
+
+class _Export(BaseModel):
+    export: str
+
+
+class _Hold(_Export):
+    hold: str
+
+
+def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_link: str = "") -> APIRouter:
+    """`train_link` is the page that starts a run on `{dataset}`; without one, this page shows the command."""
+    router = APIRouter(prefix="/d/{name}/shards", include_in_schema=False)
+    tasks: dict[str, Task] = {}  # the last one of each dataset
+    tasks_lock = threading.Lock()
+
+    @contextmanager
+    def opened(name: str) -> Iterator[OpenDataset]:
+        data = registry.get(name)
+        if data is None:
+            raise HTTPException(404, f"there is no dataset called {name} here")
+        try:
+            yield data.pinned()
+        except _FAULTS as error:
+            raise HTTPException(400, without_secrets(str(error))) from None
+
+    def start(name: str, make: Callable[[], Task]) -> dict[str, Any]:
+        with tasks_lock:
+            if name in tasks and tasks[name].is_running:
+                raise HTTPException(409, "shards of this dataset are being written or kept; wait for that, or stop it")
+            tasks[name] = make()
+        return task(name)
+
+    @router.get("")
+    def page(request: Request, name: str) -> HTMLResponse:
+        settings = {"link": f"{base}/d/{name}", "mayChange": request.scope.get("may_change", True)}
+        template = figures.environment().get_template("dashboard/shards_page/page.html.j2")
+        around = {
+            "head": head(base),
+            "static": static_link(base),
+            "links": navigation(registry, name, "/shards", base, home),
+        }
+        return HTMLResponse(template.render(name=name, settings=settings, **around), 200 if registry.get(name) else 404)
+
+    @router.get("/exports")
+    def exports(name: str) -> dict[str, str]:
+        link = f"{base}/d/{name}"
+        with opened(name) as data:
+            data.refresh()
+            rows = export_rows(data.dataset, data.snapshot.edits.refresh().changes)
+            outdated = {row.name: outdated_notice(data, row.record, link) for row in rows}
+        by_place = {real_place(run.output): run_name for run_name, run in runs.listed().items()}
+        html = (
+            figures.environment()
+            .get_template("dashboard/shards_page/exports.html.j2")
+            .render(
+                rows=rows,
+                outdated=outdated,
+                runs=_runs_on(data, runs),
+                run_of=lambda hold: by_place.get(real_place(hold.holder)) if hold.kind == "run" else None,
+                dataset=str(data.dataset),
+                size=size,
+                base=base,
+                link=link,
+                train_link=train_link.format(dataset=name),
+            )
+        )
+        return {"html": html}
+
+    @router.get("/task")
+    def task(name: str) -> dict[str, Any]:
+        return dict(public(tasks[name].status)) if name in tasks else {}
+
+    @router.post("/write")
+    def write(request: Request, name: str, asked: _Export) -> dict[str, Any]:
+        _check_may_change(request)
+        with opened(name) as data:
+            if asked.export not in data.decisions():
+                raise HTTPException(404, f"there is no decision called {asked.export}")
+        return start(name, lambda: WritingShards(data.dataset, asked.export))
+
+    @router.post("/keep")
+    def keep(request: Request, name: str, asked: _Hold) -> dict[str, Any]:
+        _check_may_change(request)
+        with opened(name) as data:
+            versions = Versions(data.dataset.storage, check_name(asked.export))
+        return start(name, lambda: Keeping(versions, asked.hold, _user(request)))
+
+    @router.post("/release")
+    def release(request: Request, name: str, asked: _Hold) -> dict[str, Any]:
+        _check_may_change(request)
+        with opened(name) as data:
+            release_version(Versions(data.dataset.storage, check_name(asked.export)), asked.hold)
+        if user := _user(request):
+            log.warning("%s released %s of the shards %s of %s", user, asked.hold, asked.export, name)
+        return {"message": f"Released {asked.hold}.", "failed": False}
+
+    @router.post("/stop")
+    def stop(request: Request, name: str) -> dict[str, Any]:
+        _check_may_change(request)
+        if name in tasks:
+            tasks[name].stop()
+        return task(name)
+
+    return router
+
+
+def _user(request: Request) -> str | None:
+    """The name that a service knows this person by."""
+    principal = request.scope.get("principal")
+    return None if principal is None else str(principal.name)
+
+
+def _runs_on(data: OpenDataset, runs: Runs) -> dict[str, list[DataVersion]]:
+    """Return, by the name of each run on this dataset, the versions that it reads."""
+    place, found = real_place(str(data.dataset)), {}
+    for name, run in runs.listed().items():
+        with suppress(OSError):  # its own page says what is wrong with it
+            if read := [each for each in RunFolder(run.output).data() if real_place(each.dataset) == place]:
+                found[name] = read
+    return found

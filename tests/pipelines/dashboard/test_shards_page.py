@@ -1,0 +1,154 @@
+"""The page of a dataset's shards."""
+
+import json
+import re
+import shutil
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+
+import httpx
+import pytest
+from fastapi import FastAPI, Request
+from playwright.sync_api import expect
+
+import clipmill
+from curation.dataset.versions import Hold, Versions
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import decide
+from pipelines.catalog.rows.journal import Edits
+from pipelines.dashboard import export_dialog
+from pipelines.dashboard.files import routes
+from pipelines.dashboard.registry import Registry, Runs
+from pipelines.dashboard.shards_page._exports import export_rows
+from pipelines.dashboard.shards_page.routes import shards_routes
+from pipelines.export.shards.write import export
+from tests.pipelines.dashboard.pages import serving_app
+from tests.pipelines.dashboard.written_runs import add_batch, write_run
+from tests.synthetic import make_dataset
+
+ALL = {"height": {"min": 1}}
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory) -> Path:
+    made = tmp_path_factory.mktemp("shards")
+    decide(str(make_dataset(made / "template", clips=12)), ALL, "default")
+    return made
+
+
+@pytest.fixture(scope="module")
+def run(tmp_path_factory) -> Path:
+    return write_run(tmp_path_factory.mktemp("runs") / "first")
+
+
+@pytest.fixture(scope="module")
+def address(folder: Path, run: Path) -> Iterator[str]:
+    """With what the service puts into a request."""
+    app, datasets = FastAPI(), Registry(lambda: {each.name: str(each) for each in folder.iterdir()})
+
+    @app.middleware("http")
+    async def as_ada(request: Request, answer):
+        request.scope.update(principal=SimpleNamespace(name="ada"), may_change="read-only" not in request.headers)
+        return await answer(request)
+
+    app.include_router(routes(datasets))
+    app.include_router(shards_routes(datasets, Runs([str(run)]), "", "", "/jobs/{dataset}/train"))
+    with serving_app(app) as found:
+        yield found
+
+
+def state(root: Path) -> tuple[str, str]:
+    (row,) = export_rows(Dataset(root), Edits(Dataset(root)).refresh().changes)
+    return row.state, row.why
+
+
+def test_shards_are_written_kept_and_released(laptop, address, out, run):
+    versions = Versions(Dataset(out).storage, "default")
+    laptop.goto(f"{address}/d/{out.name}/shards")
+    expect(laptop.locator(".state")).to_have_text("not written")
+    laptop.get_by_role("button", name="Write shards").click()
+    expect(laptop.locator(".state")).to_have_text("current")
+    expect(laptop.locator(".version")).to_contain_text(re.compile(f"{versions.newest()}.*12 clips", re.S))
+    laptop.get_by_label("Name to keep").fill("no good")
+    laptop.get_by_role("button", name="Keep").click()
+    expect(laptop.locator("#outcome")).to_contain_text("cannot name a version")
+    laptop.get_by_label("Name to keep").fill("march")
+    laptop.get_by_role("button", name="Keep").click()
+    expect(laptop.locator(".version")).to_contain_text("kept as march by ada")
+    train = laptop.locator(".version").get_by_role("link", name="Train")
+    expect(train).to_have_attribute("href", f"/jobs/{out.name}/train?export=default&hold=march")
+
+    versions.take(Hold("run-1", versions.newest(), "run", str(run)))
+    add_batch(run, 1, {}, out)
+    decide(str(out), {"motion.coarse": {"drop_lowest": "50%"}}, "default")
+    laptop.reload()
+    expect(laptop.locator(".state")).to_have_text("behind")
+    expect(laptop.locator('a[href="/r/first"]')).to_have_count(2)
+    laptop.get_by_role("button", name="Write shards").click()
+    expect(laptop.locator(".version")).to_have_count(2)
+    asked = []
+    laptop.once("dialog", lambda dialog: asked.append(dialog.message) or dialog.dismiss())
+    laptop.locator('[data-hold="run-1"]').click()
+    laptop.once("dialog", lambda dialog: dialog.accept())
+    laptop.locator('[data-hold="march"]').click()
+    expect(laptop.locator("#outcome")).to_have_text("Released march.")
+    assert "The training run first holds this version" in asked[0]
+    assert versions.hold_names() == ["run-1"]
+
+
+def test_an_export_is_behind_whatever_has_changed_in_its_decision(out):
+    first, second, *_ = clipmill.open(out)
+    decide(str(out), {"clip_id": {"not_matches": [first.clip_id]}}, "default")
+    export(str(out), "default")
+    assert state(out) == ("current", "")
+    decide(str(out), {"clip_id": {"not_matches": [second.clip_id]}}, "default")
+    assert state(out) == ("behind", "The decision has replaced 1 clip of these shards by others.")
+    decide(str(out), ALL, "default")
+    assert state(out) == ("behind", "The decision keeps 12 clips now, and kept 11 when it was written.")
+    export(str(out), "default")
+    decide(str(out), ALL, "default")
+    assert state(out) == ("current", "")
+    clipmill.open(out).set_captions({first.clip_id: "a dog"})
+    assert state(out)[0] == "maybe behind"
+    decide(str(out), ALL | {"validation_split": {"fraction": "30%"}}, "default")
+    assert state(out) == ("behind", "The decision's validation split has changed.")
+    (out / "shards/default/index.json").unlink()
+    assert state(out)[0] == "unfinished"
+    export(str(out), "default")
+    shutil.rmtree(out / "decisions")
+    assert state(out)[0] == "no decision"
+
+
+def test_a_reader_changes_nothing_and_names_are_checked(address, out):
+    export(str(out), "default")
+    link, body = f"{address}/d/{out.name}/shards", {"export": "default", "hold": "march"}
+    for action in ("write", "keep", "release", "stop"):
+        assert httpx.post(f"{link}/{action}", json=body, headers={"read-only": "1"}).status_code == 403
+    assert httpx.post(f"{link}/write", json={"export": "none"}).status_code == 404
+    assert httpx.post(f"{link}/keep", json=body | {"export": "../default"}).status_code == 400
+    assert httpx.post(f"{link}/release", json=body | {"hold": "../../shards/default"}).status_code == 400
+    assert json.loads((out / "shards/default/index.json").read_text())["clips"] == 12
+    assert not (out / "versions").exists()
+
+
+def test_one_page_at_a_time_writes_an_export_and_can_stop_it(address, out, monkeypatch):
+    def held_up(*arguments, **options):
+        has_begun.set()
+        may_continue.wait(60)
+        return export(*arguments, **options)
+
+    has_begun, may_continue = threading.Event(), threading.Event()
+    monkeypatch.setattr(export_dialog, "export", held_up)
+    link, body = f"{address}/d/{out.name}/shards", {"export": "default"}
+    assert httpx.post(f"{link}/write", json=body).json()["running"]
+    has_begun.wait(60)
+    assert httpx.post(f"{link}/write", json=body).status_code == 409
+    with pytest.raises(DatasetError, match="from another page"):
+        export_dialog.Export(Dataset(out), "default").write()
+    httpx.post(f"{link}/stop")
+    may_continue.set()
+    while "running" in (status := httpx.get(f"{link}/task").json()):
+        pass
+    assert "was stopped" in status["message"]
