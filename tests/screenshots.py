@@ -1,9 +1,12 @@
 """Takes screenshots of the dashboard for the guide, and writes them to docs/images.
 
     python -m tests.screenshots VIDEOS WORK
+    python -m tests.screenshots --run OUTPUT
 
 VIDEOS holds footage that may be shown with credit: the first 30 s of Big Buck Bunny, the trailer of Sintel, and
 NASA's nasa_13013.mp4. The datasets stay in WORK for the next run.
+OUTPUT is that of a run on the rendered world, like the README's. The one shown has a validation split, and
+shorter first and last stages.
 """
 
 import shutil
@@ -23,6 +26,7 @@ from tests.pipelines.dashboard.pages import serving
 from tests.references import ROOT
 
 WIDTH_PX, HEIGHT_PX = 1366, 900
+RUN_HEIGHT_PX = 770
 JPEG_QUALITY = 80  # keeps each file under 200 kB
 DRAWING_MS = 4000
 TILE_PX, GAP_PX, LABEL_PX = (320, 180), 12, 34
@@ -99,11 +103,30 @@ def middle_frame(clip: clipmill.Clip, scale: float) -> Image.Image:
     return image.resize((round(image.width * scale), round(image.height * scale)))
 
 
+def draw_run(output: Path) -> None:
+    """The README's image: the video stage, after a click on a step."""
+    with chromium() as browser, serving(output, probe="") as address:
+        page = browser.new_page(viewport={"width": WIDTH_PX, "height": HEIGHT_PX})
+        page.goto(f"{address}?stage=2")
+        page.locator("#loss canvas").click()
+        page.locator("#tiles video").first.wait_for()
+        page.mouse.move(0, 0)
+        page.wait_for_timeout(DRAWING_MS)
+        area = FloatRect(x=0, y=0, width=WIDTH_PX, height=RUN_HEIGHT_PX)
+        page.screenshot(path=ROOT / "docs/images/run.jpg", clip=area, quality=JPEG_QUALITY)
+
+
 def main() -> None:
     parser = new_parser(__doc__)
-    parser.add_argument("videos", type=Path)
-    parser.add_argument("work", type=Path)
+    parser.add_argument("videos", type=Path, nargs="?")
+    parser.add_argument("work", type=Path, nargs="?")
+    parser.add_argument("--run", type=Path)
     options = parser.parse_args()
+    if options.run:
+        draw_run(options.run)
+        return
+    if not options.work:
+        parser.error("give VIDEOS and WORK, or --run")
     out, flawed = options.work / "out", options.work / "flawed"
     if not out.exists():
         curate_videos(options.videos, out)

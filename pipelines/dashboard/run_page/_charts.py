@@ -10,8 +10,7 @@ from curation.runs.curves import DRAWN, Curves
 from pipelines.dashboard.run_page.folder import RunFolder, Stage
 
 _POINTS = 500  # of a curve
-_LEAST_AVERAGED = 5  # steps in a mean, unless only a few are shown
-_FEW_STEPS = 100
+_SMOOTHED_STEPS, _LEAST_MEANS = 20, 40  # a mean has at least so many steps, if that leaves so many means
 _LATEST_STEPS = 20
 _OPEN_STAGES = 6  # a million steps take 50 MB
 
@@ -66,7 +65,7 @@ def _thinned(steps: np.ndarray, values: np.ndarray) -> dict[str, Any]:
     width = -(-len(values) // _POINTS)
     padded = np.pad(values, (0, -len(values) % width), constant_values=-np.inf)
     peaks = padded.reshape(-1, width).argmax(axis=1) + np.arange(0, len(values), width)
-    averaged = width if len(values) <= _FEW_STEPS else max(width, _LEAST_AVERAGED)
+    averaged = max(width, min(_SMOOTHED_STEPS, len(values) // _LEAST_MEANS))
     starts = np.arange(0, len(values), averaged)
     sizes = np.diff(starts, append=len(values))
     means = np.add.reduceat(values, starts, dtype=np.float64) / sizes

@@ -48,9 +48,9 @@ def data_rows(run: RunFolder, datasets: Registry) -> list[DataRow]:
 
 def run_file_differences(own: RunFolder, other: RunFolder) -> list[Difference]:
     """Return the keys that differ, in the order of the files. Raises OSError."""
-    first, second = dict(_flat(own.config)), dict(_flat(other.config))
-    keys = [key for key in first | second if key != "output"]
-    found = (Difference(key, first.get(key, "–"), second.get(key, "–")) for key in keys)
+    common = min(len(own.stages), len(other.stages))
+    first, second = _by_key(own, common), _by_key(other, common)
+    found = (Difference(key, first.get(key, "–"), second.get(key, "–")) for key in first | second)
     return [each for each in found if each.own != each.other]
 
 
@@ -66,12 +66,20 @@ def clip_overlap(own: RunFolder, other: RunFolder, stage: Stage) -> Overlap | No
     return Overlap(len(first & second), len(first - second), len(second - first))
 
 
+def _by_key(run: RunFolder, common_stages: int) -> dict[str, str]:
+    """A stage that the other run lacks is only named."""
+    found = dict(_flat({key: value for key, value in run.config.items() if key not in ("output", "stages")}))
+    for stage, keys in zip(run.stages, run.config.get("stages", ()), strict=True):
+        if stage.number <= common_stages:
+            found.update(_flat(keys, f"stage {stage.number}: "))
+        else:
+            found[f"stage {stage.number}"] = stage.name
+    return found
+
+
 def _flat(section: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
     for key, value in section.items():
-        if key == "stages" and not prefix:
-            for number, stage in enumerate(value, start=1):
-                yield from _flat(stage, f"stage {number}: ")
-        elif isinstance(value, dict):
+        if isinstance(value, dict):
             yield from _flat(value, f"{prefix}{key}.")
-        else:
+        elif value is not None:
             yield f"{prefix}{key}", value if isinstance(value, str) else json.dumps(value, default=str)
