@@ -19,6 +19,7 @@ import yaml
 from click.testing import CliRunner
 from curation.input_policy import InputPolicy
 from curation.rules import parse_rules
+from fastapi import FastAPI
 from PIL import Image
 from pipelines.cli import main
 from pipelines.dataset import Dataset
@@ -26,7 +27,8 @@ from starlette.testclient import TestClient
 
 from curation.weights.registry import name_of
 from pipelines.catalog.decisions.files import read_rows
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.registry import Registry, Runs
+from pipelines.dashboard.run_page.routes import run_routes
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
@@ -185,6 +187,17 @@ def test_a_model_makes_the_same_video_from_the_same_seed(place: Path) -> None:
 
 def _pictures(folder: Path) -> np.ndarray:
     return np.stack([np.array(Image.open(path), int) for path in sorted(folder.iterdir())])
+
+
+def test_a_training_run_opens_in_the_dashboard(place: Path) -> None:
+    app = FastAPI()
+    app.include_router(run_routes(Runs([str(place / "run")]), Registry([]), "", ""))
+    client, lines = TestClient(app), (place / "run/01-squares/metrics.jsonl").read_text().splitlines()
+    assert client.get("/r/run/status").json()["step"] == len(lines)
+    drawn = client.get("/r/run/curves?stage=1").json()["own"]["loss"]["peaks"]
+    assert [loss for _, loss in drawn] == pytest.approx([json.loads(line)["loss"] for line in lines], rel=1e-4)
+    assert "were not recorded" in client.get("/r/run/step?stage=1&step=1").json()["about"]
+    assert client.get("/r/run/data?stage=1&other=run").is_success
 
 
 def test_a_training_run_goes_on_from_its_step_to_its_end(place: Path) -> None:

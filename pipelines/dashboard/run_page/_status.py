@@ -16,7 +16,10 @@ _SILENT_S, _SILENT_STEPS = 300.0, 10  # a run is silent once both have passed wi
 
 
 class Interruption(NamedTuple):
-    """An attempt that stopped or failed. Its `stage` is 0 if it was still starting."""
+    """An attempt that stopped or failed. Its `stage` is 0 if it was still starting.
+
+    One that was killed may have come further than it has recorded, and so have lost more steps.
+    """
 
     time: float
     outcome: str

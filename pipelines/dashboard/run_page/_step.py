@@ -72,9 +72,9 @@ def link_clips(run: RunFolder, clips: Sequence[StepClip], datasets: Registry, ba
 def _likely_datasets(run: RunFolder, clips: Sequence[StepClip], datasets: Registry) -> dict[str, str]:
     """Return their names, each with the export that the run reads, or "". Only listed ones are ever opened."""
     shards = {real_place(shard) for shard in {clip.shard for clip in clips}}
-    found = {}
+    found, versions = {}, run.data()
     for place, name in datasets.names_by_place().items():
-        exports = [each.export for each in run.data() if real_place(each.dataset) == place]
+        exports = [each.export for each in versions if real_place(each.dataset) == place]
         own = [shard.removeprefix(place).split("/") for shard in shards if shard.startswith(f"{place}/")]
         read_now = [export for export in exports if any(export in parts for parts in own)]
         if exports or own:

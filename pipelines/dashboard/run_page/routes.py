@@ -67,9 +67,9 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
         with opened(name) as run:
             found = read_status(run)
             shown = found.current if stage is None else found.stages[run.stage(stage).number - 1]
-            steps = sampled_steps(run.storage.below(shown.stage.folder)) if shown else []
         state, detail = runs.state_of(name)
-        if state and state != found.state:
+        knows_more = state == "running" and found.state in ("starting", "silent")
+        if state and state != found.state and not knows_more:
             found.state, found.detail, found.left_s = state, "", None
         found.detail = detail or found.detail
         number = shown.stage.number if shown else 0
@@ -79,7 +79,6 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
             "step": shown.step if shown else 0,
             "steps": shown.stage.steps if shown else 0,
             "written": shown.last.get("time") if shown else None,
-            "sampled": steps,
             "interrupted": [each.step for each in found.interruptions if each.stage == number],
             "summary": part("summary", name, status=found, shown=number),
             "interruptions": part("interruptions", name, status=found),
@@ -128,10 +127,13 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
         }
 
     @router.get("/videos")
-    def videos(name: str, stage: int, step: int) -> dict[str, str]:
+    def videos(name: str, stage: int, step: int = 0) -> dict[str, Any]:
+        """The steps that have videos, and the videos of one; by default of the last."""
         with opened(name) as run:
-            found = videos_of(run.storage.below(run.stage(stage).folder), step, _TILES)
-        return {"html": part("videos", name, videos=found, stage=stage)}
+            storage = run.storage.below(run.stage(stage).folder)
+            steps = sampled_steps(storage)
+            found = videos_of(storage, step or steps[-1], _TILES) if steps else []
+        return {"steps": steps, "html": part("videos", name, videos=found, stage=stage)}
 
     @router.get("/video")
     def video(request: Request, name: str, stage: int, file: str) -> Response:

@@ -111,11 +111,11 @@ def test_the_page_follows_a_run_and_lays_another_over_it(laptop, address, folder
     (run / "01-a/clips.txt").write_text("a 1\nb 1\nc 1\n")
     (other / "01-a/clips.txt").write_text("a 1\nb 2\n")
     laptop.goto(f"{address}/r/{run.name}")
-    expect(laptop.locator("#interruptions tr").last).to_contain_text(re.compile(r"a, step 70.*<img.*20", re.S))
+    expect(laptop.locator("#interruptions tr").last).to_contain_text(re.compile(r"a, after step 70.*<img.*20", re.S))
     expect(laptop.locator("#videos")).to_contain_text("clip clip")
 
-    add_steps(run / "01-a", range(101, 121))
     add_video(run, 100, mp4((40, 200, 40)), f"a dog {ATTACK}")
+    add_steps(run / "01-a", range(101, 121))
     expect(laptop.locator("#summary")).to_contain_text("120 of")
     expect(laptop.locator("#videos figcaption")).to_have_text(f"a dog {ATTACK}")
     wait_until_playing(laptop, "#videos video")

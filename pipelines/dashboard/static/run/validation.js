@@ -4,28 +4,39 @@ import { addVideos, removeVideos } from "./players.js";
 import { complain, request } from "./requests.js";
 
 const slider = $("sampled");
-let stage = 0, steps = [], shown = "", asked = 0;
+let stage = 0, steps = [], chosen = null;
+let shownHtml = "", followed = "", asked = 0;
 
+// A step's metrics are written after its videos. Listing these at every poll would be slow on a store.
 export async function followValidation(status) {
-  const isAtEnd = status.stage !== stage || slider.value === slider.max;
-  ({ stage, sampled: steps } = status);
+  const key = `${status.stage} ${status.written}`;
+  if (key === followed) return;
+  if (status.stage !== stage) [stage, chosen] = [status.stage, null];
+  await show();
+  followed = key;
+}
+
+async function show() {
+  const turn = ++asked, found = await request("videos", { stage, step: chosen });
+  if (turn !== asked) return;
+  steps = found.steps;
   slider.max = Math.max(0, steps.length - 1);
-  if (isAtEnd) slider.value = slider.max;
+  slider.value = chosen ? steps.indexOf(chosen) : slider.max;
   slider.hidden = steps.length < 2;
   $("no-videos").hidden = steps.length > 0;
-  await show();
-}
-
-// Also of the step that is shown, as its videos are written one after the other.
-async function show() {
-  const step = steps[slider.value], turn = ++asked;
-  $("sampled-step").value = step ? `step ${step}` : "";
-  slider.ariaValueText = $("sampled-step").value;
-  const { html } = step ? await request("videos", { stage, step }) : { html: "" };
-  if (turn !== asked || html === shown) return;
-  shown = html;
+  label();
+  if (found.html === shownHtml) return;
+  shownHtml = found.html;
   removeVideos($("videos"));
-  addVideos($("videos"), html);
+  addVideos($("videos"), found.html);
 }
 
-slider.oninput = () => show().catch(complain);
+function label() {
+  $("sampled-step").value = slider.ariaValueText = steps.length ? `step ${steps[slider.value]}` : "";
+}
+
+slider.oninput = () => {
+  chosen = slider.value === slider.max ? null : steps[slider.value];
+  label();
+  show().catch(complain);
+};

@@ -32,7 +32,6 @@ async function follow(status) {
   clearTimeout(timer);
   const [words, bar] = $("running").children;
   $("running").hidden = !status.running;
-  $("exports").inert = Boolean(status.running);
   if (!status.running) {
     say(status);
     await list();
@@ -48,7 +47,13 @@ async function follow(status) {
 async function act(action, target, hold) {
   const name = target.closest("[data-export]").dataset.export;
   try {
-    await follow(await request(action, { export: name, hold }));
+    const answer = await request(action, { export: name, hold });
+    if (action === "release") { // which is no task, and leaves a running one alone
+      say(answer);
+      await list();
+      return;
+    }
+    await follow(answer);
     $("running").scrollIntoView({ block: "nearest" });
   } catch (error) {
     complain(error);
