@@ -30,7 +30,7 @@ def readers_of(job: str, records: Collection[Record], known: Sequence[Holder], r
     readers = []
     for run in records:
         has_hold = any(f" {public(root.url(run.id))} " in holder.about for holder in known)
-        if job in run.reads and run.id != job and run.ended is None and not has_hold:
+        if job in run.reads and run.id != job and run.ended != "succeeded" and not has_hold:
             readers.append(Holder(id=f"run:{run.id}", about=f"the training run {run.id} of {run.owner} reads it"))
     return readers
 

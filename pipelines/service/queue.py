@@ -56,7 +56,7 @@ def _obstacles(
         else:
             yield record, _lack(record, active, cpus, gpus)
             ahead_of.setdefault("run", record.id)
-            if not runs or _lack(record, runs, cpus, gpus) is None:
+            if (record.kind == "job" and not runs) or _lack(record, runs, cpus, gpus) is None:
                 ahead_of.setdefault("job", record.id)
 
 

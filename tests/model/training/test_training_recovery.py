@@ -163,7 +163,7 @@ def test_a_full_disk_while_the_result_is_written_leaves_the_checkpoints(output: 
     with _full_disk(), pytest.raises(CheckpointProblem, match=r"result of a could not be written to .*model.*free"):
         run(config)
     left = [p.name for p in sorted((output / "01-a").iterdir())]
-    assert left == [".unfinished", "checkpoints", "clips.txt", "metrics.jsonl", "result.json", "tensorboard"]
+    assert left == [".unfinished", "batches", "checkpoints", "clips.txt", "metrics.jsonl", "result.json", "tensorboard"]
     assert run(config).is_dir()
 
 

@@ -4,7 +4,7 @@ import copy
 import json
 import typing
 from collections.abc import Iterator
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -61,7 +61,7 @@ def allowed(tmp_path: Path) -> Path:
 
 
 def test_every_key_with_free_text_is_classified() -> None:
-    assert not set(keys_with_free_text(TrainConfig)) - KEYS.keys(), "say in untrusted.KEYS what the new key is"
+    assert set(keys_with_free_text(TrainConfig)) == KEYS.keys(), "say in untrusted.KEYS what each such key is"
 
 
 def test_the_tests_below_try_every_key_that_is_a_path() -> None:
@@ -107,6 +107,15 @@ def test_weights_are_no_pickle_and_no_link_to_elsewhere(key: str, allowed: Path)
     (allowed / "model/unet/model.safetensors").symlink_to(allowed.parent / "secret/0.tar")
     with pytest.raises(NotAllowed, match=r"model\.safetensors: not below"):
         confined(run_with(f"model.{key}", str(allowed / "model"), allowed), policy)
+
+
+def test_only_the_operator_lets_a_run_log_to_a_server(allowed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("WANDB_BASE_URL", server := "http://127.0.0.1:1")
+    config = run_with("model.start", "random", allowed)
+    config = replace(config, saving=replace(config.saving, wandb="project"))
+    with pytest.raises(NotAllowed, match=r"saving\.wandb: .* --input"):
+        confined(config, InputPolicy.of([str(allowed)], web=True))
+    assert confined(config, InputPolicy.of([str(allowed), server])) == config
 
 
 @pytest.mark.parametrize("name", ["../up", "/tmp/elsewhere", "a\\b"])

@@ -34,6 +34,11 @@ def test_owners_take_turns() -> None:
     assert order(queued, limit=2, cpus=8) == ["a0", "b0", "a1", "b1", "a2", "a3"]
 
 
+def test_a_run_that_a_shrunken_cluster_cannot_hold_lets_jobs_pass() -> None:
+    queued = [record("run", "ann", 0, cpus=8, kind="run"), record("job", "bob", 1)]
+    assert next_to_start(queued, [], limit=3, cpus=4) == queued[1]
+
+
 def test_a_large_job_is_not_passed_by_small_ones_for_ever() -> None:
     active = [record("r", "ann", 0, cpus=2, started="1", launched=True)]
     queued = [record("large", "bob", 1, cpus=4), record("small", "ann", 2, cpus=1)]
