@@ -12,6 +12,7 @@ class RayNode(NamedTuple):
     resources: Mapping[str, float]
     free_cpus: float = 0.0
     is_draining: bool = False
+    free_gpus: float = 0.0
 
     @property
     def cpus(self) -> float:

@@ -20,8 +20,8 @@ def live_nodes() -> list[RayNode]:
     for node in ray.nodes():
         if node["Alive"]:
             name, resources = node["NodeID"], node["Resources"]
-            free_cpus = free.get(name, resources).get("CPU", 0.0)
-            nodes.append(RayNode(name, node["NodeManagerHostname"], resources, free_cpus, name in draining))
+            free_cpus, free_gpus = (free.get(name, resources).get(key, 0.0) for key in ("CPU", "GPU"))
+            nodes.append(RayNode(name, node["NodeManagerHostname"], resources, free_cpus, name in draining, free_gpus))
     return nodes
 
 

@@ -10,12 +10,16 @@ from __future__ import annotations
 
 import logging
 import os
+import socket
 import tempfile
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any
+
+import torch.distributed as dist
 
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
@@ -199,3 +203,21 @@ def local_copy(folder: Folder) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
         folder.download(Path(scratch))
         yield Path(scratch)
+
+
+@contextmanager
+def node_copy(folder: Folder, group: Any) -> Iterator[Path]:
+    """Like `local_copy`, but one rank of each node downloads for all. The ranks of the gloo group enter together."""
+    if isinstance(folder, Path):
+        yield folder
+        return
+    hosts: list[Any] = [None] * group.size()
+    dist.all_gather_object(hosts, socket.gethostname(), group=group)
+    downloader = hosts.index(socket.gethostname())
+    with ExitStack() as copies:
+        own = copies.enter_context(local_copy(folder)) if group.rank() == downloader else None
+        paths: list[Any] = [None] * group.size()
+        dist.all_gather_object(paths, own, group=group)
+        is_visible = paths[downloader].is_dir()  # containers may share a host name and nothing else
+        yield paths[downloader] if is_visible else copies.enter_context(local_copy(folder))
+        dist.barrier(group)

@@ -38,7 +38,7 @@ from model.training.reports.metrics import peak_tflops
 from model.training.reports.validation import Validation, clips_to_sample
 from model.training.reports.weights_and_biases import check_wandb
 from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, compute_of, data_of
-from model.training.run_file.config_file import ConfigError, render
+from model.training.run_file.config_file import ConfigError, check_ranks, render
 from model.training.stage import ClipsRemoved, StageTrainer, run_settings
 from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.run_data import DataWatch, RunData
@@ -99,7 +99,8 @@ def _train_stages(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> Folder
         if not on_first_rank(partial(is_done, config, number), ranks.control):
             has_result = False
             while not has_result:
-                previous = None if start is None else load_result(start)
+                attempt.watch.mark("starting")
+                previous = None if start is None else load_result(start, ranks.control)
                 has_result = _train_stage(config, number, previous, ranks, attempt, first=not started)
                 started = True
             log.info("%s is done: %s", stage.name, result)
@@ -174,7 +175,8 @@ def _train_stage(
     free = _memory_budget(ranks)
     run_data = RunData(config.output)
     watch = DataWatch(run_data, config) if run_data.pins else None
-    trainer = prepare(config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked)
+    shrinks = attempt.memory_faults(number)
+    trainer = prepare(config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked, shrinks=shrinks)
     if first:
         _check_later(config, number, trainer.model, ranks, free)
     if ranks.first:
@@ -247,12 +249,14 @@ def prepare(
     stop_asked: Callable[[], bool] = lambda: False,
     reading: bool = False,
     layout: Layout | None = None,
+    shrinks: int = 0,
 ) -> StageTrainer:
     """Everything a stage needs, checked before the first step.
 
     Args:
         reading: a run may be going on in the same folder. No layout is chosen then.
         layout: in place of the one that suits the hardware best.
+        shrinks: how often to take the next smaller layout, because real steps have run out of memory.
 
     Raises:
         ConfigError: sizes, ranks or memory do not fit.
@@ -273,7 +277,9 @@ def prepare(
         config = replace(config, compute=compute_of(config.compute, stage))
         return StageTrainer(config, stage, folder, model, data, ranks, stop_asked=stop_asked, reading=True)
     layout = layout or checked_layout(config, stage, model, _hardware(config, ranks, free))
-    log.info("%s: layout: %s", stage.name, layout)
+    for _ in range(shrinks):
+        layout = layout.smaller() or layout
+    log.log(logging.WARNING if shrinks else logging.INFO, "%s: layout: %s", stage.name, layout)
     log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, layout.memory, free / 2**30, ranks.device)
     if ranks.first:
         write_file(folder.parent / "config.yaml", render(config).encode())
@@ -318,13 +324,6 @@ def _check_later(config: TrainConfig, number: int, model: VideoModel, ranks: Ran
         check_trainable(stage, model)
         checked_data(config, stage, model)
         checked_layout(config, stage, model, hardware)  # its network has at most a few more inputs
-
-
-def check_ranks(config: TrainConfig, stage: StageConfig, world: int) -> None:
-    """Refuse a number of ranks that the replicas do not divide into. Raises ConfigError."""
-    replicate = compute_of(config.compute, stage).replicate
-    if world % replicate:
-        raise ConfigError(f"compute.replicate: {replicate} copies of the model do not divide {world} ranks")
 
 
 def checked_data(config: TrainConfig, stage: StageConfig, model: VideoModel) -> StageData:

@@ -104,8 +104,7 @@ class StageTrainer:
         reductions = parallelize(model.unet, compute, mesh, exact=exact, images_only=stage.frames == 1)
         keep_weights, defer_reduce = not reshards(model.unet, compute, mesh), compute.defer_reduce and not exact
         exchange = Exchange(model.unet, reductions, keep_weights=keep_weights, defer_reduce=defer_reduce)
-        if compute.compile:
-            compile_autoencoder(model)
+        compile_autoencoder(model, is_wanted=compute.compile)
         self.trained: dict[str, nn.Parameter] = {n: p for n, p in model.unet.named_parameters() if p.requires_grad}
         replicated = {
             f"{type(m).__name__}.{n}": p for m in self.extras for n, p in m.named_parameters() if p.requires_grad

@@ -140,6 +140,7 @@ class TensorReader(dcp.FileSystemReader):
         """`is_inspected`: the first rank has read the metadata, so what this rank finds wrong with it is no damage."""
         super().__init__(str(path))
         self.manifest, self._storage = manifest, RetryingStorage(str(path))
+        self._items: list[dcp.ReadItem] = []
         try:
             self._metadata = self._parse_metadata()
         except DamagedCheckpoint:
@@ -153,8 +154,13 @@ class TensorReader(dcp.FileSystemReader):
     def read_metadata(self, *args: Any, **kwargs: Any) -> dcp.Metadata:
         return self._metadata
 
+    def prepare_local_plan(self, plan: dcp.LoadPlan) -> dcp.LoadPlan:
+        """The items stay here: DCP would send those of all ranks to the first one, only to send them back."""
+        self._items = plan.items
+        return replace(plan, items=[])
+
     def read_data(self, plan: dcp.LoadPlan, planner: dcp.LoadPlanner) -> Future[None]:
-        for items in self._neighbours(plan.items):
+        for items in self._neighbours(self._items):
             first, last = self._place(items[0]), self._place(items[-1])
             data = self._read(first.relative_path, first.offset, last.offset + last.length - first.offset)
             for item in items:

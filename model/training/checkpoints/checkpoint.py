@@ -10,6 +10,7 @@ import logging
 import shutil
 import threading
 import time
+import zlib
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
@@ -17,7 +18,6 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import torch
 import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
 from torch import Tensor
@@ -26,7 +26,7 @@ from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.tensor import DTensor
 
 from model.data.faults import is_passing
-from model.training._first_rank import on_first_rank
+from model.training._first_rank import on_any_rank, on_first_rank
 from model.training._output import Folder
 from model.training.checkpoints._tensor_files import TensorReader, TensorWriter
 from model.training.checkpoints.manifest import MANIFEST as MANIFEST
@@ -100,7 +100,7 @@ class Checkpointer:
         if step == self.saved_step:
             return
         began = time.monotonic()
-        copied = {name: _copy(value) for name, value in state.items()}
+        copied = _own_copies(state)
         done: Future[float] = Future()
         manifest = Manifest(step, dict(settings), ema_updates, {}, held_out, notes=dict(notes or {}))
         thread = threading.Thread(target=self._write, args=(done, copied, manifest, began), name=f"checkpoint-{step}")
@@ -122,11 +122,10 @@ class Checkpointer:
         """
         if self._running is None:
             return False
-        is_done = torch.tensor([self._running.done.done()], dtype=torch.int32)
-        dist.all_reduce(is_done, op=dist.ReduceOp.MIN, group=self._control)
-        if is_done.item():
+        is_done = not on_any_rank(not self._running.done.done(), self._control)
+        if is_done:
             self.wait()
-        return bool(is_done.item())
+        return is_done
 
     def wait(self) -> None:
         """Until nothing is being written.
@@ -262,17 +261,27 @@ class Checkpointer:
         return self._readers[step]
 
 
-def _copy(tensor: Tensor) -> Tensor:
-    """A copy on the CPU that training no longer changes, with its place in the whole."""
-    kept = local(tensor).to("cpu", copy=True)
-    if not isinstance(tensor, DTensor):
-        return kept
-    mesh = tensor.device_mesh
-    if mesh.device_type != "cpu":
-        mesh = _on_cpu(tuple(mesh.shape), mesh.mesh_dim_names)
-    return DTensor.from_local(
-        kept, mesh, tensor.placements, run_check=False, shape=tensor.shape, stride=tensor.stride()
-    )
+def _own_copies(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    """Copy what this rank writes to the CPU, each tensor with its place in the whole.
+
+    Replicas divide the tensors among themselves. DCP would do that too, but on the first rank, from the millions of
+    equal parts that hundreds of ranks offer.
+    """
+    copies: dict[str, Tensor] = {}
+    for name, tensor in state.items():
+        if not isinstance(tensor, DTensor):
+            if dist.get_rank() == 0:
+                copies[name] = local(tensor).to("cpu", copy=True)
+            continue
+        mesh = tensor.device_mesh
+        if mesh.device_type != "cpu":
+            mesh = _on_cpu(tuple(mesh.shape), mesh.mesh_dim_names)
+        if mesh.ndim == 1 or zlib.crc32(name.encode()) % mesh.size(0) == mesh.get_local_rank("replicate"):
+            kept = local(tensor).to("cpu", copy=True)
+            copies[name] = DTensor.from_local(
+                kept, mesh, tensor.placements, run_check=False, shape=tensor.shape, stride=tensor.stride()
+            )
+    return copies
 
 
 @lru_cache

@@ -16,7 +16,7 @@ from model.data.faults import retry
 from model.data.shards import DataError
 from model.tasks.camera_lora import CONFIG_FILE
 from model.tasks.video_model import VideoModel
-from model.training._output import Folder, file_sizes, is_there, local_copy, read_file, write_file
+from model.training._output import Folder, file_sizes, is_there, local_copy, node_copy, read_file, write_file
 from model.training.checkpoints.manifest import (
     RETUNED,
     STARTED_FROM,
@@ -59,10 +59,14 @@ def record_result(folder: Folder, manifest: Manifest, files: Path) -> None:
     write_file(folder / _RECORD, (json.dumps(asdict(record), indent=1) + "\n").encode())
 
 
-def load_result(result: Folder) -> VideoModel:
-    """Return the model that a stage left. Raises CheckpointProblem if its weights are damaged."""
+def load_result(result: Folder, group: Any = None) -> VideoModel:
+    """Return the model that a stage left. Raises CheckpointProblem if its weights are damaged.
+
+    Args:
+        group: the gloo group of the ranks, if all of them call this together.
+    """
     record = _read_record(result.parent)
-    with local_copy(result) as files:
+    with local_copy(result) if group is None else node_copy(result, group) as files:
         for name, crc32 in record.weight_crc32s.items() if record else ():
             if not is_there(files / name) or retry(partial(_crc32, files / name), f"reading {files / name}") != crc32:
                 raise CheckpointProblem(

@@ -212,11 +212,14 @@ class Driver:
             if self._room.is_draining(rank.node):
                 attempt.stop.ask(f"{rank.host} is about to be shut down")
         possible = self._room.placement().workers
+        if attempt.reached.step and not attempt.stop.is_asked():  # or else what is free may be its own
+            possible = max(possible, self._room.with_free(attempt.placement.workers))
         if possible <= attempt.placement.workers:
             attempt.has_room_since = None
         elif attempt.has_room_since is None:
             attempt.has_room_since = time.monotonic()
         elif time.monotonic() - attempt.has_room_since > _SETTLED_S:
+            self._room.ask_for_more(possible)
             attempt.stop.ask(f"there is room for {possible} ranks")
 
     def _wanted(self, workers: int) -> str:

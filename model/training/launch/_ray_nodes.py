@@ -54,6 +54,17 @@ class Room:
         """Note that so many were not to be had, as when another run holds some."""
         self._ceiling = (self._least + workers) // 2
 
+    def with_free(self, workers: int) -> int:
+        """Return how many ranks a run that has so many could have, with what nobody uses now."""
+        suspects = self._health.suspects()
+        usable = [node for node in self._nodes if not node.is_draining and node.id not in suspects]
+        free = sum(self._ranks_in({"CPU": node.free_cpus, "GPU": node.free_gpus}) for node in usable)
+        return min(self._most, workers + free)
+
+    def ask_for_more(self, workers: int) -> None:
+        """Note that so many are to be had, as when a job has ended."""
+        self._ceiling = max(self._ceiling, workers)
+
     def set_aside(self, host: str, reason: str) -> bool:
         """Avoid a host for a while, and for longer each time. Returns False if the run cannot do without it."""
         for node in self._nodes:
@@ -72,4 +83,7 @@ class Room:
         return any(node.id == node_id and node.is_draining for node in self._nodes)
 
     def _ranks_on(self, node: RayNode) -> int:
-        return int(min(node.resources.get(name, 0.0) // amount for name, amount in self._each.items()))
+        return self._ranks_in(node.resources)
+
+    def _ranks_in(self, resources: Mapping[str, float]) -> int:
+        return int(min(resources.get(name, 0.0) // amount for name, amount in self._each.items()))

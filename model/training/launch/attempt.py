@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Literal, NoReturn
 
+import torch
 import torch.distributed as dist
 
 from model.training._first_rank import on_first_rank
@@ -123,6 +124,10 @@ class Attempt:
         """Return those of the present stage, on the first rank."""
         return [] if self.history is None else self.history.interruptions_of(self._reached.stage)
 
+    def memory_faults(self, stage: int) -> int:
+        """Return how often earlier attempts ran out of memory in a stage's steps. A collective operation."""
+        return on_first_rank(lambda: self.history.memory_faults(stage) if self.history else 0, self._ranks.control)
+
     def _store(self) -> None:
         assert self.history is not None
         self.history.records[-1].ended = time.time()
@@ -172,7 +177,7 @@ class Attempt:
         is_of_host = self._ranks.world > 1 and not failures.is_permanent(error)
         cause = failures.describe(error)
         stall = Stall(f"{_who()} failed: {cause}", socket.gethostname()) if is_of_host else Stall(cause)
-        _briefly(lambda: self._leave(stall))
+        _briefly(lambda: self._leave(stall, is_memory=isinstance(error, torch.OutOfMemoryError)))
 
     def _note_lost_rank(self, error: Exception) -> str:
         """Return the cause, on the rank that can tell."""
@@ -183,10 +188,11 @@ class Attempt:
         _briefly(lambda: self._leave(stall))
         return stall.cause if stall else ""
 
-    def _leave(self, stall: Stall | None) -> None:
+    def _leave(self, stall: Stall | None, *, is_memory: bool = False) -> None:
         """The cause comes first: the others end as soon as they hear of this, and may take a launcher with them."""
         if stall is not None:
-            leave_fault(self._config.output, Fault(self._id, stall.cause, stall.host, self._reached))
+            fault = Fault(self._id, stall.cause, stall.host, self._reached, is_memory=is_memory)
+            leave_fault(self._config.output, fault)
         self.watch.leave()
 
     def _end_now(self, stall: Stall | None) -> None:

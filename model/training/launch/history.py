@@ -50,6 +50,7 @@ class Fault:
     host: str | None = None
     reached: Position = field(default_factory=Position)
     time: float = field(default_factory=time.time)
+    is_memory: bool = False
 
 
 @dataclass
@@ -66,6 +67,7 @@ class Record:
     outcome: Literal["running", "done", "stopped", "failed"] = "running"
     cause: str = ""
     host: str | None = None
+    is_memory: bool = False  # a rank ran out of it
 
 
 class History:
@@ -112,6 +114,7 @@ class History:
         unknown = Fault(record.id, _UNKNOWN, time=record.ended)
         fault = _fault_of(self._storage, record.id) or seen or unknown
         record.outcome, record.cause, record.host = "failed", fault.cause, fault.host
+        record.is_memory = fault.is_memory
         record.reached, record.ended = max(record.reached, fault.reached), max(record.ended, fault.time)
         self.write()
         with suppress(OSError):
@@ -157,6 +160,11 @@ class History:
             reached, saved = max(reached, record.reached), max(saved, record.saved)
             failures += record.outcome == "failed"
         return failures
+
+    def memory_faults(self, stage: int) -> int:
+        """Count how often the newest launch has run out of memory in the steps of a stage."""
+        launch = self.records[-1].launch
+        return sum(each.is_memory for each in self.records if (each.launch, each.reached.stage) == (launch, stage))
 
     def faults_by_host(self) -> Counter[str]:
         """Count the failures of the last day that each host was blamed for."""

@@ -19,10 +19,11 @@ import torch.distributed as dist
 
 from model.data.sample import TrainingSample
 from model.data.shards import DataError
+from model.training._first_rank import on_any_rank, share_rows
 from model.training.launch.failures import RankLost, is_permanent
 from model.training.launch.ranks import Ranks
 from model.training.launch.stalls import LOADING, StallWatch
-from model.training.reports.batches import BatchClip, gather_clips
+from model.training.reports.batches import BatchClip, gather_clips, packed_clips
 from model.training.stage_data.feed import WaitAbandoned
 from model.training.stage_data.run_data import DataWatch
 from model.training.step.update import RankResult
@@ -92,9 +93,7 @@ class Lockstep:
             if done % self._agree_every == 0:
                 if self._stop_asked() and self._left_s(done) > self._finish_within_s:
                     self._trouble = self._trouble or StepAbandoned()
-                flag = torch.tensor([self._trouble is not None], dtype=torch.int32)
-                dist.all_reduce(flag, op=dist.ReduceOp.MAX, group=self._ranks.control)
-                if flag.item():
+                if on_any_rank(self._trouble is not None, self._ranks.control):
                     raise self._agreed_trouble()
             yield loaded
 
@@ -103,6 +102,7 @@ class Lockstep:
         for sample in samples:
             for message in sample.replaced:
                 log.warning("replaced: %s", message)
+        packed = packed_clips(samples)
         facts = {
             "waited_s": mine.waited_s,
             "step_s": time.perf_counter() - self._began,
@@ -110,15 +110,16 @@ class Lockstep:
             "replaced": sum(len(sample.replaced) for sample in samples),
             "trouble": self._trouble is not None,
             "is_save_due": is_save_due,
+            "packed_bytes": len(packed),
         }
         row = torch.cat([mine.losses.double(), mine.sigmas.double(), torch.tensor(list(facts.values())).double()])
-        rows = [torch.empty_like(row) for _ in range(self._ranks.world)]
-        dist.all_gather(rows, row, group=self._ranks.control)
+        rows = share_rows(row, self._ranks.control).numpy()
         places = len(mine.losses)
-        losses, sigmas, columns = np.split(torch.stack(rows).numpy(), [places, 2 * places], axis=1)
+        losses, sigmas, columns = np.split(rows, [places, 2 * places], axis=1)
         told = dict(zip(facts, columns.T, strict=True))
         if told["trouble"].any():
             raise self._agreed_trouble()
+        clips = gather_clips(packed, int(told["packed_bytes"].max()), self._ranks.control)
         self._last_step_s = float(told["step_s"].max())
         if self._ranks.world > 1:
             micro_step_s = self._last_step_s / self._per_step
@@ -130,7 +131,7 @@ class Lockstep:
         return StepResult(
             losses=ordered(losses), sigmas=ordered(sigmas), waited_s=float(told["waited_s"].max()), flops=mine.flops,
             stop=bool(told["stop"].any()), replaced=int(told["replaced"].sum()),
-            is_save_due=bool(told["is_save_due"][0]), clips=gather_clips(samples, self._ranks.control),
+            is_save_due=bool(told["is_save_due"][0]), clips=clips,
         )  # fmt: skip
 
     def _left_s(self, done: int) -> float:

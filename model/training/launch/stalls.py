@@ -27,6 +27,7 @@ STALL_S = 120.0
 shortest default limit of a hang."""
 LOADING = "loading data"
 _STEPS_PER_HANG = 10  # the default limit, in the stage's longest steps
+_UNTIMED_S = 3600.0  # for what no step has measured; NCCL's own timeout does not cover its start
 _BEAT_S = 1.0
 _BEATS_PER_STALL = 12  # at least
 _BEATS_TO_ANSWER = 4  # a rank that lives has published again after so many
@@ -83,7 +84,7 @@ class StallWatch:
 
         Args:
             step_kind: for a part of a step, what its duration depends on. The first step of a kind may compile, and
-                so has no limit. Nor has anything that is not a step, as long as all ranks respond.
+                so has a far longer limit, like anything that is not a step.
         """
         is_timed = step_kind in self._step_s
         self._own = self._own._replace(marks=self._own.marks + 1, activity=activity, is_timed=is_timed)
@@ -208,7 +209,9 @@ class StallWatch:
         """How long no rank may pass a mark, though all of them respond."""
         if any(each.activity == LOADING for each in reports):
             return self.limit_s + 2 * faults.PATIENCE_S  # a read gives up by itself, and then the ranks can save
-        return self.limit_s if all(each.is_timed for each in reports) else float("inf")
+        if all(each.is_timed for each in reports):
+            return self.limit_s
+        return max(self.limit_s, _UNTIMED_S) if self._ranks.world > 1 else float("inf")
 
     def _behind(self) -> list[int]:
         furthest = max(each.marks for each in self._reports)

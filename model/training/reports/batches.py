@@ -5,18 +5,21 @@ The order of the samples could be computed again, but not after a bad sample was
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
+import torch
 import torch.distributed as dist
 
 from curation.runs.files import BATCHES, batches_file
 from curation.url_secrets import without_secrets
 from model.data.sample import TrainingSample
+from model.training._first_rank import gather_rows
 from model.training.reports._metrics_file import MetricsFile
 
 
@@ -29,14 +32,22 @@ class BatchClip(NamedTuple):
     start_s: float
 
 
-def gather_clips(mine: Sequence[TrainingSample], group: dist.ProcessGroup) -> list[BatchClip]:
-    """Return the global batch's clips in order, on the first rank. All ranks of the gloo group call this together."""
-    clips = [BatchClip(sample.ordinal, sample.key, sample.shard, float(sample.first_s)) for sample in mine]
-    if group.size() == 1:
-        return clips
-    everyone: list[Any] | None = [None] * group.size() if group.rank() == 0 else None
-    dist.gather_object(clips, everyone, dst=0, group=group)
-    return sorted(clip for part in everyone or () for clip in part)
+def packed_clips(samples: Sequence[TrainingSample]) -> bytes:
+    """Return the clips of a rank's samples as JSON."""
+    clips = [BatchClip(int(sample.ordinal), sample.key, sample.shard, float(sample.first_s)) for sample in samples]
+    return json.dumps(clips).encode()
+
+
+def gather_clips(packed: bytes, longest: int, group: dist.ProcessGroup) -> list[BatchClip]:
+    """Return the global batch's clips in order, on the first rank. All ranks of the gloo group call this together.
+
+    Args:
+        longest: the most bytes that any of them has packed.
+    """
+    rows = gather_rows(torch.frombuffer(bytearray(packed.ljust(longest)), dtype=torch.uint8), group)
+    if group.rank() != 0:
+        return []
+    return sorted(BatchClip(*clip) for row in rows.numpy() for clip in json.loads(row.tobytes()))
 
 
 class BatchLog:

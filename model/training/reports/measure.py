@@ -126,12 +126,13 @@ def _measure_stage(config: TrainConfig, number: int, previous: VideoModel | None
 def _time_steps(trainer: StageTrainer) -> tuple[float, float, list[Any]]:
     """Return the median seconds of a step and of its wait for data, and one more micro-batch."""
     ranks, data = trainer.ranks, data_of(trainer.config.data, trainer.stage)
+    *timed, spare = itertools.islice(_warm_steps(trainer.data.dataset.plan.bucket_of), _TIMED + 1)
     batches = load_batches(
-        trainer.data.dataset, first_step=0, last_step=_WARM_UP + _TIMED + 1,
+        trainer.data.dataset, first_step=0, last_step=spare + 1,
         micro_batch=trainer.config.compute.micro_batch, rank=ranks.rank, world=ranks.world, workers=data.workers,
         prefetch=data.prefetch, preparation=trainer.encoder,
     )  # fmt: skip
-    steps_s, waits_s = [], []
+    waits_s = []
 
     def take_step() -> None:
         result, _ = trainer.update(batches)
@@ -139,9 +140,18 @@ def _time_steps(trainer: StageTrainer) -> tuple[float, float, list[Any]]:
         waits_s.append(result.waited_s)
 
     with closing(batches):
-        for _ in range(_WARM_UP + _TIMED):
-            steps_s.append(_seconds(ranks, take_step))
-        return statistics.median(steps_s[_WARM_UP:]), statistics.median(waits_s[_WARM_UP:]), next(batches)
+        steps_s = [_seconds(ranks, take_step) for _ in range(spare)]
+        batch = next(batches)
+    return statistics.median(steps_s[step] for step in timed), statistics.median(waits_s[step] for step in timed), batch
+
+
+def _warm_steps(bucket_of: Callable[[int], int]) -> Iterator[int]:
+    """Yield the steps after the warm-up whose shape has run before: the first of each may compile for minutes."""
+    seen = set(map(bucket_of, range(_WARM_UP)))
+    for step in itertools.count(_WARM_UP):
+        if bucket_of(step) in seen:
+            yield step
+        seen.add(bucket_of(step))
 
 
 def _links(nodes: tuple[int, ...], ranks: Ranks) -> Links:

@@ -18,9 +18,9 @@ from model.training.checkpoints.starting_point import starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.weights_and_biases import check_wandb
-from model.training.run import NO_HELD_OUT_LOSS, check_ranks, check_trainable, checked_data, checked_layout
+from model.training.run import NO_HELD_OUT_LOSS, check_trainable, checked_data, checked_layout
 from model.training.run_file.config import TrainConfig
-from model.training.run_file.config_file import ConfigError
+from model.training.run_file.config_file import ConfigError, check_ranks
 from model.training.stage_data.sample_check import SAMPLE_CLIPS, SampleCheck
 from model.training.step.encode import Encoder
 from model.training.step.hardware import H100_TFLOPS, Hardware, even_nodes

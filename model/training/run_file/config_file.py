@@ -320,6 +320,13 @@ def _check_captions(weights: Mapping[str, float], at: str) -> None:
         raise ConfigError(f"{at}.caption_weights: {dict(weights)}; one must be above 0")
 
 
+def check_ranks(config: TrainConfig, stage: StageConfig, world: int) -> None:
+    """Refuse a number of ranks that the replicas do not divide into. Raises ConfigError."""
+    replicate = compute_of(config.compute, stage).replicate
+    if world % replicate:
+        raise ConfigError(f"compute.replicate: {replicate} copies of the model do not divide {world} ranks")
+
+
 def render(config: TrainConfig) -> str:
     """The whole configuration as YAML, every default written out. Loading it gives the same configuration."""
     plain, auto = _plain(config), auto_keys(config)

@@ -50,10 +50,15 @@ def frozen_parts(model: VideoModel, stage: StageConfig) -> list[nn.Module]:
     return [part for part in (model.autoencoder, encoder) if isinstance(part, nn.Module)]
 
 
-def compile_autoencoder(model: VideoModel) -> None:
+def compile_autoencoder(model: VideoModel, *, is_wanted: bool) -> None:
     """Compile the encoding half of a learned autoencoder, in place. Fused, its norms and activations cost little."""
-    if isinstance(model.autoencoder, KLAutoencoder):
-        model.autoencoder.model.encoder.compile(dynamic=False)
+    if not isinstance(model.autoencoder, KLAutoencoder):
+        return
+    encoder = model.autoencoder.model.encoder
+    if is_wanted:
+        encoder.compile(dynamic=False)
+    else:  # it may be that of a try whose compilation failed, and torch has no public way back
+        encoder._compiled_call_impl = None
 
 
 class Encoder:

@@ -45,6 +45,7 @@ def rehearse(passes: Passes, layout: Layout, ranks: Ranks) -> Layout | None:
     dist.all_gather_object(everyone, _try_alone(one_pass, layout, ranks), group=ranks.control)
     failure: _Failure | None = next(filter(None, everyone), None)
     if failure is None:
+        torch.cuda.empty_cache()  # NCCL allocates beside torch's cache, which still has what was reserved for it
         one_pass.run(iter([one_pass.blank_batch()]))  # collects the gradients that FSDP2 still holds
         passes.gradients.begin_step()
         # A later shape that fails runs uncompiled, with torch's warning.

@@ -15,6 +15,7 @@ from model.network.unet import UNetConfig, VideoUNet
 from model.training.run import run
 from model.training.run_file.config import auto_keys
 from model.training.run_file.config_file import ConfigError, parse_config, render
+from model.training.stage import StageTrainer
 from model.training.step.cost import Shape
 from model.training.step.hardware import Hardware
 from model.training.step.layout import choose_layout
@@ -114,6 +115,23 @@ def test_a_layout_that_runs_out_of_memory_gives_way_to_a_smaller_one(tmp_path, s
     assert batches.count(2) == 1
 
 
+def test_the_attempt_after_a_step_without_memory_takes_a_smaller_layout(tmp_path, shards, monkeypatch, caplog):
+    update = StageTrainer.update
+
+    def on_a_small_card(self, loader):
+        if self.config.compute.micro_batch > 1:
+            raise torch.OutOfMemoryError("CUDA out of memory")
+        return update(self, loader)
+
+    monkeypatch.setattr(StageTrainer, "update", on_a_small_card)
+    monkeypatch.setenv("CLIPMILL_RUN_ID", "one launch")
+    config = inexact(small_run(tmp_path, shards, f"preset: image-to-video-320, {FEW}"))
+    with pytest.raises(torch.OutOfMemoryError):
+        run(config)
+    assert run(config).exists()
+    assert "layout: micro_batch 1 x 2" in caplog.text
+
+
 def test_a_failed_compilation_falls_back_with_a_warning(tmp_path, shards, monkeypatch, caplog):
     def without_compiler(graph, inputs):
         raise RuntimeError("no C++ compiler")
@@ -137,6 +155,22 @@ def test_a_stage_of_images_neither_shards_nor_runs_the_temporal_layers(tmp_path,
     run(replace(inexact(config, precision="bf16"), model=replace(config.model, text_encoder="words")))
     assert kinds == {"Parameter"}
     assert list(tmp_path.glob("*/samples/*.mp4"))
+
+
+@pytest.mark.long
+def test_a_later_stage_falls_back_if_its_autoencoder_cannot_be_compiled(tmp_path, shards, monkeypatch, caplog):
+    from diffusers import AutoencoderKL
+
+    def without_compiler(graph, inputs):
+        raise RuntimeError("no C++ compiler")
+
+    AutoencoderKL(block_out_channels=(8,), norm_num_groups=4).save_pretrained(tmp_path / "vae")
+    compile_module = torch.nn.Module.compile
+    monkeypatch.setattr(torch.nn.Module, "compile", lambda self, **_: compile_module(self, backend=without_compiler))
+    stages = (f"preset: image-to-video-{size}, height: 8, width: 8, frames: 2, {FEW}" for size in (320, 576))
+    config = inexact(small_run(tmp_path / "run", shards, *stages), compile=True)
+    assert run(replace(config, model=replace(config.model, autoencoder=str(tmp_path / "vae")))).exists()
+    assert caplog.text.count("so it runs uncompiled") == 2
 
 
 @pytest.mark.long

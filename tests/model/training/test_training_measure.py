@@ -1,5 +1,6 @@
 """`validate --measure` times real steps, names the bottleneck, and keeps nothing."""
 
+import itertools
 import json
 import time
 from dataclasses import replace
@@ -12,6 +13,7 @@ from model.commands.train import train
 from model.data.dataset import ClipDataset
 from model.training.launch._ray_cores import with_cores
 from model.training.reports.bottleneck import Links, Measurement, StageTimes, report_lines
+from model.training.reports.measure import _warm_steps
 from model.training.run_file.config_file import parse_config, render
 from tests.model.training.test_training_layout import layout_on, run_file
 from tests.model.training.training_configs import FEW, small_run, written
@@ -49,6 +51,10 @@ def measured(tmp_path, config, *options):
     assert not (tmp_path / "run").exists()
     assert str(tmp_path) not in report.read_text()
     return result.output, json.loads(report.read_text())
+
+
+def test_the_first_step_of_a_shape_is_not_timed():
+    assert list(itertools.islice(_warm_steps([0, 1, 2, 0, 3, 2, 3].__getitem__), 3)) == [3, 5, 6]
 
 
 def test_a_slow_store_is_found_and_nothing_is_kept(tmp_path, shards, monkeypatch):

@@ -103,9 +103,13 @@ def test_muon_resumes_on_another_number_of_ranks(tmp_path: Path, several_shards:
 
 
 def test_replicas_of_shards_train_alike(tmp_path: Path, several_shards: Path, one_rank: Path) -> None:
-    """Two groups of two ranks (HSDP): the same losses and gradients, up to rounding."""
-    config = _config(tmp_path, several_shards, every=100, steps=3, compute=", replicate: 2", later="")
+    """Two groups of two ranks (HSDP): the same losses and gradients, up to rounding. Each saves half of the tensors."""
+    config = _config(tmp_path, several_shards, every=100, steps=2, compute=", replicate: 2", later="")
     assert finish(start(config, 4, tmp_path / "log")) == [0] * 4, _logs(tmp_path)
+    assert len(list(tmp_path.glob(f"run/{STAGE}/checkpoints/*/*.distcp"))) == 4
+    config = _config(tmp_path, several_shards, every=100, steps=3, later="")
+    assert finish(start(config, 1, tmp_path / "log")) == [0], _logs(tmp_path)
+    assert "resumes from step 2" in (tmp_path / "log.0.log").read_text()
     found = _numbers(tmp_path / "run")
     assert len(found) == 3
     for ours, theirs in zip(found, _numbers(one_rank), strict=False):

@@ -97,6 +97,17 @@ def test_a_range_asks_for_fewer_workers_where_others_hold_some():
     assert room.placement().workers == 16
 
 
+def test_a_range_takes_the_gpus_that_others_have_given_up():
+    room = Room(8, 32, {"CPU": 2, "GPU": 1})
+    room.see(nodes(*"abcd"))
+    room.ask_for_fewer(32)
+    assert room.with_free(20) == 20
+    room.see([*nodes(*"ab"), *(node._replace(free_cpus=9, free_gpus=6) for node in nodes(*"cd"))])
+    assert room.with_free(20) == 28, "each rank needs its CPUs and its GPU on one node"
+    room.ask_for_more(28)
+    assert room.placement().workers == 28
+
+
 @pytest.mark.parametrize("workers", ["0", "4:2", "2:", "a", "-1"])
 def test_a_bad_number_of_workers_is_refused(workers):
     refused = CliRunner().invoke(train, ["run.yaml", "--ray", f"--workers={workers}"])
