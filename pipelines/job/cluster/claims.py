@@ -1,19 +1,14 @@
-"""The claims of the jobs on a cluster. They are kept in Ray's key-value store, so they need no service.
-
-A placement group counts as a claim too. That is how Ray Train asks for the workers of `clipmill train --ray`.
-"""
+"""The claims of the jobs on a cluster. They are kept in Ray's key-value store, so they need no service."""
 
 import json
 import time
 import uuid
-from collections.abc import Mapping
 from itertools import count
-from typing import Any
 
 from ray.experimental import internal_kv as store
 from ray.util import placement_group_table
 
-from pipelines.job.resources.nodes import total
+from pipelines.job.resources.groups import Group
 from pipelines.job.resources.share import Claim, Need
 
 _NAMESPACE, _PREFIX = b"clipmill", "claim/"
@@ -46,20 +41,20 @@ class Claims:
                 data = json.loads(value)
                 claims[key] = Claim(Need(*data["cpus"]), Need(*data["gpus"]), data["owner"])
         self._heard = heard
-        groups = placement_group_table()
-        return _of_groups(groups, "CREATED") | dict(sorted(claims.items())) | _of_groups(groups, "PENDING")
+        return dict(sorted(claims.items()))
 
     def withdraw(self) -> None:
         """Leave this job's share to the others."""
         store._internal_kv_del(self.key, namespace=_NAMESPACE)
 
 
-def _of_groups(groups: Mapping[str, Any], state: str) -> dict[str, Claim]:
-    """Return the claims of the placement groups in this state. Each needs all that it asks for, or nothing."""
-    claims = {}
-    for name, group in sorted(groups.items()):
-        if group["state"].replace("RESCHEDULING", "PENDING") == state:
-            asked = total(group["bundles"].values())
-            cpus, gpus = (Need(asked[key], asked[key], asked[key]) for key in ("CPU", "GPU"))
-            claims[name] = Claim(cpus, gpus, name)
-    return claims
+def placement_groups() -> dict[str, Group]:
+    """Return the groups that hold resources or wait for them, in the same order for every job."""
+    groups = {}
+    for name, group in sorted(placement_group_table().items()):
+        bundles = list(group["bundles"].values())
+        if group["state"] == "CREATED":
+            groups[name] = Group(bundles, frozenset(group["bundles_to_node_id"].values()))
+        elif group["state"] in ("PENDING", "RESCHEDULING"):
+            groups[name] = Group(bundles)
+    return groups

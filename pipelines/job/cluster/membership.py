@@ -20,9 +20,10 @@ from curation.cluster.view import ask_node, live_nodes, this_node
 from curation.dataset.attempts import ACTORS
 from curation.dataset.storage import Storage
 from curation.url_secrets import without_secrets
-from pipelines.job.cluster.claims import Claims
-from pipelines.job.resources.nodes import RayNode, largest, total
-from pipelines.job.resources.share import Claim, Need, Share, shares
+from pipelines.job.cluster.claims import Claims, placement_groups
+from pipelines.job.resources.groups import divide
+from pipelines.job.resources.nodes import RayNode
+from pipelines.job.resources.share import Claim, Need, Share
 from workers.node_check import Finding, Needs, check_node, code_digest, container_of, input_problem, marked
 from workers.tasks import Trust
 
@@ -45,6 +46,7 @@ class Grant(NamedTuple):
         driver: the node whose input files are the right ones.
         health: the job's record, which the executor reads and adds to.
         run_kind: of the executor's `curation.dataset.attempts.Run`, by which the driver can revoke it.
+        cleared: the nodes that it leaves to a training run.
     """
 
     share: Share = Share()
@@ -53,6 +55,7 @@ class Grant(NamedTuple):
     driver: str | None = None
     health: HealthRecord | None = None
     run_kind: str = ACTORS
+    cleared: frozenset[str] = frozenset()
 
 
 class Membership(ExitStack):
@@ -83,6 +86,7 @@ class Membership(ExitStack):
         self._asked_at: dict[str, float] = {}
         self._warned: set[str] = set()
         self._share, self._driver = Share(), this_node()
+        self._cleared: frozenset[str] = frozenset()
         self.nodes: list[RayNode] = []
         self._needs = Needs("")
 
@@ -107,7 +111,8 @@ class Membership(ExitStack):
             if needs_more:  # so that the first GPUs are asked for at once
                 self._refresh()
             findings = None if self._storage is None else dict(self.health.findings)
-            return Grant(self._share, findings, tuple(self._needs.markers), self._driver, self.health)
+            markers = tuple(self._needs.markers)
+            return Grant(self._share, findings, markers, self._driver, self.health, cleared=self._cleared)
 
     def task_cpus(self) -> float:
         """Announce that the job runs tasks, and return how many CPUs these may use now."""
@@ -161,8 +166,8 @@ class Membership(ExitStack):
         self.health.see(self.nodes)
         claim = self._claim if time.monotonic() < self._idle_from else Claim(Need(1.0, 1.0))
         claim = Claim(claim.cpus._replace(limit=self._limit), claim.gpus, os.environ.get("CLIPMILL_OWNER", ""))
-        claims = self._claims.exchange(claim)
-        self._share = shares(claims, *largest(total(node.resources for node in self.nodes)))[self._claims.key]
+        shares, self._cleared = divide(self._claims.exchange(claim), placement_groups(), self.nodes)
+        self._share = shares[self._claims.key]
         for node in self.nodes if self._storage is not None else ():
             self._check(node)
 

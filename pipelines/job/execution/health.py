@@ -87,12 +87,16 @@ class Health:
         self.hosts: dict[str, str] = {}
         self.nodes: dict[str, RayNode] = {}
         self._findings: Mapping[str, Finding] | None = None
+        self._cleared: Collection[str] = ()
         self._blames: dict[tuple[str, str], float] = defaultdict(float)
         self._recent: dict[tuple[str, str], deque[bool]] = defaultdict(lambda: deque(maxlen=_RECENT))
         self._named: set[tuple[str, str]] = set()
 
-    def see(self, nodes: Iterable[RayNode], findings: Mapping[str, Finding] | None) -> None:
-        """Take note of the cluster's nodes, and of the results of their checks."""
+    def see(
+        self, nodes: Iterable[RayNode], findings: Mapping[str, Finding] | None, cleared: Collection[str] = ()
+    ) -> None:
+        """Take note of the cluster's nodes, of the results of their checks, and of those that a run waits for."""
+        self._cleared = cleared
         self.nodes, self._findings = {node.id: node for node in nodes}, findings
         self.record.see(self.nodes.values())
         self.hosts |= {name: node.host for name, node in self.nodes.items()}
@@ -124,6 +128,7 @@ class Health:
             finding.storing if is_reader or is_writer else None,
             finding.reading if is_reader and self._reads_inputs else None,
             "is about to be shut down" if node in self.nodes and self.nodes[node].is_draining else None,
+            "is left to a training run" if node in self._cleared else None,
         ]
         problems += [self.record.reason(Scope(node, stage)), self.record.reason(Scope(place, ALL_STAGES))]
         return next(filter(None, problems), None)

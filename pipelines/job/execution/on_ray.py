@@ -171,7 +171,7 @@ class RayExecutor:
         """Look at the cluster, and bring the actors in line with it."""
         self._looked_at, self._grant = now(), self.negotiate(self._reconciler.claim())
         self._health.record = self._grant.health or self._health.record
-        self._health.see(view.live_nodes(), self._grant.findings)
+        self._health.see(view.live_nodes(), self._grant.findings, self._grant.cleared)
         if self._pools[0].arguments is None:
             self._put_arguments()
         for pool in self._pools:
