@@ -16,7 +16,7 @@ from curation.dataset.versions import Versions
 from curation.fetch.input_policy import Forbidden, InputPolicy
 from model.data.shards import DataError
 from model.training.run_file.config import TrainConfig
-from model.training.run_file.config_file import ConfigError, check, parse_config, render
+from model.training.run_file.config_file import ConfigError, check, check_ranks, parse_config, render
 from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
 
 _SOURCE = "run file"
@@ -57,7 +57,10 @@ def _check_run(
     check(config, _SOURCE)
     for key, names in BUILT_IN.items():
         if (path := getattr(config.model, key)) not in names and not os.path.exists(path):
-            raise ConfigError(f"{_SOURCE}: model.{key}: {path} is not there")
+            why = "is on a store; copy it into a folder that all nodes share" if "://" in path else "is not there"
+            raise ConfigError(f"{_SOURCE}: model.{key}: {path} {why}")
+    for stage in config.stages:
+        check_ranks(config, stage, ranks)
     notes = _describe_data(config)
     from model.training.launch.on_ray import cores_of_a_rank
 

@@ -5,6 +5,7 @@ for, and nothing starts a job again whose driver died.
 """
 
 import os
+import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -81,7 +82,7 @@ def submit(
     if run_file is None and (workers or gpus is not None):
         refuse("--workers and --gpus go with a run file, which has `stages`")
     if run_file is not None and ray:
-        refuse(f"{spec} is a run file: submit it to the service, or use `clipmill train {spec} --ray`")
+        refuse(f"{spec} is a run file: submit it to the service, or use `clipmill train {shlex.quote(spec)} --ray`")
     if run_file is not None and (score or add or preset or profile or partition):
         refuse(f"{spec} is a run file; --score, --add, --preset, --profile and --partition go with curation")
     changes = with_profile(changes, profile)

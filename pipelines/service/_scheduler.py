@@ -49,6 +49,8 @@ class Scheduler:
             return f"waits for the queue, which {self._store.paused_by} has paused"
         if self._size is None:
             return "waits for Ray to answer"
+        if run := self._range_without_workers():
+            return f"waits until {run} has asked for its workers"
         return why_waiting(record, self._store.unfinished(launched=False), self._active(), self._limit, *self._size)
 
     def is_starting(self, record: Record) -> bool:
@@ -67,6 +69,11 @@ class Scheduler:
         if others := sorted(each.id for each in self._active() if each.id != record.id):
             return f"waits for {wanted} at once, until there is room beside {' and '.join(others)}"
         return f"waits for {wanted} at once: its nodes have yet to start, or are used from outside the service"
+
+    def _range_without_workers(self) -> str | None:
+        """A run that is about to take all the room that it finds, which would be that of a job that starts now."""
+        ranges = (each for each in self._store.unfinished(launched=True) if ":" in (each.workers or ""))
+        return next((each.id for each in ranges if self._reservation(each) is None), None)
 
     def _reservation(self, record: Record) -> Reservation | None:
         seen = self.seen.get(record.ray_id)
@@ -107,7 +114,7 @@ class Scheduler:
                 waiting = self._store.unfinished(launched=False)
                 waiting = [each for each in waiting if self.not_before.get(each.id, 0.0) <= time.monotonic()]
                 record = next_to_start(waiting, self._active(), self._limit, cpus, gpus)
-                if record is None or self._store.paused_by is not None:
+                if record is None or self._store.paused_by is not None or self._range_without_workers():
                     return
                 done = self._work_done(record)
                 record = record.but(

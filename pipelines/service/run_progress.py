@@ -30,7 +30,6 @@ def training_of(output: str, *, is_running: bool) -> Training | None:
     current = status.current
     if current is None or status.ranks is None:
         return None
-    losses = [line["loss"] for line in current.lines if "loss" in line]
     return Training(
         stage=current.stage.name,
         stage_number=current.stage.number,
@@ -38,7 +37,7 @@ def training_of(output: str, *, is_running: bool) -> Training | None:
         step=current.step,
         steps=current.stage.steps,
         fraction=sum(each.step for each in status.stages) / sum(each.stage.steps for each in status.stages),
-        loss=sum(losses) / len(losses) if losses else None,
+        loss=current.loss,
         left_s=status.left_s if is_running else None,
     )
 

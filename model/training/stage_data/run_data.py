@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from curation.dataset.shard_listing import VersionError, inside
 from curation.dataset.versions import Hold
+from curation.fetch.input_policy import from_environment
 from curation.url_secrets import without_secrets
 from model.data.faults import is_passing
 from model.data.retrying_storage import RetryingStorage
@@ -156,6 +157,8 @@ class RunData:
         if version is not None and (source.hold or _has_only_listed_tars(source)):
             self._take(source, version, source.current_hold())
         elif source.versions.storage.exists(source.versions.folder(source.hold)):
+            if version is None and from_environment():  # a service's queue has chosen this moment, and no person
+                raise DataError(f"{source} is being written, or is unfinished; resume the run once it is complete")
             log.warning("%s is unfinished or was changed manually, so the run cannot keep its version", source)
 
     def _take(self, source: DataSource, version: str, origin: str) -> None:

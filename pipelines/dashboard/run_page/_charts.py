@@ -7,11 +7,11 @@ from typing import Any
 import numpy as np
 
 from curation.runs.curves import DRAWN, Curves
+from pipelines.dashboard.run_page._status import LATEST_STEPS
 from pipelines.dashboard.run_page.folder import RunFolder, Stage
 
 _POINTS = 500  # of a curve
 _SMOOTHED_STEPS, _LEAST_MEANS = 20, 40  # a mean has at least so many steps, if that leaves so many means
-_LATEST_STEPS = 20
 _OPEN_STAGES = 6  # a million steps take 50 MB
 
 
@@ -43,7 +43,7 @@ class Charts:
     def latest(self, run: RunFolder, stage: Stage) -> dict[str, float]:
         """Return the mean loss of the last steps, and the last held-out loss, as far as there are any."""
         columns, found = self._columns(run, stage), {}
-        for key, name, averaged in (("loss", "loss", _LATEST_STEPS), ("heldOut", "held_out/loss", 1)):
+        for key, name, averaged in (("loss", "loss", LATEST_STEPS), ("heldOut", "held_out/loss", 1)):
             values = columns[name][np.isfinite(columns[name])][-averaged:]
             if len(values):
                 found[key] = float(values.mean())

@@ -11,6 +11,8 @@ from curation.runs.files import METRICS
 from pipelines.catalog.words.formatting import clock, count
 from pipelines.dashboard.run_page.folder import RunError, RunFolder, Stage
 
+LATEST_STEPS = 20
+"""The loss that is shown as a number is the mean of so many."""
 _TAIL_BYTES = 64 << 10  # about 250 steps
 _SILENT_S, _SILENT_STEPS = 300.0, 10  # a run is silent once both have passed without a step
 
@@ -44,6 +46,11 @@ class Progress:
     @property
     def step(self) -> int:
         return int(self.last.get("step", self.stage.steps if self.result else 0))
+
+    @property
+    def loss(self) -> float | None:
+        losses = [line["loss"] for line in self.lines if "loss" in line][-LATEST_STEPS:]
+        return sum(losses) / len(losses) if losses else None
 
     @property
     def is_done(self) -> bool:

@@ -141,7 +141,9 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
             raise HTTPException(404, "this run has no such video")
         with opened(name) as run:
             data = run.storage.read(f"{run.stage(stage).folder}/{SAMPLES}/{file}")
-        return ranged(request, len(data), quote(file), "video/mp4", lambda at, size: data[at : at + size])
+        answer = ranged(request, len(data), quote(file), "video/mp4", lambda at, size: data[at : at + size])
+        answer.headers["Cache-Control"] = "no-store"  # a later run of the same name has the same URLs
+        return answer
 
     @router.get("/model")
     def model(name: str, stage: int) -> Response:

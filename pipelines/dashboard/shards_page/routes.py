@@ -18,6 +18,7 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.words.formatting import size
 from pipelines.dashboard._browse_routes import _check_may_change
+from pipelines.dashboard._job_notice import read_job
 from pipelines.dashboard._navigation import navigation
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._task import Task
@@ -112,6 +113,8 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
         with opened(name) as data:
             if asked.export not in data.decisions():
                 raise HTTPException(404, f"there is no decision called {asked.export}")
+            if (job := read_job(data.dataset)) and job.running:
+                raise HTTPException(409, "this dataset's job is still running; write the shards when it has ended")
         return start(name, lambda: WritingShards(data.dataset, asked.export))
 
     @router.post("/keep")

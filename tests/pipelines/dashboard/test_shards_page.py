@@ -98,6 +98,12 @@ def test_shards_are_written_kept_and_released(laptop, address, out, run):
     assert versions.hold_names() == ["run-1"]
 
 
+def test_shards_are_not_written_beside_the_datasets_job(address, out, monkeypatch):
+    monkeypatch.setattr("pipelines.dashboard.shards_page.routes.read_job", lambda _: SimpleNamespace(running=True))
+    answer = httpx.post(f"{address}/d/{out.name}/shards/write", json={"export": "default"})
+    assert (answer.status_code, "still running" in answer.text) == (409, True)
+
+
 def test_an_export_is_behind_whatever_has_changed_in_its_decision(out):
     first, second, *_ = clipmill.open(out)
     decide(str(out), {"clip_id": {"not_matches": [first.clip_id]}}, "default")

@@ -114,6 +114,7 @@ def test_the_commands_work_for_a_run_as_for_a_job(service: Service, monkeypatch:
         ({"changes": ["data.shards=[/secret]"]}, 403, "data.shards.0: /secret: not below"),
         ({"changes": ["data.shards=[secret]"], "folder": "/"}, 422, "/data/secret: no shard there"),
         ({"changes": ["model.start=svd-xt"]}, 422, "svd-xt is not there"),
+        ({"changes": ["compute.replicate=2"]}, 422, "do not divide 1 ranks"),
         ({"workers": "2:1"}, 422, "a range such as"),
         ({"workers": "1; echo"}, 422, "a range such as"),
         ({"workers": 5}, 422, "too few CPUs"),
@@ -159,6 +160,29 @@ def test_whoever_waits_is_told_for_whom(service: Service) -> None:
     service.jobs.tick()
     assert (service.state("first"), service.state("later")) == ("running", "queued")
     assert service.jobs.get("later").waits_for.endswith("of which first needs 4")
+
+
+def test_no_job_starts_while_a_range_has_yet_to_ask_for_its_workers(service: Service) -> None:
+    submit(service, workers="1:2")
+    service.jobs.tick()
+    service.submit("cuts")
+    service.jobs.tick()
+    assert service.jobs.get("cuts").waits_for == "waits until first has asked for its workers"
+    start(service, cpus=1)
+    assert service.state("cuts") == "starting"
+
+
+def test_a_run_whose_turn_comes_during_an_export_does_not_train_on_it(service: Service, monkeypatch) -> None:
+    from model.data.shards import DataError
+    from model.training.run_file.config_file import load_config
+    from model.training.stage_data.run_data import RunData
+
+    submit(service)
+    config = load_config(service.folder / "data/first/run.yaml")
+    (service.folder / "data/corpus/shards/default/index.json").unlink()
+    monkeypatch.setenv(VARIABLE, InputPolicy((str(service.folder),)).dumps())
+    with pytest.raises(DataError, match="is being written"):
+        RunData(config.output).hold(config)
 
 
 def test_a_run_gets_the_gpus_that_a_job_can_give_up(service: Service) -> None:

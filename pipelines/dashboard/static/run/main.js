@@ -60,7 +60,7 @@ async function updateCurves(wanted, isCurrent) {
 }
 
 async function updateData({ stage, other }, isCurrent) {
-  const key = JSON.stringify([stage, other, status.state]);
+  const key = JSON.stringify([stage, other, status.state, status.step > 0]);
   if (key === dataKey) return;
   const found = await request("data", { stage, other });
   if (!isCurrent()) return;
@@ -71,9 +71,10 @@ async function updateData({ stage, other }, isCurrent) {
 
 function showLatest() {
   for (const [id, value] of [["latest-loss", latest.loss], ["latest-held-out", latest.heldOut]]) {
-    $(id).textContent = value === undefined ? "" : number(value);
-    $(id).parentElement.hidden = value === undefined;
+    $(id).textContent = value === undefined ? "none" : number(value);
+    $(id).parentElement.hidden = latest.loss === undefined;
   }
+  $("no-held-out").hidden = latest.heldOut !== undefined;
 }
 
 function draw() {

@@ -20,6 +20,7 @@ export async function request(path, values) {
   });
   const data = await answer.json().catch(() => ({}));
   if (answer.ok) return data;
+  if (answer.status === 401) location.reload();  // the session has ended, and the page leads to the login
   throw new Error(typeof data.detail === "string" ? data.detail : `the request failed (${answer.status})`);
 }
 

@@ -3,16 +3,19 @@ import { $ } from "../dom.js";
 import { addVideos, removeVideos } from "./players.js";
 import { complain, request } from "./requests.js";
 
+const REST_MS_PER_STEP = 50;  // between two listings: a long run has a hundred thousand videos
 const slider = $("sampled");
 let stage = 0, steps = [], chosen = null;
-let shownHtml = "", followed = "", asked = 0;
+let shownHtml = "", followed = "", asked = 0, restsUntil = 0;
 
 // A step's metrics are written after its videos. Listing these at every poll would be slow on a store.
 export async function followValidation(status) {
   const key = `${status.stage} ${status.written}`;
-  if (key === followed) return;
+  const isResting = status.state === "running" && status.stage === stage && performance.now() < restsUntil;
+  if (key === followed || isResting) return;
   if (status.stage !== stage) [stage, chosen] = [status.stage, null];
   await show();
+  restsUntil = performance.now() + REST_MS_PER_STEP * steps.length;
   followed = key;
 }
 

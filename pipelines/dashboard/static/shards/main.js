@@ -12,6 +12,7 @@ async function request(path, body) {
   });
   const data = await answer.json().catch(() => ({}));
   if (answer.ok) return data;
+  if (answer.status === 401) location.reload();  // the session has ended, and the page leads to the login
   throw new Error(typeof data.detail === "string" ? data.detail : `The request failed (${answer.status}).`);
 }
 
