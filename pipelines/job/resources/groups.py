@@ -34,21 +34,22 @@ def divide(jobs: Mapping[str, Claim], groups: Mapping[str, Group], nodes: Sequen
     waiting = {name: _claim(name, group.bundles) for name, group in groups.items() if not group.nodes}
     cpus, gpus = largest(total(node.resources for node in nodes))
     given = shares({**placed, **jobs, **waiting}, cpus, gpus)
-    granted = [name for name, claim in waiting.items() if _is_met(claim, given[name])]
+    granted = {name: claim for name, claim in waiting.items() if _is_met(claim, given[name])}
     if not granted:
-        return Division(given)
+        return Division(shares({**placed, **jobs}, cpus, gpus))
 
     taken = {node for group in groups.values() for node in group.nodes}
     free = [node for node in nodes if node.id not in taken and not node.is_draining]
     spare = total(node.resources for node in nodes)
     spare.subtract(total(bundle for name in placed for bundle in groups[name].bundles))
     spare.subtract(_least_needs(jobs))
-    cleared, left = _clear(groups[granted[0]].bundles, free, spare)
+    first = next(iter(granted))
+    cleared, left = _clear(groups[first].bundles, free, spare)
 
-    waiting[granted[0]] = _claim(granted[0], left)
+    granted[first] = _claim(first, left)
     cpus -= sum(node.cpus for node in cleared)
     gpus -= sum(node.gpus for node in cleared)
-    return Division(shares({**placed, **jobs, **waiting}, cpus, gpus), frozenset(node.id for node in cleared))
+    return Division(shares({**placed, **jobs, **granted}, cpus, gpus), frozenset(node.id for node in cleared))
 
 
 def _claim(name: str, bundles: Bundles) -> Claim:
