@@ -24,10 +24,10 @@ def anchors(page: Path) -> set[str]:
 
 
 def broken_links(text: str, page: Path) -> Iterator[str]:
-    for link in re.findall(r"\]\((?!https?://)([^)\s]+)\)", FENCED.sub("", text)):
+    for link in re.findall(r"\]\((?!https?://)([^)\s]*)\)", FENCED.sub("", text)):
         name, _, anchor = link.partition("#")
         target = page.parent / name if name else page
-        if not target.exists() or (anchor and anchor not in anchors(target)):
+        if not link or not target.exists() or (anchor and anchor not in anchors(target)):
             yield link
 
 

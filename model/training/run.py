@@ -229,11 +229,13 @@ def is_done(config: TrainConfig, number: int) -> bool:
     """
     stage, folder = config.stages[number - 1], stage_folder(config, number)
 
-    def settings_like(manifest: Manifest) -> dict[str, Any]:
-        data, held_out = _pinned_data(config, stage)
-        shards = StageShards.open(data, replace(stage, data=None), held_out)
-        settings = run_settings(config, stage, shards.settings_to_compare(manifest.settings, folder))
-        return settings | origin_settings(config, stage, folder)
+    def settings_like(manifest: Manifest | None) -> dict[str, Any]:
+        of_data: dict[str, Any] = {}
+        if manifest is not None:
+            data, held_out = _pinned_data(config, stage)
+            shards = StageShards.open(data, replace(stage, data=None), held_out)
+            of_data = shards.settings_to_compare(manifest.settings, folder)
+        return run_settings(config, stage, of_data) | origin_settings(config, stage, folder)
 
     later = [stage_folder(config, each + 1) for each in range(number, len(config.stages))]
     return is_finished(stage, folder, later, settings_like)

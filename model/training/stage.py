@@ -424,6 +424,8 @@ class StageTrainer:
         self.checkpoints.save(self.step, self.state(), self.settings(), updates, self._measured, notes)
 
     def _note_checkpoint(self, step: int) -> None:
+        if self._log is not None and self._log.is_behind:  # the checkpoint has waited for the store, and the log not
+            self._log.flush()
         self._attempt.note_checkpoint(step)
 
 

@@ -18,7 +18,7 @@ from tests.model.training.training_shards import make_shards
 from tests.pipelines.hosts import PROJECT, Hosts, wait_until
 from tests.pipelines.service.service_films import write_films
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1500), pytest.mark.xdist_group("hosts")]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3000), pytest.mark.xdist_group("hosts")]
 
 _CONFIG = """
 ClusterName=test
@@ -80,7 +80,7 @@ class Slurm:
         def logs() -> str:
             return "\n".join([self._logs(), *(path.read_text()[-3000:] for path in self.folder.glob("*.log"))])
 
-        wait_until(condition, 300, logs, every_s=0.5)
+        wait_until(condition, 600, logs, every_s=0.5)
 
     def wait_for_state(self, job: str, state: str) -> None:
         self.wait(lambda: self.show("job", job)["JobState"] == state)

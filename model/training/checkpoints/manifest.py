@@ -164,9 +164,8 @@ def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) 
             "Remove this stage's folder to train it again, or choose another `output`"
         )
     else:
-        update = (
-            ". To resume on the data as it is now, run `clipmill train update RUN.yaml`" if "data" in differ else ""
-        )
+        is_data = "data" in differ or "data.captions" in differ
+        update = ". To resume on the data as it is now, run `clipmill train update RUN.yaml`" if is_data else ""
         raise CheckpointProblem(
             f"{where} was written by another configuration ({listed}). "
             f"Restore the configuration, or choose another `output`{update}"

@@ -1,7 +1,7 @@
 """Know the starting model and the frozen networks by their weights, so that a run can move together with them."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -32,10 +32,15 @@ def by_content(then: Mapping[str, Any], now: Mapping[str, Any]) -> dict[str, Any
             old = _hashes(then[key]) if then[key] != now[key] else {}
         if shared := sorted(old.keys() & new.keys()):  # unused variants may be deleted or added
             changed = [name for name in shared if old[name] != new[name]]
+            changed += sorted((_parts(old) & _parts(new)) - _parts(shared))  # as when only the autoencoder is the same
             judged[key] = f"other weights in {changed[0] or now[key]}" if changed else then[key]
         elif not os.path.exists(then[key]) and Path(then[key]).name == Path(now[key]).name:
             judged[key] = then[key]  # only the name is left to compare
     return judged
+
+
+def _parts(names: Iterable[str]) -> set[str]:
+    return {os.path.dirname(name) for name in names}
 
 
 def _hashes(choice: str) -> dict[str, str]:

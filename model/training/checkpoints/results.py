@@ -67,12 +67,19 @@ def load_result(result: Folder, group: Any = None) -> VideoModel:
     """
     record = _read_record(result.parent)
     with local_copy(result) if group is None else node_copy(result, group) as files:
-        for name, crc32 in record.weight_crc32s.items() if record else ():
-            if not is_there(files / name) or retry(partial(_crc32, files / name), f"reading {files / name}") != crc32:
-                raise CheckpointProblem(
-                    f"{result / name} is damaged. Remove {result} to have it exported from the stage's checkpoint again"
-                )
+        if name := _damaged_weights(files, record):
+            raise CheckpointProblem(
+                f"{result / name} is damaged. Remove {result} to have it exported from the stage's checkpoint again"
+            )
         return VideoModel.load(files)
+
+
+def _damaged_weights(files: Path, record: _Record | None) -> str:
+    """Return the name of a file of weights that is not as it was written, or nothing."""
+    for name, crc32 in record.weight_crc32s.items() if record else ():
+        if not is_there(files / name) or retry(partial(_crc32, files / name), f"reading {files / name}") != crc32:
+            return name
+    return ""
 
 
 def origin_settings(config: TrainConfig, stage: StageConfig, folder: Folder) -> dict[str, Any]:
@@ -97,13 +104,17 @@ def _identity(name: str, record: _Record | None) -> str | None:
 
 
 def is_finished(
-    stage: StageConfig, folder: Folder, later: list[Folder], settings_like: Callable[[Manifest], Mapping[str, Any]]
+    stage: StageConfig,
+    folder: Folder,
+    later: list[Folder],
+    settings_like: Callable[[Manifest | None], Mapping[str, Any]],
 ) -> bool:
     """Return whether the stage's folder has the result that the run file asks for.
 
     Args:
         later: the folders of the stages after it.
-        settings_like: returns the run file's settings, to be compared with those of a manifest.
+        settings_like: returns the run file's settings, to be compared with those of a manifest. Without one, it
+            leaves out the data.
 
     Raises:
         CheckpointProblem: resuming cannot lead to that result either.
@@ -126,11 +137,17 @@ def is_finished(
     except DataError as error:
         if checkpoint is not None:
             raise
-        log.warning("%s is not compared with the run file, as its data cannot be opened: %s", folder, error)
+        log.warning("the data of %s is not compared with the run file, as it cannot be opened: %s", folder, error)
+        _compare(trained, settings_like(None), stage, folder)
     _check_steps(trained.step, stage, folder, later, can_resume=checkpoint is not None)
     if not is_final or trained.step < stage.steps:
         return False
-    if (flaw := _flaw(result, sizes, record)) and checkpoint is None:
+    flaw = _flaw(result, sizes, record)
+    if not flaw and record and (not later or stage.lora is not None):  # no later stage loads it, and checks it
+        with local_copy(result) as files:
+            name = _damaged_weights(files, record)
+        flaw = name and f"{result / name} is damaged"
+    if flaw and checkpoint is None:
         raise CheckpointProblem(f"{flaw}, and no checkpoint is left. Restore it, or remove {folder} to train it again")
     if flaw:
         log.warning("%s; exporting it again", flaw)

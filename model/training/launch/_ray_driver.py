@@ -284,6 +284,9 @@ class Driver:
         """Say what Ray has seen. The errors of ranks that only lost another one come last."""
         if not errors:
             return Fault("", f"Ray could not start the ranks: {failures.describe(cause)}")
+        for rank, each in sorted(attempt.ranks.items()):  # Ray may have only the errors of those that survived
+            if not self._room.is_alive(each.node):
+                return Fault("", f"rank {rank} ({each.host}, pid {each.pid}) has lost its node", each.host)
         rank = min(errors, key=lambda each: failures.is_from_another_rank(errors[each]))
         error, arrival = errors[rank], attempt.ranks.get(rank)
         if failures.is_from_another_rank(error):
@@ -291,8 +294,6 @@ class Driver:
         if arrival is None:
             return Fault("", f"rank {rank} failed while it started: {failures.describe(error)}")
         who = f"rank {rank} ({arrival.host}, pid {arrival.pid})"
-        if not self._room.is_alive(arrival.node):
-            return Fault("", f"{who} has lost its node", arrival.host)
         if hasattr(error, "health_check_failure"):
             return Fault("", f"{who} was killed or has crashed", arrival.host)
         return Fault("", f"{who} failed: {failures.describe(error)}", arrival.host)

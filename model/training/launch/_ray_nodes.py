@@ -59,7 +59,7 @@ class Room:
         suspects = self._health.suspects()
         usable = [node for node in self._nodes if not node.is_draining and node.id not in suspects]
         free = sum(self._ranks_in({"CPU": node.free_cpus, "GPU": node.free_gpus}) for node in usable)
-        return min(self._most, workers + free)
+        return min(self._most, workers + free, sum(map(self._ranks_on, usable)))
 
     def ask_for_more(self, workers: int) -> None:
         """Note that so many are to be had, as when a job has ended."""

@@ -33,6 +33,7 @@ class StageLog:
     wandb: WandbLog | None
     local: Path
     folder: Folder
+    is_behind: bool = False  # the store was down at the last `flush`
     _step: int = 0
     _cached_step: int = 0
 
@@ -52,7 +53,9 @@ class StageLog:
         check_current()
         if self._step - self._cached_step >= CACHE_EVERY:
             self._cache_curves()
-        if upload_logs(self.local, self.folder):
+        is_uploaded = upload_logs(self.local, self.folder)
+        self.is_behind = not is_uploaded and not isinstance(self.folder, Path)
+        if is_uploaded:
             self.batches.remove_complete()
 
     def _cache_curves(self) -> None:

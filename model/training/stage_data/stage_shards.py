@@ -6,6 +6,7 @@ import hashlib
 import logging
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
 import numpy as np
@@ -85,7 +86,19 @@ class StageShards:
             "data": self.fingerprint(like),
             "data.mix": [round(each.weight / total, 9) for each in self.sets],
             HELD_OUT: _left_out(np.concatenate([each.held_out for each in self._all])),
+            **self._captions,
         } | ({VALIDATION_SIDE: _left_out(side)} if len(side) else {})
+
+    @cached_property
+    def _captions(self) -> dict[str, str]:
+        """A hash of the captions' checksums, unless that would read indexes which a summary spares."""
+        if not all(each.table.holds_indexes for each in self._all):
+            return {}
+        digest = hashlib.sha256()
+        for each in self._all:
+            for index in each.table.indexes(range(len(each.table.urls))):
+                digest.update(repr(index["txt_crc32"].to_pylist()).encode())
+        return {"data.captions": digest.hexdigest()[:16]}
 
     def settings_to_compare(self, then: dict[str, Any], folder: Folder) -> dict[str, Any]:
         """`settings`, to be compared with those of a checkpoint of the stage in `folder`. What `clipmill remove` has

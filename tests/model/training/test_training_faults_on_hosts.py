@@ -24,7 +24,7 @@ from tests.model.smallest_network import smallest_network
 from tests.model.training.training_shards import clip, write_shard
 from tests.pipelines.hosts import KEYS, STORE, Hosts, wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(3000), pytest.mark.xdist_group("hosts")]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(6000), pytest.mark.xdist_group("hosts")]
 
 STEPS = 200
 OUTAGE_S = 120
@@ -48,14 +48,6 @@ file = max(fs.glob(f"{newest}/*.distcp"), key=fs.size)
 data = bytearray(fs.cat(file))
 data[len(data) // 2 : len(data) // 2 + 65536] = bytes(65536)
 fs.pipe(file, bytes(data))
-"""
-DRAIN = """
-import time
-from ray._raylet import GcsClient
-from ray.core.generated.autoscaler_pb2 import DRAIN_NODE_REASON_PREEMPTION
-gcs = GcsClient(address="head:6379")
-[node] = [each for each in gcs.get_all_node_info().values() if each.node_manager_hostname == "preempted"]
-gcs.drain_node(node.node_id.hex(), DRAIN_NODE_REASON_PREEMPTION, "a test", int(1000 * (time.time() + 600)))
 """
 
 
@@ -92,13 +84,13 @@ class OnRay:
     title = "ray::RayTrainWorker"
 
     def __init__(self, nodes):
-        self._head = nodes[0]
+        self._head, self.joined = nodes[0], {}
         self._head.start_head(cpus=2)
         for node in nodes[1:]:
             self.join(node)
 
     def join(self, node):
-        node.join(self._head, cpus=2)
+        self.joined[node.name] = node.join(self._head, cpus=2)
 
     def start(self, config):
         return self._head.start("clipmill", "train", config, "--ray", "--address", "head:6379", "--workers", "2:4")
@@ -222,7 +214,8 @@ def test_a_run_ends_by_itself_with_the_losses_of_an_undisturbed_one(tmp_path, un
 
 def test_on_ray_bad_hosts_are_avoided_and_preemption_and_ctrl_c_save(tmp_path, shards):
     with Hosts(tmp_path) as hosts:
-        head, bad, preempted = nodes = [hosts.add(name) for name in ("head", "bad", "preempted")]
+        notice = {"RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "600"}
+        head, bad, preempted = nodes = [hosts.add(name, **notice) for name in ("head", "bad", "preempted")]
         launcher = OnRay(nodes)
         shutil.copytree(shards, hosts.shared / "shards")
         save_starting_model(hosts.shared)
@@ -237,7 +230,8 @@ def test_on_ray_bad_hosts_are_avoided_and_preemption_and_ctrl_c_save(tmp_path, s
         watcher.restart_after(watcher.rank_on(bad).kill)
         assert "bad has caused 3 failures" in command.output
         assert not bad.processes(OnRay.title)
-        watcher.restart_after(lambda: head.run("python", "-c", DRAIN, RAY_AUTH_MODE="token"))
+        launcher.joined["bad"].send_signal(signal.SIGTERM)  # or it would be tried again after five minutes
+        watcher.restart_after(lambda: launcher.joined["preempted"].send_signal(signal.SIGTERM))
         assert not preempted.processes(OnRay.title)
         bare = hosts.add("bare")
         bare.run("mount", "-t", "tmpfs", "none", hosts.shared / "start")

@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 
 from model.training.checkpoints.checkpoint import CheckpointProblem
+from model.training.checkpoints.model_files import by_content, weight_settings
 from model.training.checkpoints.results import load_result
 from model.training.run import is_done, run
 from tests.model.training.training_configs import FEW, small_run
+from tests.model.training.training_shards import clip, write_shard
 
 UNET = "unet/diffusion_pytorch_model.safetensors"
 
@@ -81,6 +83,36 @@ def test_other_weights_at_the_same_path_are_another_start():
     overwrite_the_end(f"base/{UNET}")
     with pytest.raises(CheckpointProblem, match=r"model\.start: .* then, \"other weights in unet/"):
         is_done(chain("a"), 1)
+
+
+def test_a_start_whose_network_is_in_another_file_is_another_start():
+    Path("base/vae").mkdir(exist_ok=True)
+    Path("base/vae/shared.pt").write_bytes(b"the same")
+    then = {"model.start": str(Path("base").absolute())} | weight_settings(chain("a").model)
+    Path(f"base/{UNET}").rename("base/unet/other.fp16.safetensors")
+    assert by_content(then, then | weight_settings(chain("a").model))["model.start"] == "other weights in unet"
+
+
+def test_without_checkpoints_and_data_the_other_settings_are_still_compared():
+    shutil.rmtree("run/01-a/checkpoints")
+    shutil.rmtree("shards")
+    assert is_done(chain("a"), 1)
+    with pytest.raises(CheckpointProblem, match=r"p_mean: 0\.0 then"):
+        is_done(chain("a", p_mean=0.2), 1)
+
+
+def test_the_same_clips_with_other_captions_are_other_data():
+    clips = [clip(seed, size=(32, 48), camera="horizontal", elevation_deg=10.0) for seed in range(4)]
+    shutil.rmtree("shards")
+    Path("shards").mkdir()
+    write_shard(Path("shards/000000.tar"), [(*each[:3], "another caption") for each in clips])
+    with pytest.raises(CheckpointProblem, match=r"configuration \(data\.captions: .*train update"):
+        is_done(chain("a"), 1)
+
+
+def test_the_last_result_is_not_done_with_other_bytes_inside():
+    overwrite_the_end(f"run/02-b/model/{UNET}")
+    assert not is_done(chain("a", "b"), 2)
 
 
 @pytest.mark.parametrize(
