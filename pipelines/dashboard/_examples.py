@@ -9,7 +9,7 @@ from pipelines.catalog.words.display import shown_with_outline
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.page import dressed, part
 from pipelines.dashboard.view import View
-from pipelines.report.cards import at_edges
+from pipelines.report.cards import at_edges, compared_column
 
 
 def edges_html(
@@ -22,7 +22,8 @@ def edges_html(
         column, shown = judged_score(data.parts, bound.rule.score, bound.crop).column, []
         for place, look in edges[bound.rule.score]:
             row = rows[place] | {"reasons": [], "look": look, "query": view.query()}
-            row |= {"choice": chosen.get(row["clip_id"], ""), "badge": formatting.score(row[column])}
+            row["choice"] = chosen.get(row["clip_id"], "")
+            row["badge"] = formatting.score(row[column], compared_column(data.parts, bound))
             shown.append(row | shown_with_outline(row, 1.0 if bound.crop else None))
         found[bound.rule.score] = part("clips", shown, link) if shown else ""
     return found

@@ -1,8 +1,7 @@
 """The rules that a clip fails, each with the clip's value, the threshold, and the clip's place among all clips."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from statistics import fmean
 from typing import Any
 
 from curation.decisions import distributions
@@ -15,8 +14,6 @@ from pipelines.catalog.words.reasons import reason_words
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.report import figures
 from pipelines.report.cards import Card
-
-_OVER_FRAMES: dict[str, Callable[[list[float]], float]] = {"low": min, "high": max, "mean": fmean}
 
 
 @dataclass
@@ -70,7 +67,8 @@ def _read_value(data: OpenDataset, failed: FailedRule, reason: Reason, row: dict
     if reason.unscored:
         failed.note = row.get(f"{score.column}_error") or "not measured"
         return
-    failed.column, failed.value = reason.column, _compared(data, reason.column, row)
+    failed.column = score.name if reason.column == "place" else reason.column  # as for patterns and huge integers
+    failed.value = _compared(data, failed.column, row)
     failed.note = "after cropping" if score.name != reason.filter else ""
     is_masked = reason.masked is not None and row["place"] in reason.masked
     if is_masked and (value := _compared(data, reason.masked_column, row)) is not None:
@@ -79,11 +77,8 @@ def _read_value(data: OpenDataset, failed: FailedRule, reason: Reason, row: dict
 
 def _compared(data: OpenDataset, column: str, row: dict[str, Any]) -> Any:
     """Return a clip's value in a column such as `text_area|high`, which is its highest over the frames."""
-    name, _, frames = column.partition("|")
-    value = row.get(data.parts.score(name).column)
-    if not isinstance(value, list):
-        return value
-    return _OVER_FRAMES[frames](value) if value and None not in value else None
+    value = row.get(data.parts.score(column.partition("|")[0]).column)
+    return formatting.over_frames(value, column) if isinstance(value, list) else value
 
 
 def add_places(data: OpenDataset, bounds: Sequence[Bound], rules: Sequence[FailedRule]) -> None:
@@ -97,7 +92,7 @@ def add_places(data: OpenDataset, bounds: Sequence[Bound], rules: Sequence[Faile
     for score, failed in measured:
         summary = summaries[score.name]
         failed.card = Card(score, summary, failed.bound)
-        if summary.get("shown") == failed.column:
+        if "histogram" in summary and summary.get("shown") == failed.column:
             _place(failed, summary["histogram"])
 
 

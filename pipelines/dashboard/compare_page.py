@@ -16,6 +16,7 @@ from pipelines.catalog.decisions.files import read_decision, write_unsaved
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
 from pipelines.catalog.words.reasons import menu_words, reasons_words
+from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._page_work import Abandoned, query
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import html, notice, part
@@ -85,7 +86,9 @@ class ComparePage:
             (f"only by {second}", formatting.count(found["only_second"])),
             ("kept by neither", formatting.count(found["neither"])),
         ]
-        pieces = [f'<section class="panel">{part("facts", facts)}</section>']
+        saved = [read_decision(self.data.dataset, name) for name in dict.fromkeys((first, second)) if name != UNSAVED]
+        pieces = [outdated_notice(self.data, record, self.link) for record in saved]
+        pieces.append(f'<section class="panel">{part("facts", facts)}</section>')
         for key, keeps, drops in (("only_first", first, second), ("only_second", second, first)):
             if found[key]:
                 rows = self._rows([clip for clip in found["clips"] if clip["kept_by"] == keeps], keeps)

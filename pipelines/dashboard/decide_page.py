@@ -18,6 +18,7 @@ from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.score_table import SchemaError
+from curation.decisions.statistics import FORMATS
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.decisions.given_rules import with_job_rules
@@ -157,6 +158,9 @@ class DecidePage:
 
     async def show_slider(self, name: str) -> None:
         """Put a score's card first and in sight, beside the clips around its threshold."""
+        if name in FORMATS and name in self.data.parts.by_name:  # these get a card only on request
+            await background(self.data.parts.read, [name])
+            self._cards.add(name)
         if name in self.cards:
             self._cards.bring_to_front(name)
             self.view = replace(self.view, show=f"near:{name}")

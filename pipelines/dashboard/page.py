@@ -16,6 +16,7 @@ from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
+from pipelines.report.cards import compared_column
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -124,11 +125,12 @@ def dressed(
     manual = [row for row in rows if row["clip_id"] in chosen]  # the others see the choices, which use up a budget
     whys = dataset.reasons_of(rules, manual) if manual else []
     unchosen = {row["clip_id"]: why for row, why in zip(manual, whys, strict=True)}
+    compared = next((compared_column(dataset.parts, bound) for bound in rules if bound.rule.score == badge), "")
     found = []
     for row, why in zip(rows, dataset.reasons_of(bounds, rows), strict=True):
         why = unchosen.get(row["clip_id"], why)
         value = row.get(judged_score(dataset.parts, badge, limit is not None).column) if badge else None
-        shown = formatting.score(value) if value not in (None, []) else ""
+        shown = formatting.score(value, compared) if value not in (None, []) else ""
         told = {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
         told["why"] = reasons_words(why, dataset.parts.known)
         is_exported = not why or told["choice"] == "keep"

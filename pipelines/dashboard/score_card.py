@@ -24,6 +24,7 @@ from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard._isolated import Isolated
 from pipelines.dashboard.page import figure, html, macro
 from pipelines.report import figures
+from pipelines.report.cards import has_failures
 
 _STEPS = 1000  # positions of a handle along the axis
 _BOXES, _LONGEST = 16, 24  # more labels, or longer ones, are filtered by pattern instead of a checkbox each
@@ -214,6 +215,7 @@ class ScoreCard:
             self.words.text = formatting.rule_words(self.rule.as_data()) if bound else "no filter"
             measured = self.scores.measured[self.score.name]
             counted = {"drops": drops, "scored": measured.scored, "unscored": measured.unscored}
+            counted["has_failures"] = has_failures(self.summary or {})
             self.counts.content = macro("report/cards", "drops", counted, self._link)
             name, color = filter_words(self.score.name, [self.score]), ""
             if isinstance(drops, Filter):

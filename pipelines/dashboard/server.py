@@ -252,9 +252,6 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
     async def compare(request: Request, name: str, first: str | None = None, second: str | None = None) -> None:
         dataset = await opened(name, "/compare")
         if dataset is not None:
-            await warn_of(dataset, {"decision": first or ""})
-            if second and second != first:
-                await warn_of(dataset, {"decision": second})
             page = ComparePage(dataset, first, second, await asked(dataset, request), base)
             await ui.context.client.connected()
             if hasattr(page, "body"):

@@ -11,6 +11,7 @@ from curation.decisions.examples import Beside, nearest
 from curation.decisions.reasons import Bound, judged_score
 from curation.decisions.score_table import high_column, low_column
 from curation.decisions.statistics import FORMATS
+from curation.errors import NOT_APPLICABLE
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import Count, Filter
 from pipelines.catalog.words.reasons import filter_words
@@ -50,6 +51,15 @@ class Card:
         return int(self.summary.get("failed", 0) + self.summary.get("not_measured", 0))
 
     @property
+    def takes_filter(self) -> bool:
+        """A score after cropping or masking has no slider: the filter on the plain score reads it."""
+        return bool(self.summary) and not self.score.name.endswith((".cropped", ".masked"))
+
+    @property
+    def has_failures(self) -> bool:
+        return has_failures(self.summary)
+
+    @property
     def has_all_labels(self) -> bool:
         """Whether each label stands for itself, so that it can lead to its clips."""
         return OTHER not in self.summary["labels"]
@@ -57,6 +67,11 @@ class Card:
     @property
     def figure(self) -> dict[str, Any]:
         return figures.histogram(self.summary["histogram"], self.bound.resolved() if self.bound else None)
+
+
+def has_failures(summary: Mapping[str, Any]) -> bool:
+    """Return whether a score has failed for some clip, and not merely does not apply to it."""
+    return any(each["reason"] not in NOT_APPLICABLE for each in summary.get("errors", ()))
 
 
 def cards_of(
@@ -88,6 +103,12 @@ def cards_of(
         if name not in front and (summary["scored"] or summary["failed"]):
             others.append(Card(known[name], summary, by_score.get(name), ruled.get(name)))
     return list(front.values()), others
+
+
+def compared_column(scores: Scores, bound: Bound) -> str:
+    """Return the column whose value decides, such as `niqe|mean`. With two thresholds, it is that of the upper one."""
+    score = judged_score(scores, bound.rule.score, bound.crop)
+    return (low_column if bound.high is None and bound.low is not None else high_column)(score, bound.rule.frames)
 
 
 def sides_of(scores: Scores, bound: Bound) -> Iterator[tuple[str, str, Beside]]:

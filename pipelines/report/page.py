@@ -39,7 +39,7 @@ from pipelines.catalog.words import display
 from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of, overlaps
 from pipelines.catalog.words.reasons import videos_without_clips
 from pipelines.report import figures
-from pipelines.report.cards import at_edges, cards_of
+from pipelines.report.cards import at_edges, cards_of, compared_column
 from pipelines.report.usage import read_usage
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
@@ -171,6 +171,7 @@ def _edges(scores: Scores, bounds: Sequence[Bound]) -> dict[str, dict[str, Any]]
         edge, column = beside[bound.rule.score], judged_score(scores, bound.rule.score, bound.crop).column
         places, looks = [place for place, _ in edge], [look for _, look in edge]
         found[bound.rule.score] = {"shown": places, "looks": looks, "column": column}
+        found[bound.rule.score]["compared"] = compared_column(scores, bound)
     return found
 
 

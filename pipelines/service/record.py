@@ -55,7 +55,7 @@ class Record:
     owner: str
     submitted: str
     cpus: float
-    wanted: Literal["run", "stop"] = "run"
+    wanted: Literal["run", "stop", "delete"] = "run"
     attempt: int = 0
     launched: bool = False
     seen: bool = False

@@ -1,13 +1,15 @@
 """Numbers, rules and manual choices as text, the same in messages and on pages."""
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from statistics import fmean
 from typing import Any, TypeGuard
 
 from curation.dataset.numbers import is_large_integer
 from curation.dataset.schema import BY_HAND
 
 _NAMED = 8
+_OVER_FRAMES: dict[str, Callable[[list[float]], float]] = {"low": min, "high": max, "mean": fmean}
 
 
 def _is_number(number: float | None) -> TypeGuard[float]:
@@ -70,13 +72,21 @@ def value(number: float | None) -> str:
     return f"{number:z.3g}" if abs(number) < 999.5 else count(number)  # which .3g would write as 1e+03
 
 
-def score(found: float | str | list[float | None] | None) -> str:
-    """A clip's score: its label or number; of one value per frame the largest, and none where a frame has none."""
+def score(found: float | str | list[float | None] | None, column: str = "") -> str:
+    """A clip's score: its label or number. See `over_frames` for one with a value per frame."""
     if isinstance(found, bool):
         return str(found).lower()
     if isinstance(found, list):
-        found = max(filter(_is_number, found)) if found and all(map(_is_number, found)) else None
+        found = over_frames(found, column)
     return found if isinstance(found, str) else value(found)
+
+
+def over_frames(values: list[float | None], column: str) -> float | None:
+    """Return the value that a column such as `niqe|mean` compares, by default the highest. Each frame needs one."""
+    numbers = list(filter(_is_number, values))
+    if not values or len(numbers) < len(values):
+        return None
+    return _OVER_FRAMES[column.partition("|")[2] or "high"](numbers)
 
 
 def drop_words(rule: dict[str, Any]) -> str:

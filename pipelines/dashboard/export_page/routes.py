@@ -109,6 +109,14 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         around = {"head": head(base), "static": static_link(base), "links": links}
         return HTMLResponse(template.render(name=name, settings=settings, captions=CAPTIONS, **around))
 
+    @router.get("/outdated")
+    def outdated(name: str, decision: str) -> dict[str, str]:
+        """A request of its own: the plan must not wait for a large dataset to open."""
+        with opened(name) as shared:
+            data = shared.pinned()
+            data.refresh()
+            return {"html": outdated_notice(data, read_decision(data.dataset, decision), f"{base}/d/{name}")}
+
     @router.get("/plan")
     def plan(request: Request, name: str, choices: Form) -> dict[str, Any]:
         """The `summary` and the first `tiles`; without a `key`, the summary says why there is no plan."""
@@ -123,7 +131,6 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 return {"summary": part("problem", name, choices.decision, text=str(error)), "command": typed}
             except _FAULTS as error:
                 return {"summary": part("problem", name, choices.decision, text=str(error))}
-            outdated = outdated_notice(data, read_decision(data.dataset, choices.decision), f"{base}/d/{name}")
         key = found.key
         with state_lock:
             previews.pop((name, key), None)
@@ -133,7 +140,6 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         left_out = {"groups": _left_out.groups(found.plan), "trimmed_s": _left_out.trimmed_s(found.plan)}
         return {
             "key": key,
-            "outdated": outdated,
             "summary": part("summary", name, choices.decision, preview=found, **left_out),
             "files": len(found.files),
             "lengths": ",".join(map(str, found.plan.lengths)),

@@ -10,7 +10,7 @@ const ENDED = ["succeeded", "failed", "cancelled"], ACTIVE = ["running", "starti
 const STATES = [...ACTIVE, "queued", "failed", "cancelled", "succeeded"];
 const ACTIONS = {curate: "submitted", add: "videos added", score: "scores added", resume: "resumed", train: "submitted"};
 const ORDERS = {
-  newest: (a, b) => b.job.submitted.localeCompare(a.job.submitted),
+  newest: (a, b) => (b.job.history[0] ?? b.job).submitted.localeCompare((a.job.history[0] ?? a.job).submitted),
   name: (a, b) => a.job.id.localeCompare(b.job.id, undefined, {numeric: true}),
   state: (a, b) => STATES.indexOf(a.job.state) - STATES.indexOf(b.job.state),
   owner: (a, b) => a.job.owner.localeCompare(b.job.owner),
@@ -180,7 +180,8 @@ function turnWords(turn) {
 function resultWords(progress) {
   const kept = progress.kept;
   if (!kept) return progress.clips ? `${counted(progress.clips, "clip")} so far` : "";
-  return `${count(kept.clips)} of ${counted(kept.candidates, "clip")} kept, ${clock(kept.seconds)}`;
+  const behind = progress.state !== "succeeded" && progress.clips > kept.candidates ? `; outdated: there are now ${count(progress.clips)}` : "";
+  return `${count(kept.clips)} of ${counted(kept.candidates, "clip")} kept, ${clock(kept.seconds)}${behind}`;
 }
 
 function statusWords(job, progress) {

@@ -1,5 +1,6 @@
 """What the first screens answer: what each filter did, why a clip was dropped, and whether a decision is outdated."""
 
+import json
 import re
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from playwright.sync_api import Page, expect
 from curation.decisions import presets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import filter_color
 from tests.pipelines.dashboard.pages import kept_clips, settled
 
@@ -61,9 +63,25 @@ def test_a_dropped_clips_page_begins_with_its_value_threshold_and_place(page: Pa
     page.set_viewport_size({"width": 1400, "height": 900})
 
 
+def test_a_clip_that_a_pattern_drops_shows_its_value(page: Page, server: str, root: Path) -> None:
+    (clip_id,) = duckdb.sql(f"SELECT min(clip_id) FROM '{root}/clips/*.parquet'").fetchone()
+    page.goto(f"{server}/d/films/clip/{clip_id}?rules=" + json.dumps({"clip_id": {"not_matches": [f"{clip_id}*"]}}))
+    expect(page.locator(".failed .measured")).to_contain_text(clip_id)
+
+
+def test_a_clip_beside_a_threshold_shows_the_value_that_is_compared() -> None:
+    shown = [formatting.score([1, 2, 6], column) for column in ("niqe|low", "niqe|mean", "niqe|high", "")]
+    assert shown == ["1", "3", "6", "6"]
+
+
+def test_the_card_of_a_format_leads_to_a_slider(page: Page, server: str) -> None:
+    page.goto(f"{server}/d/films?filter=duration_s")
+    expect(page.locator(".card[aria-label='duration_s']")).to_be_in_viewport()
+
+
 def test_every_page_says_that_a_decision_is_behind_and_applies_it_again(page: Page, server: str, others: Path) -> None:
     said = "The decision default is outdated. It was saved when the dataset had 6 clips; now it has 12."
-    for path in ("browse", "export?caption=none&trigger=a", "balance", "errors", "statistics"):
+    for path in ("browse", "export", "balance", "errors", "statistics"):
         page.goto(f"{server}/d/behind/{path}")
         expect(page.locator(".outdated")).to_contain_text(said)
     page.get_by_role("link", name="Apply it again").click()

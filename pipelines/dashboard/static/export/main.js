@@ -73,6 +73,8 @@ async function refresh() {
     if (turn !== asked) return;
     shown = { ...plan, query, target: `${query.get("trainer")} ${query.get("model")}` };
     showPlan(tiles.html);
+    const notice = await request("export/outdated", { decision: query.get("decision") }).catch(() => ({}));  // the plan says why
+    if (turn === asked) $("outdated").innerHTML = notice.html ?? "";
   } catch (error) {
     if (turn === asked) complain(error);
   }
@@ -80,7 +82,6 @@ async function refresh() {
 
 function showPlan(tiles) {
   $("summary").innerHTML = shown.summary;
-  $("outdated").innerHTML = shown.outdated ?? "";
   [...$("pieces").children].forEach(unwatch);
   $("pieces").replaceChildren();
   addTiles(tiles);
