@@ -64,7 +64,7 @@ def test_a_dropped_clips_page_begins_with_its_value_threshold_and_place(page: Pa
 
 
 def test_a_clip_that_a_pattern_drops_shows_its_value(page: Page, server: str, root: Path) -> None:
-    (clip_id,) = duckdb.sql(f"SELECT min(clip_id) FROM '{root}/clips/*.parquet'").fetchone()
+    [(clip_id,)] = duckdb.sql(f"SELECT min(clip_id) FROM '{root}/clips/*.parquet'").fetchall()
     page.goto(f"{server}/d/films/clip/{clip_id}?rules=" + json.dumps({"clip_id": {"not_matches": [f"{clip_id}*"]}}))
     expect(page.locator(".failed .measured")).to_contain_text(clip_id)
 
