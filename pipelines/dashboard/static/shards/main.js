@@ -34,8 +34,7 @@ async function follow(status) {
   const [words, bar] = $("running").children;
   $("running").hidden = !status.running;
   if (!status.running) {
-    say(status);
-    await list();
+    await list().finally(() => say(status));  // in this order, or the list would wipe what is typed after the message
     return;
   }
   $("outcome").hidden = true;
@@ -50,8 +49,7 @@ async function act(action, target, hold) {
   try {
     const answer = await request(action, { export: name, hold });
     if (action === "release") { // which is no task, and leaves a running one alone
-      say(answer);
-      await list();
+      await list().finally(() => say(answer));
       return;
     }
     await follow(answer);
