@@ -3,7 +3,8 @@
     python -m tests.benchmarks.run_page work
 
 The run is written, not trained. It is opened with the trainer's cache of its curves, which lacks as many steps as it
-can, and without one, as a run of an earlier release is. The peer reads the same file with Python's `json`.
+can, and without one, as a run of an earlier release is. A short run shows what any page costs.
+The peer reads the same file with Python's `json`.
 """
 
 import json
@@ -21,7 +22,7 @@ from tests.browser import chromium
 from tests.pipelines.dashboard.pages import serving
 from tests.pipelines.dashboard.written_runs import add_attempt, add_steps, write_run
 
-UNCACHED_STEPS = 10_000
+UNCACHED_STEPS, SHORT_STEPS = 10_000, 100
 
 
 def write_long_run(output: Path, steps: int) -> None:
@@ -62,12 +63,13 @@ def main() -> None:
     with timed() as peer, (output / "01-a" / METRICS).open() as file:
         losses = [json.loads(line)["loss"] for line in file]
     print(f"{len(losses)} steps; Python's json takes {peer.cpu_s:.1f} CPU s for them")
-    rows = []
+    short, rows = options.work / "short", []
+    write_long_run(short, SHORT_STEPS)
     with chromium() as browser:
-        for name in ("with its cache", "without"):
-            wall_s, cpu_s = opening(browser, output)
+        for name, run in ((f"of {SHORT_STEPS} steps", short), ("with its cache", output), ("without", output)):
+            wall_s, cpu_s = opening(browser, run)
             rows.append([name, f"{wall_s:.1f}", f"{cpu_s:.1f}", f"{cpu_s / peer.cpu_s:.2f}"])
-            (output / "01-a" / CURVES).unlink(missing_ok=True)
+            (run / "01-a" / CURVES).unlink(missing_ok=True)
     print_table(["The run", "seconds", "CPU seconds", "of the peer's"], rows)
 
 

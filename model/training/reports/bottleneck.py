@@ -161,7 +161,9 @@ def _advice(times: StageTimes, links: Links) -> str:
 
 def _communication_advice(layout: Layout, links: Links) -> str:
     compute, hardware = layout.compute, layout.planner.hardware
-    if compute.exact:
+    if layout.idle_ranks:
+        return "Some ranks get no sample: lower `compute.micro_batch`, use fewer ranks, or raise `global_batch`"
+    if compute.exact and layout.micro_steps > 1:
         return "Set `compute.exact: false`, so that the ranks need not exchange gradients after every micro-step"
     if hardware.has_gpus and links.between_nodes is not None and links.between_nodes < _RDMA_GB_S:
         return (

@@ -45,15 +45,21 @@ def cores_line(layout: Layout, cost: SampleCost) -> str:
         f"a GPU takes up to {rate:.3g} samples a second and a core here decodes {1 / cost.cpu_s:.3g}, "
         f"so it needs {needed} cores for decoding, and has {has}"
     )
-    return line if needed <= has else f"{line}. {ways_to_feed(layout.planner.workload.stage)}"
+    if needed <= has:
+        return line
+    if needed < layout.planner.hardware.cores:
+        return f"{line}. Raise `data.workers` to {needed}: a rank has {layout.planner.hardware.cores} cores"
+    return f"{line}. {ways_to_feed(layout.planner.workload.stage)}"
 
 
 def ways_to_feed(stage: StageConfig) -> str:
     """Return the advice for a stage that waits for its samples, the cheapest change first."""
-    export = shlex.join(["clipmill", "export", "--size", f"{stage.width}x{stage.height}"])
+    export = shlex.join(
+        ["clipmill", "export", "DATASET", "--decision", "NAME", "--size", f"{stage.width}x{stage.height}"]
+    )
     ways = [
         "give each rank more cores and `data.workers`",
-        f"export smaller clips (`{export}`)",
+        f"export smaller clips of a decision that no larger stage reads (`{export}`)",
         "or train on latents (`clipmill train precompute`)",
     ]
     if stage.frames == 1 and stage.image_frames == "any":

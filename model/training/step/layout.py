@@ -29,7 +29,7 @@ ASSUMED_MFU = 0.4
 LEAST_MICRO_STEP_S = 0.25
 """The host needs about this long to launch a pass of the published network, whatever the batch."""
 MOST_DECODERS = 32
-"""An H100 takes about 560 images a second in stage I, and a core decodes 30."""
+"""An H100 takes about 560 images a second in stage I, and a core decodes about 25."""
 _GPU_FILL, _CPU_FILL = 0.8, 0.5  # of the memory; the rest is for workspaces, fragmentation and NCCL, or for decoders
 _SHRINK = 0.85  # of the estimate, after a layout has run out of memory
 _CHUNK_PIXELS = 4 * 576 * 1024  # enough to fill a GPU
@@ -55,6 +55,12 @@ class Layout:
     def micro_steps(self) -> int:
         """How many passes each rank makes in a step."""
         return self.planner.workload.micro_steps(self.compute, self.planner.hardware.ranks)
+
+    @property
+    def idle_ranks(self) -> int:
+        """How many ranks compute only padding, as the batch has no micro-batch left for them."""
+        micro_batches = math.ceil(self.planner.workload.stage.global_batch / self.compute.micro_batch)
+        return max(0, self.planner.hardware.ranks - micro_batches)
 
     @property
     def bytes_between_nodes(self) -> float:
@@ -95,6 +101,8 @@ class Layout:
         parts += [f"encode_chunk {compute.encode_chunk}", f"workers {self.workers}"]
         if compute.compile:
             parts.append("compiled")
+        if self.idle_ranks:
+            parts.append(f"no sample for {self.idle_ranks} of {self.planner.hardware.ranks} ranks")
         if self.bytes_between_nodes:
             parts.append(f"a rank sends {self.bytes_between_nodes / 1e9:.3g} GB a step to other nodes")
         return ", ".join(parts)

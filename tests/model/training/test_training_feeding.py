@@ -64,4 +64,4 @@ def test_validate_says_how_many_cores_a_gpu_needs(tmp_path, shards):
     path = written(tmp_path, small_run(tmp_path / "run", shards, "preset: image-to-video-320, global_batch: 512"))
     output = CliRunner().invoke(train, ["validate", path, "--memory-gib", "80", "--cores", "2"]).output
     assert "cores for decoding, and has 1. To feed it" in output
-    assert "`clipmill export --size 32x32`" in output
+    assert "`clipmill export DATASET --decision NAME --size 32x32`" in output

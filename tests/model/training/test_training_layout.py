@@ -91,6 +91,9 @@ def test_validate_prints_the_layout_of_other_hardware(tmp_path, shards):
     output = CliRunner().invoke(train, ["validate", path, *options]).output
     assert "layout: micro_batch 4 x 1, replicate 2 x 8 shards" in output
     assert "workers 0" in output
+    assert "no sample" not in output
+    many = CliRunner().invoke(train, ["validate", path, "--quick", "--ranks", "72", "--memory-gib", "80"]).output
+    assert "no sample for 8 of 72 ranks" in many
     assert "more than the 16" in CliRunner().invoke(train, ["validate", path, *options, "--nodes", "17"]).output
 
 

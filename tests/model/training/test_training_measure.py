@@ -22,7 +22,7 @@ from tests.model.training.training_configs import FEW, small_run, written
 @pytest.mark.parametrize(
     ("slow", "link_gb_s", "advice"),
     [
-        ("data", 20, "`clipmill export --size 384x256`"),
+        ("data", 20, "--decision NAME --size 384x256`"),
         ("encoders", 20, "compute.frozen_precision: bf16"),
         ("network", 20, "compute.compile: true"),
         ("communication", 0.4, "NCCL_DEBUG=INFO"),
