@@ -54,9 +54,8 @@ def cores_line(layout: Layout, cost: SampleCost) -> str:
 
 def ways_to_feed(stage: StageConfig) -> str:
     """Return the advice for a stage that waits for its samples, the cheapest change first."""
-    export = shlex.join(
-        ["clipmill", "export", "DATASET", "--decision", "NAME", "--size", f"{stage.width}x{stage.height}"]
-    )
+    size = f"{stage.width}x{stage.height}"
+    export = shlex.join(["clipmill", "export", "DATASET", "--decision", "NAME", "--size", size])
     ways = [
         "give each rank more cores and `data.workers`",
         f"export smaller clips of a decision that no larger stage reads (`{export}`)",
