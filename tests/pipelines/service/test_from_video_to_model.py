@@ -54,7 +54,7 @@ def downloaded_model(page: Page, folder: Path) -> VideoModel:
     with page.expect_download() as download:
         page.get_by_role("link", name="Download model").nth(2).click()
     with tarfile.open(download.value.path()) as tar:
-        tar.extractall(folder, filter="data")
+        tar.extractall(folder)
     return VideoModel.load(next(folder.rglob("model_index.json")).parent)
 
 
