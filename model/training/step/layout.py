@@ -29,7 +29,7 @@ ASSUMED_MFU = 0.4
 LEAST_MICRO_STEP_S = 0.25
 """The host needs about this long to launch a pass of the published network, whatever the batch."""
 MOST_DECODERS = 32
-"""An H100 takes about 560 images a second in stage I, and a core decodes about 25."""
+"""An H100 takes about 560 images a second in stage I, and a core decodes about 30."""
 _GPU_FILL, _CPU_FILL = 0.8, 0.5  # of the memory; the rest is for workspaces, fragmentation and NCCL, or for decoders
 _SHRINK = 0.85  # of the estimate, after a layout has run out of memory
 _CHUNK_PIXELS = 4 * 576 * 1024  # enough to fill a GPU
