@@ -107,6 +107,13 @@ class Storage:
         """All bytes of one file. Raises FileNotFoundError."""
         return self._read_version(name, self._info(name)) if self._is_listed(name) else self._fetch(name)
 
+    def modified_at(self, name: str) -> float:
+        """Return when a file was last written, in seconds since 1970, or 0 if the file system cannot tell."""
+        try:
+            return float(self.fs.modified(self.path(name)).timestamp())
+        except NotImplementedError:
+            return 0.0
+
     def size(self, name: str) -> int:
         """Of one file, in bytes. Raises FileNotFoundError."""
         return int(self._info(name)["size"])

@@ -20,10 +20,11 @@ def edges_html(
     rows = {row["place"]: row for row in data.rows({place for edge in edges.values() for place, _ in edge})}
     for bound in bounds:
         column, shown = judged_score(data.parts, bound.rule.score, bound.crop).column, []
+        compared = compared_column(data.parts, bound)
         for place, look in edges[bound.rule.score]:
             row = rows[place] | {"reasons": [], "look": look, "query": view.query()}
             row["choice"] = chosen.get(row["clip_id"], "")
-            row["badge"] = formatting.score(row[column], compared_column(data.parts, bound))
+            row["badge"] = formatting.score(row[column], compared)
             shown.append(row | shown_with_outline(row, 1.0 if bound.crop else None))
         found[bound.rule.score] = part("clips", shown, link) if shown else ""
     return found

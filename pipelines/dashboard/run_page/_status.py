@@ -121,8 +121,8 @@ def _judge_running(run: RunFolder, status: Status, attempt: dict[str, Any]) -> N
 
 def _lease_renewed_at(run: RunFolder) -> float:
     """On a store, only the lease changes between checkpoints."""
-    with suppress(OSError, NotImplementedError):
-        return float(run.storage.fs.modified(run.storage.path(lease.NAME)).timestamp())
+    with suppress(OSError):
+        return run.storage.modified_at(lease.NAME)
     return 0.0
 
 

@@ -1,6 +1,5 @@
 """Each export of a dataset with its versions, and whether it is behind its decision."""
 
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -75,11 +74,11 @@ def _state(
         return "not written", ""
     if why := _difference(dataset, versions, listing, record):
         return "behind", why
-    written_at = _modified_at(dataset, inside(versions.export, next(iter(listing)), FILE))
-    if changes and _modified_at(dataset, f"edits/{changes[-1].number:08d}.parquet") > written_at:
+    written_at = dataset.storage.modified_at(inside(versions.export, next(iter(listing)), FILE))
+    if changes and dataset.storage.modified_at(f"edits/{changes[-1].number:08d}.parquet") > written_at:
         return "maybe behind", "Clips were edited since, so captions, trims or crops may differ."
     is_large = record["clips"]["candidates"] > _COMPARED_UP_TO
-    if is_large and _modified_at(dataset, f"decisions/{versions.name}.parquet") > written_at:
+    if is_large and dataset.storage.modified_at(f"decisions/{versions.name}.parquet") > written_at:
         return "maybe behind", "The decision was saved again since, and keeps as many clips."
     failed = sum(index.get("errors", 0) for index in listing.values())
     return "current", f"{clip_count(failed)} could not be exported; see errors.parquet there." if failed else ""
@@ -114,10 +113,3 @@ def _no_longer_kept(dataset: Dataset, versions: Versions, listing: Listing) -> i
     kept = set(rows.filter(pc.field("keep"))["clip_id"].to_pylist())
     in_shards = dataset.storage.each(ids_in, [entry["shard"] for entry in entries(listing)])
     return len(set().union(*in_shards) - kept)
-
-
-def _modified_at(dataset: Dataset, name: str) -> float:
-    """A file system that cannot tell makes no file newer than another."""
-    with suppress(NotImplementedError):
-        return float(dataset.storage.fs.modified(dataset.storage.path(name)).timestamp())
-    return 0.0

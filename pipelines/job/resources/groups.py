@@ -33,7 +33,7 @@ def divide(jobs: Mapping[str, Claim], groups: Mapping[str, Group], nodes: Sequen
     placed = {name: _claim(name, group.bundles) for name, group in groups.items() if group.nodes}
     waiting = {name: _claim(name, group.bundles) for name, group in groups.items() if not group.nodes}
     cpus, gpus = largest(total(node.resources for node in nodes))
-    given = shares({**placed, **jobs, **waiting}, cpus, gpus)
+    given = shares({**placed, **jobs, **waiting}, cpus, gpus) if waiting else {}
     granted = {name: claim for name, claim in waiting.items() if _is_met(claim, given[name])}
     if not granted:
         return Division(shares({**placed, **jobs}, cpus, gpus))
