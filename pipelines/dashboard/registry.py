@@ -74,32 +74,20 @@ class ListedRun(NamedTuple):
 
 
 class Runs:
-    """The training runs by the name that links use, given as a `Registry`'s datasets are.
+    """The training runs by the name that links use, given as a `Registry`'s datasets are."""
 
-    Args:
-        state_of: returns the `state` and `detail` of a run, for a service that looks them up one at a time.
-    """
-
-    def __init__(
-        self,
-        outputs: Iterable[str] | Callable[[], Mapping[str, str | ListedRun]] = (),
-        *,
-        state_of: Callable[[str], tuple[str, str]] | None = None,
-    ) -> None:
+    def __init__(self, outputs: Iterable[str] | Callable[[], Mapping[str, str | ListedRun]] = ()) -> None:
         if callable(outputs):
             self._listed = outputs
         else:
             named = _named(outputs)
             self._listed = lambda: named
-        self._state_of = state_of
 
     def listed(self) -> dict[str, ListedRun]:
         return {name: ListedRun(run) if isinstance(run, str) else run for name, run in self._listed().items()}
 
     def state_of(self, name: str) -> tuple[str, str]:
         """Return what the service says of a run, if anything."""
-        if self._state_of is not None:
-            return self._state_of(name)
         run = self.listed().get(name, ListedRun(""))
         return run.state, run.detail
 
