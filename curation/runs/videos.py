@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -20,23 +21,22 @@ class Video(NamedTuple):
     is_beside_clip: bool
 
 
-def sampled_steps(storage: Storage) -> list[int]:
-    """Return the steps that have videos, in order."""
-    return sorted({int(match["step"]) for match in _listed(storage)})
+def files_by_step(storage: Storage) -> dict[int, list[re.Match[str]]]:
+    """Return the parsed names of each step's videos, in the same order at every step. Each rank makes at least one."""
+    matches = filter(None, map(VIDEO_NAME.fullmatch, storage.names(SAMPLES)))
+    found: dict[int, list[re.Match[str]]] = {}
+    for match in sorted(matches, key=lambda match: int(match["place"])):
+        found.setdefault(int(match["step"]), []).append(match)
+    return found
 
 
-def videos_of(storage: Storage, step: int, most: int) -> list[Video]:
-    """Return the first ones of a step, in the same order at every step. Each rank makes at least one."""
-    matches = [match for match in _listed(storage) if int(match["step"]) == step]
+def read_videos(storage: Storage, files: Sequence[re.Match[str]]) -> list[Video]:
+    """Return what is recorded beside these videos."""
     found = []
-    for match in sorted(matches, key=lambda match: int(match["place"]))[:most]:
+    for match in files:
         about: dict[str, Any] = {}
         with suppress(FileNotFoundError, ValueError, TypeError):
             about = dict(json.loads(storage.read(f"{SAMPLES}/{match[0].removesuffix('.mp4')}.json")))
         clip = str(about.get("clip", match["clip"]))
         found.append(Video(match[0], clip, about.get("prompt"), about.get("is_beside_clip", False)))
     return found
-
-
-def _listed(storage: Storage) -> list[re.Match[str]]:
-    return list(filter(None, map(VIDEO_NAME.fullmatch, storage.names(SAMPLES))))

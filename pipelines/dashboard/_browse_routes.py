@@ -15,8 +15,6 @@ from fastapi.responses import HTMLResponse, JSONResponse, RedirectResponse
 from pydantic import Base64Bytes, BaseModel, Field
 
 from curation.dataset.store_cache import as_listed
-from curation.decisions.rules import RulesError
-from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.rows.part_cache import exploring
 from pipelines.catalog.rows.parts import showing
@@ -31,6 +29,7 @@ from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
 from pipelines.dashboard._job_notice import job_words, read_job
 from pipelines.dashboard._long_requests import LongRequests
 from pipelines.dashboard._navigation import navigation
+from pipelines.dashboard._opened import opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset, despite_compaction
 from pipelines.dashboard.page import head
@@ -85,21 +84,15 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     @contextmanager
     def opened(name: str, latest: bool = False) -> Iterator[OpenDataset]:
         """Only a new query asks for the `latest` clips: under a running job, every request would reset the grid."""
-        data = registry.get(name)
-        if data is None:
-            raise HTTPException(404, f"there is no dataset called {name} here")
-        data = data.pinned()
-        try:
-            with as_listed(shared=True):
+        with opened_dataset(registry, name) as data, as_listed(shared=True):
+            try:
                 if latest:
                     data.refresh()
                 else:
                     data.refresh_if_unreadable()
                 yield data
-        except Expired as error:
-            raise HTTPException(410, str(error)) from None
-        except (DatasetError, RulesError, SchemaError, OSError) as error:
-            raise HTTPException(400, str(error)) from None
+            except Expired as error:
+                raise HTTPException(410, str(error)) from None
 
     @router.get("/find")
     def find(request: Request, name: str) -> RedirectResponse:

@@ -9,6 +9,7 @@ from nicegui import ui
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.parts import showing
 from pipelines.catalog.words import formatting
+from pipelines.dashboard._job_notice import read_job
 from pipelines.dashboard.page import background
 from pipelines.export.shards.write import Exported, export
 
@@ -50,7 +51,9 @@ class Export:
             dialog.close()
 
     def write(self) -> dict[str, Any]:
-        """Write the shards in this thread. Raises DatasetError while another page is writing them."""
+        """Write the shards in this thread. Raises DatasetError while the job or another page may write them."""
+        if (job := read_job(self.dataset)) and job.running:
+            raise DatasetError("this dataset's job is still running; write the shards when it has ended")
         lock = _writing.setdefault((self.dataset.storage.uri, self.name), threading.Lock())
         if not lock.acquire(blocking=False):
             raise DatasetError(f"the shards of {self.name} are being written from another page; wait for that")

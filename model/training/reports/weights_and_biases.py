@@ -19,7 +19,7 @@ import yaml
 
 from curation.dataset.storage import Storage
 from curation.runs.files import SAMPLES
-from curation.runs.videos import videos_of
+from curation.runs.videos import files_by_step, read_videos
 from curation.url_secrets import public
 from model.training._output import Folder
 from model.training.run_file.config import StageConfig, TrainConfig
@@ -73,7 +73,7 @@ class WandbLog:
 
         storage, found = Storage(str(self._folder)), []
         try:
-            for video in videos_of(storage, step, _MOST_VIDEOS):
+            for video in read_videos(storage, files_by_step(storage).get(step, [])[:_MOST_VIDEOS]):
                 storage.download(f"{SAMPLES}/{video.file}", str(scratch / video.file))
                 found.append(wandb.Video(str(scratch / video.file), caption=video.prompt or video.clip, format="mp4"))
         except OSError as error:

@@ -2,8 +2,7 @@
 
 import threading
 from collections import OrderedDict
-from collections.abc import Iterator
-from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 from typing import Annotated, Any, Literal
 from urllib.parse import urlencode
@@ -13,13 +12,11 @@ from fastapi.responses import HTMLResponse, Response
 from pydantic import BaseModel
 
 from curation.dataset.schema import CAPTIONS
-from curation.decisions.rules import RulesError
-from curation.decisions.score_table import SchemaError
 from curation.errors import CannotDecode
-from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.dashboard._browse_routes import _check_may_change
 from pipelines.dashboard._navigation import navigation
+from pipelines.dashboard._opened import FAULTS, opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.export_page import _left_out
@@ -38,7 +35,6 @@ from pipelines.trainers.plan import NO_CAPTION, NoCaptions
 _TILES = 48  # at a time
 _KEPT_PREVIEWS = 4
 _LOOPBACK = ("127.0.0.1", "::1")
-_FAULTS = (DatasetError, RulesError, SchemaError, OSError)
 Form = Annotated[Choices, Query()]
 
 
@@ -63,16 +59,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     previews: OrderedDict[tuple[str, str], Preview] = OrderedDict()  # by dataset and key
     writings: dict[str, Writing] = {}  # the last one of each dataset
     state_lock, render_lock = threading.Lock(), threading.Lock()
-
-    @contextmanager
-    def opened(name: str) -> Iterator[OpenDataset]:
-        data = registry.get(name)
-        if data is None:
-            raise HTTPException(404, f"there is no dataset called {name} here")
-        try:
-            yield data
-        except _FAULTS as error:
-            raise HTTPException(400, str(error)) from None
+    opened = partial(opened_dataset, registry)
 
     def any_folder(request: Request) -> bool:
         return runs_jobs and request.client is not None and request.client.host in _LOOPBACK
@@ -112,8 +99,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     @router.get("/outdated")
     def outdated(name: str, decision: str) -> dict[str, str]:
         """A request of its own: the plan must not wait for a large dataset to open."""
-        with opened(name) as shared:
-            data = shared.pinned()
+        with opened(name) as data:
             data.refresh()
             return {"html": outdated_notice(data, read_decision(data.dataset, decision), f"{base}/d/{name}")}
 
@@ -129,7 +115,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 order = choices.order()
                 typed = command(data.dataset, order, choices.folder.strip() or "FOLDER", has_template=True)
                 return {"summary": part("problem", name, choices.decision, text=str(error)), "command": typed}
-            except _FAULTS as error:
+            except FAULTS as error:
                 return {"summary": part("problem", name, choices.decision, text=str(error))}
         key = found.key
         with state_lock:

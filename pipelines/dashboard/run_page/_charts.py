@@ -10,6 +10,7 @@ from curation.runs.curves import DRAWN, Curves
 from pipelines.dashboard.run_page._status import LATEST_STEPS
 from pipelines.dashboard.run_page.folder import RunFolder, Stage
 
+Columns = dict[str, np.ndarray]
 _POINTS = 500  # of a curve
 _SMOOTHED_STEPS, _LEAST_MEANS = 20, 40  # a mean has at least so many steps, if that leaves so many means
 _OPEN_STAGES = 6  # a million steps take 50 MB
@@ -22,43 +23,45 @@ class Charts:
         self._open: OrderedDict[str, tuple[Curves, threading.Lock]] = OrderedDict()
         self._lock = threading.Lock()
 
-    def series(self, run: RunFolder, stage: Stage, first: int, last: int | None) -> dict[str, Any]:
-        """Return the points of each metric in a range of steps. Raises OSError.
-
-        `peaks` are the highest values at their own steps, and `means` the averages of neighbouring steps.
-        """
-        columns = self._columns(run, stage)
-        steps = columns["step"]
-        shown = slice(np.searchsorted(steps, first), None if last is None else np.searchsorted(steps, last, "right"))
-        found = {}
-        for name in DRAWN:
-            values = columns[name][shown]
-            known = np.isfinite(values)
-            if known.all() and len(values):
-                found[name] = _thinned(steps[shown], values)
-            elif known.any():
-                found[name] = _thinned(steps[shown][known], values[known])
-        return found
-
-    def latest(self, run: RunFolder, stage: Stage) -> dict[str, float]:
-        """Return the mean loss of the last steps, and the last held-out loss, as far as there are any."""
-        columns, found = self._columns(run, stage), {}
-        for key, name, averaged in (("loss", "loss", LATEST_STEPS), ("heldOut", "held_out/loss", 1)):
-            values = columns[name][np.isfinite(columns[name])][-averaged:]
-            if len(values):
-                found[key] = float(values.mean())
-        return found
-
-    def _columns(self, run: RunFolder, stage: Stage) -> dict[str, np.ndarray]:
+    def columns(self, run: RunFolder, stage: Stage) -> Columns:
+        """Return the stage's metrics as they are now. Raises OSError."""
         storage = run.storage.below(stage.folder)
         with self._lock:
-            curves, lock = self._open.pop(storage.url(), (Curves(storage), threading.Lock()))
+            curves, lock = self._open.pop(storage.url(), None) or (Curves(storage), threading.Lock())
             self._open[storage.url()] = curves, lock
             while len(self._open) > _OPEN_STAGES:
                 self._open.popitem(last=False)
         with lock:
             curves.refresh()
             return curves.columns
+
+
+def series(columns: Columns, first: int, last: int | None) -> dict[str, Any]:
+    """Return the points of each metric in a range of steps.
+
+    `peaks` are the highest values at their own steps, and `means` the averages of neighbouring steps.
+    """
+    steps = columns["step"]
+    shown = slice(np.searchsorted(steps, first), None if last is None else np.searchsorted(steps, last, "right"))
+    found = {}
+    for name in DRAWN:
+        values = columns[name][shown]
+        known = np.isfinite(values)
+        if known.all() and len(values):
+            found[name] = _thinned(steps[shown], values)
+        elif known.any():
+            found[name] = _thinned(steps[shown][known], values[known])
+    return found
+
+
+def latest(columns: Columns) -> dict[str, float]:
+    """Return the mean loss of the last steps, and the last held-out loss, as far as there are any."""
+    found = {}
+    for key, name, averaged in (("loss", "loss", LATEST_STEPS), ("heldOut", "held_out/loss", 1)):
+        values = columns[name][np.isfinite(columns[name])][-averaged:]
+        if len(values):
+            found[key] = float(values.mean())
+    return found
 
 
 def _thinned(steps: np.ndarray, values: np.ndarray) -> dict[str, Any]:

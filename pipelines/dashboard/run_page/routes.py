@@ -9,13 +9,13 @@ from fastapi import APIRouter, HTTPException, Query, Request
 from fastapi.responses import HTMLResponse, JSONResponse, Response
 
 from curation.runs.files import SAMPLES
-from curation.runs.videos import VIDEO_NAME, sampled_steps, videos_of
+from curation.runs.videos import VIDEO_NAME, files_by_step, read_videos
 from curation.url_secrets import without_secrets
 from pipelines.dashboard.files import ranged
 from pipelines.dashboard.page import head
 from pipelines.dashboard.registry import Registry, Runs
 from pipelines.dashboard.run_page import _differences
-from pipelines.dashboard.run_page._charts import Charts
+from pipelines.dashboard.run_page._charts import Charts, latest, series
 from pipelines.dashboard.run_page._download import tar_of
 from pipelines.dashboard.run_page._status import read_status
 from pipelines.dashboard.run_page._step import link_clips, read_step
@@ -88,11 +88,12 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
     def curves(name: str, stage: int, first: int = 0, last: int | None = None, other: str = "") -> JSONResponse:
         with opened(name) as run:
             shown = run.stage(stage)
-            found = {"own": charts.series(run, shown, first, last), "other": {}, "latest": charts.latest(run, shown)}
+            columns = charts.columns(run, shown)
+        found = {"own": series(columns, first, last), "other": {}, "latest": latest(columns)}
         if other:
             with opened(other) as second:
                 if (its_stage := second.stage_like(shown)) is not None:
-                    found["other"] = charts.series(second, its_stage, first, last)
+                    found["other"] = series(charts.columns(second, its_stage), first, last)
         return JSONResponse(found)
 
     @router.get("/data")
@@ -131,9 +132,9 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
         """The steps that have videos, and the videos of one; by default of the last."""
         with opened(name) as run:
             storage = run.storage.below(run.stage(stage).folder)
-            steps = sampled_steps(storage)
-            found = videos_of(storage, step or steps[-1], _TILES) if steps else []
-        return {"steps": steps, "html": part("videos", name, videos=found, stage=stage)}
+            files = files_by_step(storage)
+            found = read_videos(storage, files.get(step or max(files, default=0), [])[:_TILES])
+        return {"steps": sorted(files), "html": part("videos", name, videos=found, stage=stage)}
 
     @router.get("/video")
     def video(request: Request, name: str, stage: int, file: str) -> Response:

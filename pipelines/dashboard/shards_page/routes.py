@@ -2,8 +2,9 @@
 
 import logging
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from fastapi import APIRouter, HTTPException, Request
@@ -11,15 +12,12 @@ from fastapi.responses import HTMLResponse
 from pydantic import BaseModel
 
 from curation.dataset.versions import Versions
-from curation.decisions.rules import RulesError
-from curation.decisions.score_table import SchemaError
-from curation.url_secrets import public, without_secrets
-from pipelines.catalog.dataset import DatasetError
+from curation.url_secrets import public
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.words.formatting import size
 from pipelines.dashboard._browse_routes import _check_may_change
-from pipelines.dashboard._job_notice import read_job
 from pipelines.dashboard._navigation import navigation
+from pipelines.dashboard._opened import opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._task import Task
 from pipelines.dashboard.datasets import OpenDataset
@@ -33,7 +31,6 @@ from pipelines.export.shards.named_versions import release_version
 from pipelines.report import figures
 
 log = logging.getLogger("clipmill.export")
-_FAULTS = (DatasetError, RulesError, SchemaError, OSError)
 
 
 class _Export(BaseModel):
@@ -49,16 +46,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
     router = APIRouter(prefix="/d/{name}/shards", include_in_schema=False)
     tasks: dict[str, Task] = {}  # the last one of each dataset
     tasks_lock = threading.Lock()
-
-    @contextmanager
-    def opened(name: str) -> Iterator[OpenDataset]:
-        data = registry.get(name)
-        if data is None:
-            raise HTTPException(404, f"there is no dataset called {name} here")
-        try:
-            yield data.pinned()
-        except _FAULTS as error:
-            raise HTTPException(400, without_secrets(str(error))) from None
+    opened = partial(opened_dataset, registry)
 
     def start(name: str, make: Callable[[], Task]) -> dict[str, Any]:
         with tasks_lock:
@@ -113,8 +101,6 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
         with opened(name) as data:
             if asked.export not in data.decisions():
                 raise HTTPException(404, f"there is no decision called {asked.export}")
-            if (job := read_job(data.dataset)) and job.running:
-                raise HTTPException(409, "this dataset's job is still running; write the shards when it has ended")
         return start(name, lambda: WritingShards(data.dataset, asked.export))
 
     @router.post("/keep")

@@ -7,11 +7,11 @@ import numpy as np
 import pytest
 
 from curation.runs.curves import whole_lines
-from curation.runs.videos import sampled_steps, videos_of
+from curation.runs.videos import files_by_step, read_videos
 from model.training.reports import stage_log
 from model.training.reports.batches import BatchClip, BatchLog
 from model.training.run import run
-from pipelines.dashboard.run_page._charts import Charts
+from pipelines.dashboard.run_page._charts import Charts, series
 from pipelines.dashboard.run_page._status import read_status
 from pipelines.dashboard.run_page._step import read_step
 from pipelines.dashboard.run_page.folder import RunFolder, is_run
@@ -30,14 +30,15 @@ def test_the_page_reads_a_real_run(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert is_run(str(tmp_path / "run"))
     assert read_status(folder).state == "succeeded"
     assert (tmp_path / "run" / stage.folder / "curves.parquet").exists()
-    losses = Charts().series(folder, stage, 0, None)["loss"]["peaks"]
+    losses = series(Charts().columns(folder, stage), 0, None)["loss"]["peaks"]
     assert [step for step, _ in losses] == [1, 2]
     for step, loss in losses:
         clips = read_step(folder, stage, step)
         assert {each.key for each in clips} == {good[0]}, "the clip that replaced the broken one"
         assert np.mean([each.loss for each in clips]) == pytest.approx(loss, rel=1e-3)
-    assert sampled_steps(folder.storage.below(stage.folder)) == [2]
-    assert [video.prompt for video in videos_of(folder.storage.below(stage.folder), 2, 9)] == ["square 1"]
+    files = files_by_step(folder.storage.below(stage.folder))
+    assert list(files) == [2]
+    assert [video.prompt for video in read_videos(folder.storage.below(stage.folder), files[2])] == ["square 1"]
 
 
 def test_a_step_that_is_taken_again_has_one_line(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from model.training.launch.ranks import process_group
 from model.training.output_lock import own_output
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
-from pipelines.dashboard.run_page._charts import Charts
+from pipelines.dashboard.run_page._charts import Charts, series
 from pipelines.dashboard.run_page._status import read_status
 from pipelines.dashboard.run_page.folder import RunFolder, Stage
 from tests.model.training.training_configs import FEW, small_run
@@ -70,11 +70,8 @@ def test_a_chain_resumes_from_the_store_and_ends_as_on_a_disk(s3_bucket, shards,
     assert [json.loads(line)["step"] for line in metrics.splitlines()] == [1, 2, 3]
     assert store.read("01-a/batches/00000001.jsonl") == Path("disk/01-a/batches/00000001.jsonl").read_bytes()
     assert read_status(RunFolder(url)).state == "succeeded"
-    assert [step for step, _ in Charts().series(RunFolder(url), Stage(1, "a", 3), 0, None)["loss"]["peaks"]] == [
-        1,
-        2,
-        3,
-    ]
+    losses = series(Charts().columns(RunFolder(url), Stage(1, "a", 3)), 0, None)["loss"]["peaks"]
+    assert [step for step, _ in losses] == [1, 2, 3]
     exported = export_checkpoint(chain(url, 3, lora), "a", None, tmp_path / "exported")
     assert (exported / UNET).read_bytes() == store.read(f"01-a/model/{UNET}")
 

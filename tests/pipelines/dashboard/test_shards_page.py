@@ -98,10 +98,11 @@ def test_shards_are_written_kept_and_released(laptop, address, out, run):
     assert versions.hold_names() == ["run-1"]
 
 
-def test_shards_are_not_written_beside_the_datasets_job(address, out, monkeypatch):
-    monkeypatch.setattr("pipelines.dashboard.shards_page.routes.read_job", lambda _: SimpleNamespace(running=True))
-    answer = httpx.post(f"{address}/d/{out.name}/shards/write", json={"export": "default"})
-    assert (answer.status_code, "still running" in answer.text) == (409, True)
+def test_shards_are_not_written_beside_the_datasets_job(out, monkeypatch):
+    monkeypatch.setattr(export_dialog, "read_job", lambda _: SimpleNamespace(running=True))
+    with pytest.raises(DatasetError, match="still running"):
+        export_dialog.Export(Dataset(out), "default").write()
+    assert state(out)[0] == "not written"
 
 
 def test_an_export_is_behind_whatever_has_changed_in_its_decision(out):

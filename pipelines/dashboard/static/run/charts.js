@@ -1,9 +1,11 @@
 // The charts, drawn by the ECharts in NiceGUI's wheel. A faint line has the peaks, and a strong one the means.
 import { $, element } from "../dom.js";
-// biome-ignore lint/correctness/noUnresolvedImports: static_files.py serves it from NiceGUI's folder
-import { echarts } from "../echarts/index.js";
 import { SETTINGS } from "../settings.js";
 
+// The library is large, and loads while the server reads the curves.
+// biome-ignore lint/correctness/noUnresolvedImports: static_files.py serves it from NiceGUI's folder
+const loading = import("../echarts/index.js");
+let echarts;
 const SNAP_PX = 8;
 const FEW_POINTS = 60;
 export const number = (value) => String(Number(value.toPrecision(3)));
@@ -25,7 +27,8 @@ export function setActions(given) {
 }
 
 // `view` has the range of steps, the chosen `step`, the `interrupted` ones, and the name of the `other` run.
-export function drawCharts({ own, other }, view) {
+export async function drawCharts({ own, other }, view) {
+  ({ echarts } = await loading);
   const loss = [
     ...peakLine(own.loss, "highest", "kept"),
     ...meanLine(own.loss, "training", "kept"),

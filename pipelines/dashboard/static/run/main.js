@@ -87,7 +87,7 @@ function draw() {
     step: Number(query.get("step")),
     other: query.get("other"),
     interrupted: status.interrupted,
-  });
+  }).catch(complain);
 }
 
 // A step or a range belongs to a stage, so the page then no longer follows the run into the next one.
