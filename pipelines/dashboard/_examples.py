@@ -3,13 +3,15 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from curation.decisions.decide import judge
+from curation.decisions.examples import with_reasons
 from curation.decisions.reasons import Bound, choices, judged_score
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.page import dressed, part
 from pipelines.dashboard.view import View
-from pipelines.report.cards import at_edges, compared_column
+from pipelines.report.cards import EXAMPLES, Card, at_edges, compared_column
 
 
 def edges_html(
@@ -27,6 +29,18 @@ def edges_html(
             row["badge"] = formatting.score(row[column], compared)
             shown.append(row | shown_with_outline(row, 1.0 if bound.crop else None))
         found[bound.rule.score] = part("clips", shown, link) if shown else ""
+    return found
+
+
+def cards_clips_html(
+    data: OpenDataset, view: View, decision: Sequence[Bound], cards: Sequence[Card], link: str
+) -> dict[str, str]:
+    """Return `edges_html` for the cards that have a threshold, and for the others some clips that they drop."""
+    found = edges_html(data, view, decision, [card.bound for card in cards if card.bound and card.has_threshold], link)
+    others = {card.score.name: card.drops.reasons for card in cards if card.drops and not card.has_threshold}
+    places = with_reasons(data.parts, judge(data.parts, decision).outcome, list(others.values()), EXAMPLES)
+    for name, some in zip(others, places, strict=True):
+        found[name] = part("clips", dressed(data, decision, data.rows(some), view.query()), link)
     return found
 
 

@@ -17,7 +17,7 @@ from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import Count, Filter, filters_of, overlaps
-from pipelines.dashboard._examples import edges_html
+from pipelines.dashboard._examples import cards_clips_html
 from pipelines.dashboard._page_work import query
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import html, macro, section
@@ -102,9 +102,8 @@ async def show_edges(dataset: OpenDataset, told: Told, cards: ui.html, view: Vie
     """Add the clips on both sides of each threshold to the cards."""
     front, _ = cards_of(dataset.parts, told.bounds, told.found, told.filters, told.overlaps)
     if link := _link(dataset, told, base):
-        bounds = [card.bound for card in front if card.bound and "histogram" in card.summary]
         with suppress(DatasetError, SchemaError):  # a job has replaced the files; the numbers still hold
-            work = partial(edges_html, dataset, view, told.bounds, bounds, link)
+            work = partial(cards_clips_html, dataset, view, told.bounds, front, link)
             cards.content = _macro("filters", front, link, await query(work, is_saved=bool(view.saved)))
 
 

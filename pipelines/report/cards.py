@@ -19,6 +19,11 @@ from pipelines.report import figures
 
 AT_EDGE = 2
 """The clips on each side of a threshold that a card shows."""
+EXAMPLES = 2 * AT_EDGE
+"""The dropped clips that the card of a filter without a threshold shows."""
+_UNSCORED = "The score has failed or does not apply, and the rule drops such clips (on_error)."
+_GATE = "These clips failed a gate during the job, so their later scores were not computed."
+_PRUNED = "The video files of these clips were deleted by clipmill prune."
 
 
 @dataclass
@@ -49,6 +54,10 @@ class Card:
     @property
     def unscored(self) -> int:
         return int(self.summary.get("failed", 0) + self.summary.get("not_measured", 0))
+
+    @property
+    def has_threshold(self) -> bool:
+        return self.bound is not None and "histogram" in self.summary
 
     @property
     def takes_filter(self) -> bool:
@@ -93,16 +102,23 @@ def cards_of(
     dropping = [each for each in filters if each.alone.clips]
     front = {}
     for each, both in zip(dropping, overlaps, strict=True):
-        if each.score in by_score and not each.is_unscored:
-            shared = [pair for pair in zip(dropping, both, strict=True) if pair[0] is not each and pair[1].clips]
-            summary = summaries.get(each.score, {})
-            front[each.score] = Card(known[each.score], summary, by_score[each.score], each, shared)
+        shared = [pair for pair in zip(dropping, both, strict=True) if pair[0] is not each and pair[1].clips]
+        score = known[each.score] if each.score in by_score and not each.is_unscored else _stand_in(each)
+        front[score.name] = Card(score, summaries.get(score.name, {}), by_score.get(score.name), each, shared)
     ruled = {each.score: each for each in filters if not each.is_unscored}
     others = []
     for name, summary in summaries.items():
         if name not in front and (summary["scored"] or summary["failed"]):
             others.append(Card(known[name], summary, by_score.get(name), ruled.get(name)))
     return list(front.values()), others
+
+
+def _stand_in(without_rule: Filter) -> Score:
+    """Describe a filter that is no rule on a score as if it were one. Its name is its stored reason."""
+    reason = without_rule.reasons[0].text
+    if without_rule.is_unscored:
+        return Score(reason, doc=_UNSCORED)
+    return Score(reason, doc=_GATE if reason.startswith("gate:") else _PRUNED)
 
 
 def compared_column(scores: Scores, bound: Bound) -> str:

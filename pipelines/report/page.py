@@ -39,7 +39,7 @@ from pipelines.catalog.words import display
 from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of, overlaps
 from pipelines.catalog.words.reasons import videos_without_clips
 from pipelines.report import figures
-from pipelines.report.cards import at_edges, cards_of, compared_column
+from pipelines.report.cards import EXAMPLES, at_edges, cards_of, compared_column
 from pipelines.report.usage import read_usage
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
@@ -107,10 +107,13 @@ def render(
             card["column"] = summary.get("shown", score).partition("|")[0].replace(".", "_")
             card["errors"] = [each for each in summary["errors"] if each["reason"] not in NOT_APPLICABLE]
             cards.append(card)
-    edges = _edges(scores, [card.bound for card in front if card.bound and "histogram" in card.summary])
+    edges = _edges(scores, [card.bound for card in front if card.bound and card.has_threshold])
     limit, is_masked = crop_limit(bounds), has_masks(bounds)
     all_kept: dict[str, Any] = {"shown": some_of(scores, judged.kept, _SHOWN)}
     dropped = _dropped(scores, judged, dropping)
+    for card, group in zip(front, dropped, strict=True):
+        examples = group["shown"][:EXAMPLES]
+        edges.setdefault(card.score.name, {"shown": examples, "looks": ["dropped"] * len(examples), "column": ""})
     repairs = [] if limit is None else _repaired(scores, judged.kept, bounds)
     _read_shown(dataset, scores, [all_kept, *dropped, *repairs, *edges.values()])
     kept = all_kept["shown"]

@@ -17,7 +17,7 @@ from tests.pipelines.dashboard.pages import kept_clips, settled
 
 def test_a_card_has_clips_on_both_sides_and_leads_to_its_slider(page: Page, server: str) -> None:
     page.goto(f"{server}/d/films/statistics?rules=" + '{"text_area":{"max":0.07},"duration_s":{"min":0.1}}')
-    card = page.locator("#filters .card")
+    card = page.locator("#filters .card[aria-label=text_area]")
     expect(card.locator(".edge .clip")).to_have_count(4)
     kept, dropped = (card.locator(f".edge .{look} .value").all_inner_texts() for look in ("kept", "dropped"))
     assert max(map(float, kept)) <= 0.07 < min(map(float, dropped))
@@ -29,6 +29,18 @@ def test_a_card_has_clips_on_both_sides_and_leads_to_its_slider(page: Page, serv
     card.get_by_role("link", name="Change").click()
     expect(page.get_by_label("text_area threshold")).to_be_in_viewport()
     expect(page.get_by_label("text_area at most")).to_have_value("0.07")
+
+
+def test_a_filter_without_a_threshold_has_a_card_with_clips_that_it_drops(page: Page, server: str) -> None:
+    rules = {"text_area": {"max": 0.07}, "camera": {"not_in": ["static"]}}
+    page.goto(f"{server}/d/films/statistics?rules={json.dumps(rules)}")
+    expect(page.locator("#filters .edge .clip").first).to_be_visible()
+    expect(page.locator("#filters .card")).to_have_count(page.locator("[data-test=filters] tbody tr").count())
+    for name in ("camera", "text_area unscored"):
+        card = page.locator(f"#filters .card[aria-label='{name}']")
+        expect(card.locator(".edge .clip")).to_have_count(min(4, int(card.locator("[data-test=alone]").inner_text())))
+        expect(card.locator(".edge .kept")).to_have_count(0)
+    assert page.evaluate("document.documentElement.scrollHeight") < 3000
 
 
 def test_a_filter_has_its_colour_in_every_decision(page: Page, server: str) -> None:

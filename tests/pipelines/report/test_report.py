@@ -209,6 +209,18 @@ def test_a_filter_that_drops_something_has_a_card_with_clips_on_both_sides(root:
     page.close()
 
 
+def test_a_gate_has_a_card_with_clips_that_it_stopped(tmp_path: Path, browser: Browser) -> None:
+    made = make_dataset(tmp_path / "data", change=lambda i, row: row.update(gate="text_area" if i < 3 else None))
+    decide(str(made), RULES, "default")
+    write_report(str(made), "default")
+    page = browser.new_page()
+    page.goto((made / "report.html").as_uri())
+    card = page.get_by_label("gate:text_area", exact=True)
+    expect(card.locator("[data-test=alone]")).to_have_text("3")
+    expect(card.locator(".edge .dropped img")).to_have_count(3)
+    page.close()
+
+
 def test_the_axis_of_counts_follows_the_scale_of_the_bars() -> None:
     drawn = histogram({"low": 0.0, "high": 1.0, "clips": [4_000_000, 1, 1], "kept": [0, 0, 0]})
     assert drawn["root"]
