@@ -209,9 +209,11 @@ def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
     is_added = column in scores.by_name and column not in BUILT_IN
     if is_added and scores.by_name[column].unit == "probability":  # a rare concept lies in the tail
         low, high = 0.0, 1.0
-    if bound is not None:
-        low = min([low, *(float(b) for b in (bound.low, bound.high) if b is not None)])
-        high = max([high, *(float(b) for b in (bound.low, bound.high) if b is not None)])
+    if thresholds := _thresholds(bound):
+        low, last = min(low, *thresholds), max(thresholds)
+        if high <= last < highest:  # else the outliers would be drawn on the wrong side of it
+            last += _PAST_THRESHOLD * (last - low)
+        high = max(high, last)
     if low >= 0 and low < 0.25 * high:
         low = 0.0
     if not high > low:
@@ -226,11 +228,14 @@ def _fixed_axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
     axis, values = _axis(scores, column, None), scores.ranked(column)
     if bound is None or axis.span is None:
         return axis
-    low, high = axis.span
-    threshold = max((float(each) for each in (bound.low, bound.high) if each is not None), default=-np.inf)
+    high, threshold = axis.span[1], max(_thresholds(bound), default=-np.inf)
     if values.at(values.count - 1) <= high or not high < threshold < np.inf:
         return axis
-    return _axis(scores, column, replace(bound, low=None, high=threshold + _PAST_THRESHOLD * (threshold - low)))
+    return _axis(scores, column, replace(bound, low=None, high=threshold))
+
+
+def _thresholds(bound: Bound | None) -> list[float]:
+    return [] if bound is None else [float(each) for each in (bound.low, bound.high) if each is not None]
 
 
 def _histogram(axis: _Axis, counts: _Counts) -> dict[str, Any]:

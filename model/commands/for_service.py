@@ -21,6 +21,10 @@ from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
 
 _SOURCE = "run file"
 _LARGEST_SIZE_MULTIPLE = 64
+_NOTHING_HELD_OUT = (
+    "no clip is held out, so there is no held-out loss, and validation videos use training clips; "
+    "to change that, set Validation on the dataset's page Balance, and write the shards again"
+)
 
 
 def answer(request: dict[str, Any]) -> dict[str, Any]:
@@ -84,17 +88,17 @@ def _describe_data(config: TrainConfig) -> list[str]:
     from model.training.stage_data.stage_shards import held_out_shards
 
     pinned, lines = RunData(config.output).pinned(config), []
+    held_out = held_out_shards(pinned)
     for stage in pinned.stages:
         multiple = math.gcd(stage.height, stage.width, _LARGEST_SIZE_MULTIPLE)  # the model's own needs its weights
         try:
-            held_out = held_out_shards(pinned)
             data = stage_data(pinned.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out)
         except (DataError, ValueError) as error:
             raise ConfigError(f"{_SOURCE}: stage {stage.name}: {error}") from error
         epochs = " and ".join(f"{usage.epochs:,.1f}" for usage in data.usage(stage.steps))
         lines.append(f"{stage.name}: {data.summary}; {epochs} epochs")
         lines += [f"{stage.name}: {warning}" for warning in (data.advice, *data.warnings) if warning]
-    return lines
+    return lines if held_out else [*lines, _NOTHING_HELD_OUT]
 
 
 def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dict[str, Any]:

@@ -127,7 +127,7 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
                 if row["embedding_model"] and not row["embedding_error"]:
                     ui.link("Find similar clips", f"{browse}&like={clip_id}")
                 ui.link("Back to deciding", f"/d/{dataset.name}?{view.query()}")
-            html('<h2 style="margin-top:16px">In its source</h2>')
+            html(part("in_source", row))
             html(
                 part("timeline", found.around, row["clip_id"], found.length_s, link, view.query(), dataset.parts.known)
             )

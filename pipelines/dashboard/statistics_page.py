@@ -121,7 +121,7 @@ def _overview(dataset: OpenDataset, told: Told, view: View, link: str) -> str:
         about = "A preview of the job's filters so far, without those whose scores are not computed yet."
     facts = [
         (f"of {formatting.clip_count(dataset.parts.clips)} kept", formatting.count(rows[-1]["clips"]), "kept"),
-        (f"of {formatting.clock(found['yield']['in_s'])} of video kept", formatting.clock(found["yield"]["kept_s"])),
+        (f"kept, of {formatting.clock(found['yield']['in_s'])}", formatting.clock(found["yield"]["kept_s"])),
         ("of the video kept", formatting.percent(found["yield"]["kept_share"])),
         ("was in clips before the filters", formatting.percent(found["yield"]["candidate_share"])),
     ]

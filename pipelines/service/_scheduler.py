@@ -182,7 +182,7 @@ class Scheduler:
             return record.but(ended="succeeded", finished=now(), message=None, changes=None, decision=None)
         if record.wanted == "stop":
             not_saved = last_message(self._store.storage(record.id), record) if record.kind == "run" else None
-            return record.but(ended="cancelled", finished=now(), message=not_saved)
+            return record.but(ended="cancelled", finished=now(), message=not_saved or record.message)
         if seen is not None and seen.status == "STOPPED":
             return record.but(ended="cancelled", finished=now(), message="stopped through Ray")
         reason = last_message(self._store.storage(record.id), record)

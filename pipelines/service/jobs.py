@@ -205,16 +205,21 @@ class Jobs:
         log.info("queue resumed by %s", by)
         self._wake.set()
 
-    def cancel(self, job: str) -> Job:
-        """Stop a job, or take it out of the queue. What it has finished is kept. Raises JobError."""
+    def cancel(self, job: str, by: str = "") -> Job:
+        """Stop a job, or take it out of the queue. What it has finished is kept. Raises JobError.
+
+        Args:
+            by: who asks, for the log and the job's message.
+        """
         with self._store.lock:
             now_ = self.get(job)
             if now_.state in ENDED:
                 raise JobError(409, f"{job} has ended already ({now_.state})")
-            record = now_.record.but(wanted="stop")
+            record = now_.record.but(wanted="stop", message=f"stopped by {by}" if by else None)
             if not record.launched:
-                record = record.but(ended="cancelled", finished=now(), message=None)
+                record = record.but(ended="cancelled", finished=now())
             self._store.write(record)
+            log.info("job %s stopped by %s", job, by or "a program")
             self._wake.set()
             return self._job(record)
 

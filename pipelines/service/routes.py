@@ -336,9 +336,9 @@ def api(jobs: Jobs) -> APIRouter:
         return StreamingResponse(_followed(jobs, job, text), media_type="text/plain; charset=utf-8")
 
     @router.post("/jobs/{job}/cancel", responses=fault_responses(404, 409), tags=["jobs"])
-    def cancel(job: JobId) -> JobOut:
+    def cancel(job: JobId, principal: Submitter) -> JobOut:
         """Stop a job or take it out of the queue. What it has finished is kept."""
-        return JobOut.of(jobs.cancel(job))
+        return JobOut.of(jobs.cancel(job, principal.name))
 
     @router.post("/jobs/{job}/resume", responses=fault_responses(404, 409, 503), tags=["jobs"])
     def resume(job: JobId, retry_failed: bool = False, wanted: ResumeIn | None = None) -> JobOut:

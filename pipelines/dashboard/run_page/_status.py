@@ -93,7 +93,7 @@ def read_status(run: RunFolder) -> Status:
         status.state = "succeeded"
     elif last.get("outcome") in ("stopped", "failed"):
         status.state = last["outcome"]
-        status.detail = f"{_capitalized(last['cause'] or 'it was asked to stop')}."
+        status.detail = f"{_capitalized(_cause(last))}."
     elif not last and not any(each.step for each in stages):
         status.state, status.detail = "waiting", "This run has not started."
     else:
@@ -141,7 +141,15 @@ def _interruption(attempt: dict[str, Any]) -> Interruption:
     stage, step, _ = attempt["reached"]
     saved_stage, saved_step, _ = attempt["saved"]
     lost_steps = step - saved_step if saved_stage == stage else step
-    return Interruption(float(attempt["ended"]), attempt["outcome"], attempt["cause"], stage, step, lost_steps)
+    return Interruption(float(attempt["ended"]), attempt["outcome"], _cause(attempt), stage, step, lost_steps)
+
+
+def _cause(attempt: dict[str, Any]) -> str:
+    """Of a stop, the trainer often knows only the signal."""
+    cause = str(attempt["cause"])
+    if cause.startswith("SIG"):
+        return f"it was asked to stop, with {cause}"
+    return cause or "it was asked to stop"
 
 
 def _last_lines(run: RunFolder, stage: Stage) -> list[dict[str, Any]]:

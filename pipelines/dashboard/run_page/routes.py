@@ -68,6 +68,8 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
             found = read_status(run)
             shown = found.current if stage is None else found.stages[run.stage(stage).number - 1]
         state, detail = runs.state_of(name)
+        if (state, found.state) == ("running", "waiting"):  # its first files follow the loading of PyTorch
+            found.state, found.detail = "starting", "The workers are starting, and loading the model."
         knows_more = state == "running" and found.state in ("starting", "silent")
         if state and state != found.state and not knows_more:
             found.state, found.detail, found.left_s = state, "", None

@@ -73,7 +73,8 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
             data.refresh()
             rows = export_rows(data.dataset, data.snapshot.edits.refresh().changes)
             outdated = {row.name: outdated_notice(data, row.record, link) for row in rows}
-        by_place = {real_place(run.output): run_name for run_name, run in runs.listed().items()}
+        listed = runs.listed()
+        by_place = {real_place(run.output): run_name for run_name, run in listed.items()}
         html = (
             figures.environment()
             .get_template("dashboard/shards_page/exports.html.j2")
@@ -81,6 +82,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
                 rows=rows,
                 outdated=outdated,
                 runs=_runs_on(data, runs),
+                states={run_name: run.state for run_name, run in listed.items()},
                 run_of=lambda hold: by_place.get(real_place(hold.holder)) if hold.kind == "run" else None,
                 dataset=str(data.dataset),
                 size=size,

@@ -301,7 +301,8 @@ class RayJobs:
     def node_loads(self) -> Sequence[NodeLoad]:
         """The live nodes as Ray's dashboard lists them, the head first. Raises RayUnreachable."""
         with self._asking() as client:
-            answer = client._do_request("GET", "/nodes?view=summary")
+            # From its cache, Ray would give what the previous request saw, however long ago that was.
+            answer = client._do_request("GET", "/nodes?view=summary&nocache=1")
             if answer.status_code != 200:
                 raise RuntimeError(f"/nodes answers {answer.status_code}")
             return _node_loads(answer.json()["data"])

@@ -125,6 +125,18 @@ def test_among_few_clips_the_axis_reaches_the_highest_unless_it_lies_far_out(
     assert sum(axis["clips"]) == 16
 
 
+def test_an_outlier_is_drawn_on_its_own_side_of_a_threshold(tmp_path: Path) -> None:
+    def change(i: int, row: dict[str, Any]) -> None:
+        row["motion_coarse"], row["motion_coarse_error"] = (900.0 if i == 15 else i / 10), None
+
+    table = open_scores(make_dataset(tmp_path / "few", clips=16, media=False, change=change))
+    found = statistics(table, resolve(table, parse_rules({"motion.coarse": {"max": 5}})))
+    axis = found["scores"]["motion.coarse"]["histogram"]
+    last_bin_from = axis["high"] - (axis["high"] - axis["low"]) / len(axis["clips"])
+    assert last_bin_from > 5
+    assert (axis["clips"][-1], axis["kept"][-1]) == (1, 0)
+
+
 def test_histograms_hold_every_scored_clip_once_and_kept_clips_apart(
     found: dict[str, Any], rows: list[dict[str, Any]]
 ) -> None:

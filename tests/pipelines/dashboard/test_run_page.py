@@ -139,6 +139,7 @@ def test_the_state_is_that_of_the_files_unless_the_service_knows_it(ask, run, ad
     assert ask("status")["state"] == "silent", "a run of an earlier release, or one that was killed"
     add_attempt(run, "stopped", "SIGTERM", reached=10, saved=10)
     assert ask("status")["state"] == "stopped"
+    assert "it was asked to stop, with SIGTERM" in ask("status")["interruptions"]
     add_attempt(run, "running")
     add_steps(run / "01-a", range(11, 13))
     assert ask("status")["state"] == "running"
