@@ -111,9 +111,9 @@ def render(
     limit, is_masked = crop_limit(bounds), has_masks(bounds)
     all_kept: dict[str, Any] = {"shown": some_of(scores, judged.kept, _SHOWN)}
     dropped = _dropped(scores, judged, dropping)
-    for card, group in zip(front, dropped, strict=True):
+    for each, group in zip(front, dropped, strict=True):
         examples = group["shown"][:EXAMPLES]
-        edges.setdefault(card.score.name, {"shown": examples, "looks": ["dropped"] * len(examples), "column": ""})
+        edges.setdefault(each.score.name, {"shown": examples, "looks": ["dropped"] * len(examples), "column": ""})
     repairs = [] if limit is None else _repaired(scores, judged.kept, bounds)
     _read_shown(dataset, scores, [all_kept, *dropped, *repairs, *edges.values()])
     kept = all_kept["shown"]

@@ -27,7 +27,7 @@ class Charts:
         """Return the stage's metrics as they are now. Raises OSError."""
         storage = run.storage.below(stage.folder)
         with self._lock:
-            curves, lock = self._open.pop(storage.url(), None) or (Curves(storage), threading.Lock())
+            curves, lock = self._open.pop(storage.url(), (Curves(storage), threading.Lock()))
             self._open[storage.url()] = curves, lock
             while len(self._open) > _OPEN_STAGES:
                 self._open.popitem(last=False)
