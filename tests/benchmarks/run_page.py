@@ -1,4 +1,4 @@
-"""How long a run's page takes to open: from its address to the drawn loss, in a new browser and a new dashboard.
+"""How long a run's page takes to open: from its address to the drawn loss and to the last chart, in a new dashboard.
 
     python -m tests.benchmarks.run_page work
 
@@ -40,17 +40,19 @@ def descendants_cpu_s() -> float:
     return sum(sum(child.cpu_times()[:2]) for child in psutil.Process().children(recursive=True))
 
 
-def opening(browser: Browser, output: Path) -> tuple[float, float]:
-    """Return the seconds, and the CPU seconds of dashboard and browser together."""
+def opening(browser: Browser, output: Path) -> tuple[float, float, float]:
+    """Return the seconds until the loss and until the last chart, and the CPU seconds of dashboard and browser."""
     with serving(output, probe="") as address:
         page = browser.new_page()
         before_s = descendants_cpu_s()
         with timed() as cost:
-            page.goto(address)
+            with timed() as first:
+                page.goto(address)
+                page.wait_for_function("() => document.querySelector('#loss canvas')", timeout=120_000)
             page.locator("#chart-learning_rate canvas").wait_for(timeout=120_000)  # the last chart
         cpu_s = descendants_cpu_s() - before_s
         page.close()
-    return cost.wall_s, cpu_s
+    return first.wall_s, cost.wall_s, cpu_s
 
 
 def main() -> None:
@@ -67,10 +69,10 @@ def main() -> None:
     write_long_run(short, SHORT_STEPS)
     with chromium() as browser:
         for name, run in ((f"of {SHORT_STEPS} steps", short), ("with its cache", output), ("without", output)):
-            wall_s, cpu_s = opening(browser, run)
-            rows.append([name, f"{wall_s:.1f}", f"{cpu_s:.1f}", f"{cpu_s / peer.cpu_s:.2f}"])
+            loss_s, wall_s, cpu_s = opening(browser, run)
+            rows.append([name, f"{loss_s:.1f}", f"{wall_s:.1f}", f"{cpu_s:.1f}", f"{cpu_s / peer.cpu_s:.2f}"])
             (run / "01-a" / CURVES).unlink(missing_ok=True)
-    print_table(["The run", "seconds", "CPU seconds", "of the peer's"], rows)
+    print_table(["The run", "s to the loss", "s to the last chart", "CPU seconds", "of the peer's"], rows)
 
 
 if __name__ == "__main__":

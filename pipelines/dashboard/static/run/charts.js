@@ -39,6 +39,7 @@ export async function drawCharts({ own, other }, view) {
   ];
   const skipped = own.skipped?.peaks.map(([step]) => step) ?? [];
   draw($("loss"), loss, { ...view, skipped }, { peaks: own.loss?.peaks, isLog: $("log").checked, hasLegend: true });
+  await new Promise((shown) => requestAnimationFrame(() => setTimeout(shown))); // the first screen waits for no other chart
   for (const [name, { title, format, hasPeaks }] of Object.entries(SMALL)) {
     const panel = $(`chart-${name}`) ?? addPanel(name, title);
     panel.hidden = !own[name] && !other[name];
