@@ -35,6 +35,7 @@ SMOKE_RUNS = {
     "cartoon_faces VIDEOS": "1 frames of 1 videos",
     "changes GROWN SPEECH/a.mp4": "| pyarrow |",
     "clean VIDEOS work": "faults of kept clips",
+    "clean_footage VIDEOS work": "| jump_cuts |",
     "clean_text VIDEOS": "craft",
     "clips --seconds 1": "smart",
     "cluster commits DATASET --sources 600": "of CPU time each",
@@ -147,6 +148,7 @@ class Inputs:
         lists = {
             "concept_videos": [first | {"part": "test", "clips": shown}],
             "clean_videos": listed,
+            "clean_footage": [listed[0] | {"footage": "jump_cuts"}],
             "clean_verdicts": [],
             "caption_fields": [first | {"span_s": [1, 3], "labels": {"style": "animation"}}],
             "cartoon_faces": [first | {"faces": [{"time_s": 1, "sure": [[40, 30, 60, 60]]}]}],

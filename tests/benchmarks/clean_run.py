@@ -82,8 +82,8 @@ def detect_cuts(checkout: Path, paths: Sequence[str]) -> Any:
 
 
 def stored_clips(dataset: Path) -> list[dict[str, Any]]:
-    """All clips, kept or not, with their `camera` and the `reasons` for which they are dropped."""
-    columns = ["clip_id", "source_uri", "start_s", "duration_s", "camera"]
+    """All clips, kept or not, with their `camera`, `text_area` and the `reasons` for which they are dropped."""
+    columns = ["clip_id", "source_uri", "start_s", "duration_s", "camera", "text_area"]
     parts = sorted(dataset.glob("clips/*.parquet"))
     decided = pq.read_table(dataset / "decisions/default.parquet", columns=["clip_id", "reasons"]).to_pylist()
     reasons = {row["clip_id"]: row for row in decided}
