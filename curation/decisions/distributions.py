@@ -211,7 +211,7 @@ def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
         low, high = 0.0, 1.0
     if thresholds := _thresholds(bound):
         low, last = min(low, *thresholds), max(thresholds)
-        if high <= last < highest:  # else the outliers would be drawn on the wrong side of it
+        if high <= last and high < highest:  # else the outliers could be drawn on the wrong side of it
             last += _PAST_THRESHOLD * (last - low)
         high = max(high, last)
     if low >= 0 and low < 0.25 * high:

@@ -209,13 +209,14 @@ class Jobs:
         """Stop a job, or take it out of the queue. What it has finished is kept. Raises JobError.
 
         Args:
-            by: who asks, for the log and the job's message.
+            by: who asks, for the log and a run's message.
         """
         with self._store.lock:
             now_ = self.get(job)
             if now_.state in ENDED:
                 raise JobError(409, f"{job} has ended already ({now_.state})")
-            record = now_.record.but(wanted="stop", message=f"stopped by {by}" if by else None)
+            says_who = by and now_.record.kind == "run"  # scripts compare a job's status with "cancelled"
+            record = now_.record.but(wanted="stop", message=f"stopped by {by}" if says_who else None)
             if not record.launched:
                 record = record.but(ended="cancelled", finished=now())
             self._store.write(record)

@@ -43,7 +43,8 @@ def mistakes(exported: Sequence[Delivered], rows: Sequence[dict[str, Any]], vide
     if video["footage"] == "framed":
         found.update(f"lost: {cause}" for cause, _ in clean.losses(exported, rows, video))
     if video["footage"] == "no_text":
-        areas = (area for row in rows for area in row["text_area"] or ())
+        labelled = [row for row in rows if row["start_s"] < until_s and from_s < row["start_s"] + row["duration_s"]]
+        areas = (area for row in labelled for area in row["text_area"] or ())
         found.update(f"text area {area:.2f}" for area in areas if area > _MOST_TEXT)
     return found
 
