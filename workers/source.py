@@ -1,4 +1,4 @@
-"""The actor that takes a source apart: everything that shares the source's decode."""
+"""The actor that fetches one video, runs `SourceStage` on it within a time limit, and sends its clips on."""
 
 import json
 import os
@@ -55,7 +55,7 @@ class SourceActor:
             settings: what is done with each source.
             timeout_s: wall seconds of work on one source after which it counts as hung. A native decoder cannot be
                 interrupted, so the process ends itself, after a word to the ledger.
-            ledger: handle of a `Ledger`; without one, the exit code is the word.
+            ledger: the `Ledger` actor that records a timeout; without one, only the exit code reports it.
         """
         cv2.setNumThreads(1)
         self._policy = enforce()
@@ -154,7 +154,7 @@ class SourceActor:
         return self._paces[dataset]
 
     def _within_time(self, uri: str, steps: Iterator[pa.Table]) -> Iterator[pa.Table]:
-        """The steps, while their working time (not the time that they wait for a slower writer) is within the limit."""
+        """Yield the messages, and end the process if their working time, without waits, exceeds the limit."""
         left_s = self._timeout_s
         while True:
             began = time.monotonic()

@@ -1,10 +1,11 @@
 """One source, from its file to finished clips: identity, probe, cuts, plan, clips, motion, camera label, thumbnails.
 
-This is the work that shares a decode, as one plain object. It never holds a film: clips come out in segments bounded in
+These steps share one decode. The whole video is never in memory: clips come out in groups (segments) bounded in
 bytes and in number, and frames are asked for a few clips at a time. Whatever is wrong with a source ends in its row of
 `sources/`; nothing but a mistake in this program raises.
 
-Its steps are the cuts of each range, the plan, and the clips of each range. A short video has one range.
+A long video is split into ranges of frames; a short one has one range. The stage finds the cuts of each range, plans
+all clips, and then makes the clips of each range.
 """
 
 import traceback

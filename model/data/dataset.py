@@ -1,4 +1,7 @@
-"""From (step, place) to a training sample: everything about it is a function of (seed, ordinal), see randomness.py."""
+"""The PyTorch dataset: it decodes the clip at a `place` of a step's global batch into a training sample.
+
+Its random choices depend only on the seed and the sample's `ordinal`, its number in the stage: see randomness.py.
+"""
 
 from __future__ import annotations
 

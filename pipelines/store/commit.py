@@ -1,4 +1,4 @@
-"""What makes a source part of the dataset, and what gives the finished dataset its one canonical form.
+"""Commits finished videos to the dataset, and compacts a job's many small files into its tables.
 
 The driver alone commits: a source's row goes into `sources/` when its report and a receipt for each of its segments
 are in. `compact` then merges the many small files of a run. Its result depends on which sources are committed and on
@@ -74,7 +74,7 @@ class _Pending:
 
 
 class Collector:
-    """Collects messages of the graph, and gives the row of each source that is complete."""
+    """Collects the workers' reports and the writer's receipts, and gives a video's row once all have arrived."""
 
     def __init__(self) -> None:
         self._pending: dict[str, _Pending] = {}

@@ -1,4 +1,4 @@
-"""Passes at 1, 2 and 4 fps, each with its own threshold, each inside what the earlier ones left.
+"""The paper's shot detection: passes at 1, 2 and 4 fps, each with its own threshold, between the cuts found so far.
 
 After section 2 of the paper (cuts at several frame rates, so that slow transitions show too). A pass compares
 neighbouring frames of its grid as PySceneDetect's ContentDetector does; where the score passes the threshold, the
@@ -74,7 +74,7 @@ class PaperDetector:
         return cuts
 
     def _cuts(self, info: VideoInfo, film: FilmFrames, numbers: np.ndarray, thumbs: np.ndarray) -> list[Cut]:
-        """Cuts in consecutive frames of which some were not decoded; these are now, where that leaves a doubt."""
+        """Find cuts among the decoded frames, then decode the skipped frames around each uncertain one."""
         cuts, doubts = self._located(info, numbers, thumbs)
         steps = {  # hard cuts between frames that others lie between: the frame before
             cut: before
@@ -98,7 +98,7 @@ class PaperDetector:
     def _located(
         self, info: VideoInfo, numbers: np.ndarray, thumbs: np.ndarray
     ) -> tuple[list[Cut], list[tuple[int, int]]]:
-        """Cuts between the frames `numbers`, and ranges of frames to see all of before these are believed."""
+        """Return the cuts among the frames `numbers`, and the ranges that must be decoded whole to confirm them."""
         numbers, times, thumbs = _with_black_ends(info, numbers, thumbs)
         run = Run(thumbs, times, self.limits)
         first, last = int(numbers[0] < 0), len(numbers) - 1 - int(numbers[-1] >= info.frames)

@@ -30,8 +30,8 @@ says where they lie in the stored frame.
 A shard that a held version has is preserved before it is replaced (`curation.dataset.versions`), and a clip that some
 shard has in the same encoding is copied from there.
 
-Running an export again writes the same bytes and skips shards that are complete. That they still hold what was written
-is looked at on demand only: who carries a large export on does not want to read again what is done.
+Running an export again writes the same bytes and skips shards that are complete. Only `verify` compares them with their
+checksums, so that resuming a large export does not read them again.
 """
 
 from __future__ import annotations
@@ -151,6 +151,7 @@ def export(
     )
     folders = {split: folder_of(name, split) for split in plans.splits}
     versions, every_folder = Versions(storage, name), (top, *(f"{top}/{split}" for split in SPLITS))
+    # Mark the export as incomplete, and remove what an earlier one left.
     revoke_runs(storage, TASKS)  # a killed export can have left workers behind
     for folder in every_folder:
         storage.remove(f"{folder}/index.json")
@@ -212,6 +213,7 @@ def export(
     if _removals(storage) != removals or (done.errors and not rows.items() <= storage.stamps("clips").items()):
         # Meanwhile a video was removed, or a job has ended and moved the clips of small videos. Whole shards stay.
         return export(where, name, shard_bytes=shard_bytes, shard_clips=shard_clips, verify=verify, show=show)
+    # Remove stale shards, then write the summaries, the card and, last, index.json.
     contents = {}
     for split, folder in folders.items():
         shards[split].sort(key=lambda shard: int(shard["url"].removesuffix(".tar")))
