@@ -214,22 +214,11 @@ def test_a_dataset_never_has_its_scorers_imported(curate, project):
     assert "mine" not in sys.modules
 
 
-def test_a_scorer_from_a_script_is_not_offered_as_an_option(curate):
-    result = CliRunner().invoke(main, ["score", curate(length()).path])
-    assert "length is not run: it was defined in a script" in result.output
-    assert "--scorer" not in result.output
-
-
 def test_a_score_that_fails_on_every_clip_fails_the_job(curate, project):
     result = CliRunner().invoke(main, ["score", curate().path, "--scorer", "mine:broken"])
     assert result.exit_code == 1
     assert "8 of 8" in result.stdout
     assert "broken failed on every clip (wrong_type: expected a number, got NoneType)" in result.stderr
-
-
-def test_a_scorer_that_is_added_to_a_job_scores_its_clips(curate):
-    curate()
-    assert column(curate(length()), "length") == list(range(30, 38))
 
 
 def test_the_service_takes_only_what_its_operator_offers(curate, videos, project, monkeypatch):

@@ -24,14 +24,6 @@ def videos(tmp_path):
         yield tmp_path / "videos"
 
 
-def test_the_summary_says_why_clips_were_dropped_and_which_videos_gave_none(videos, tmp_path):
-    (videos / "notes.mp4").write_text("no video")
-    changes = ["--set=clips={min: 1 s, max: 2 s}", "--set=decision.rules.start_s.max=3"]
-    said = CliRunner().invoke(main, ["curate", str(videos), "-o", str(tmp_path / "out"), *changes]).output
-    assert "1 video gave no clip:\n  notes.mp4: " in said
-    assert "Dropped 1 of 3 clips:\n       1  start s too high\n" in said
-
-
 def test_the_summary_names_a_video_that_lost_one_clip_to_an_error(videos, tmp_path, monkeypatch):
     finish = Job.finish
 

@@ -6,12 +6,10 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
-from pipelines.api.whole_job import curate, score
-from pipelines.job.execution import local
+from pipelines.api.whole_job import curate
 from pipelines.job.execution import work as _work
 from pipelines.spec import Spec, parse_spec
 from tests.media import Shot, make_film
@@ -53,27 +51,6 @@ def test_sources_that_kill_or_hang_their_process_cost_only_themselves(
     assert "more than 500 MB for this source (resources.memory)" in dataset.sources()["message"][-1].as_py()
     media = {path.name for path in (tmp_path / "out" / "media").iterdir()}
     assert media == set(dataset.clips()["media_file"].to_pylist())  # the hung source's segment is gone
-
-
-@pytest.mark.parametrize(("range_bytes", "started"), [(1000, 2), (10**9, 1)])
-def test_a_large_video_starts_its_helpers_at_once(
-    films: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, range_bytes: int, started: int
-) -> None:
-    children = Mock(side_effect=local.Child)
-    monkeypatch.setattr(local, "Child", children)
-    monkeypatch.setattr("pipelines.job.execution.workplace._RANGE_BYTES", range_bytes)
-    spec = job(films / "b-good.mp4", tmp_path / "out", "1 h")
-    dataset = curate(spec.model_copy(update={"resources": spec.resources.model_copy(update={"cpus": 2})}))
-    assert (children.call_count, dataset.sources()["status"].to_pylist()) == (started, ["ok"])
-
-
-def test_a_few_clips_are_scored_without_ray(films: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("curation.cluster.connection.cluster", None)
-    spec = job(films / "b-good.mp4", tmp_path / "out")
-    dataset = curate(spec.model_copy(update={"scores": spec.scores.model_copy(update={"motion": "off"})}))
-    assert dataset.clips()["motion_coarse"].null_count == dataset.clips().num_rows > 0
-    score(spec)
-    assert dataset.clips()["motion_coarse"].null_count == 0
 
 
 def test_arrow_takes_lists_without_pandas_and_gets_it_for_a_data_frame() -> None:

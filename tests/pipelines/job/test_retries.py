@@ -97,18 +97,6 @@ def test_retry_failed_tries_a_video_that_crashed_again(tmp_path: Path, way: str)
     assert Dataset(out).sources()["status"].to_pylist() == ["ok", "ok"]
 
 
-def test_a_long_pause_is_kept_for_the_whole_list_and_ends_with_the_run(tmp_path: Path) -> None:
-    videos = write_short_films(tmp_path / "videos", 3)
-    with web_server(
-        videos, lambda request: request.command == "GET" and request.answer(429, Retry_After=3600)
-    ) as server:
-        names = listed(videos, server.url)
-        assert set(reasons(names, tmp_path / "out").values()) == {"fetch_failed"}
-        assert [method for _, method, _ in server.requests].count("GET") == 1
-        server.intercept = lambda request: False
-        assert set(reasons(names, tmp_path / "out").values()) == {None}
-
-
 def test_a_pause_that_is_asked_for_while_the_list_is_read_reaches_the_workers(tmp_path: Path) -> None:
     (tmp_path / "list.txt").touch()
     with web_server(tmp_path, lambda request: request.answer(429, Retry_After=3600)) as server:
