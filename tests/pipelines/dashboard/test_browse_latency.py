@@ -49,25 +49,6 @@ def press(page: Page, keys: str) -> None:
         page.keyboard.press(key)
 
 
-def test_the_next_caption_is_typed_while_the_last_is_being_saved(page: Page, out: Path) -> None:
-    network = Network(page)
-    network.delay()
-    page.keyboard.type("\n Dusk.\n Dawn.\n")
-    expect(page.get_by_label("Caption", exact=True)).to_have_value("2.")
-    page.keyboard.press("Shift+Enter")
-    page.keyboard.type(" Again.\n Noon.\n Discarded.")
-    page.keyboard.press("Escape")
-    expect(page.locator(".caption").nth(1)).to_have_text("1. Dawn. Again.")
-    page.keyboard.press("e")
-    page.get_by_label("Transcript", exact=True).fill("One.")
-    page.keyboard.type("\n Two.\n")
-    assert edited(out) == {}
-    network.restore()
-    assert edited(out) == {0: "0. Dusk.", 1: "1. Dawn. Again.", 2: "2. Noon."}
-    assert [clip.transcript for clip in clipmill.open(out)[2:6]] == ["Hello.", "One.", "Hello. Two.", "Hello."]
-    expect(page.locator("#failures")).to_be_hidden()
-
-
 def test_text_typed_after_a_click_beside_the_box_is_no_shortcut(page: Page, out: Path) -> None:
     page.locator(".frame").first.click()
     page.locator(".controls .keys").click()

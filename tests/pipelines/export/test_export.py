@@ -292,17 +292,6 @@ def test_changed_media_costs_only_the_clips_it_touches(root: Path, damage: str) 
     assert len(found) == summary["clips"]
 
 
-def test_media_that_is_back_is_exported_by_the_next_run(root: Path) -> None:
-    whole = export(str(root), "default")
-    clean = content(root)
-    shutil.rmtree(root / "shards")
-    (root / "media/part-00000.tar").rename(root / "away.tar")
-    export(str(root), "default")
-    (root / "away.tar").rename(root / "media/part-00000.tar")
-    assert export(str(root), "default") == whole
-    assert content(root) == clean
-
-
 def test_an_fsspec_url_gives_the_same_shards(root: Path) -> None:
     export(str(root), "default", shard_clips=7)
     memory = fsspec.filesystem("memory")

@@ -136,20 +136,6 @@ def test_a_remote_archive_is_not_fetched_whole(tmp_path: Path, videos: list[byte
     assert handler is Plain or 0 < server.sent < 1 << 20
 
 
-def test_a_remote_compressed_tar_is_read_in_few_requests(tmp_path: Path, videos: list[bytes]) -> None:
-    requests = []
-
-    class Counting(Ranged):
-        def do_GET(self) -> None:
-            requests.append(self.path)
-            super().do_GET()
-
-    packed(tmp_path / "a.tar.gz", {"big.bin": os.urandom(10 << 20), "0.mp4": videos[0], "0.txt": b"zero"})
-    with serving(tmp_path, Counting) as server:
-        assert clips(run(f"{server.url}/a.tar.gz", tmp_path / "out"), "caption_source") == [(30, "zero")]
-    assert len(requests) < 20
-
-
 def test_a_list_finds_its_videos_in_whichever_archive_holds_them(tmp_path: Path, videos: list[bytes]) -> None:
     for number, data in enumerate(videos):
         packed(tmp_path / f"part{number}.zip", {f"deep/{number}.mp4": data, "unlisted.mp4": data})

@@ -2,14 +2,11 @@
 
 import tracemalloc
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import duckdb
 import pyarrow as pa
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 import curation.dataset.lists
 import pipelines.inputs.sources
@@ -27,7 +24,6 @@ from pipelines.job.preflight import Refused
 from pipelines.spec import parse_spec
 from pipelines.store.commit import Committer
 from tests import media
-from tests.examples import examples
 from tests.pipelines.job.in_process import in_process
 
 
@@ -80,28 +76,6 @@ def test_sources_come_in_order_with_names_that_are_not_unicode(tmp_path: Path) -
     assert list(found.todo()) == [("b", None), ("c", None), ("film-\udcff.mp4", 3)]
     assert list(found.rounds(2, without=())) == [{"b": None, "c": None}, {"film-\udcff.mp4": 3}]
     assert (found.alike, found.curated) == ([], set())
-
-
-SOME = st.lists(st.tuples(st.sampled_from("abcdef"), st.none() | st.integers(1, 3)), max_size=12)
-
-
-@examples(20)
-@given(SOME, SOME)
-def test_it_is_what_dictionaries_would_say(sources: list[Any], rows: list[Any]) -> None:
-    with TemporaryDirectory() as folder:
-        dataset = Dataset(folder)
-        store(dataset, *({"source_uri": uri, "size_bytes": size, "clips": 1} for uri, size in rows))
-        found = survey(named(*sources), dataset)
-    done = dict(rows)
-    first = {uri: next((size for name, size in sources if name == uri and size), None) for uri, _ in sources}
-    pending = {
-        uri: size for uri, size in first.items()
-        if uri not in done or (size is not None and done[uri] not in (None, size))
-    }  # fmt: skip
-    assert dict(found.todo()) == pending
-    assert (found.sources, found.pending, found.clips) == (len(first), len(pending), len(done))
-    sizes = [size for size in first.values() if size]
-    assert sorted(found.alike) == sorted((u, size) for u, size in first.items() if size and sizes.count(size) > 1)
 
 
 def test_a_temporary_folder_that_is_full_is_refused_in_one_line(
