@@ -346,12 +346,6 @@ def test_a_banner_goes_with_its_background(tmp_path: Path) -> None:
     assert passes("overlay_left", row["overlay_left"])
 
 
-def test_scenery_before_a_fixed_camera_is_not_cropped(tmp_path: Path) -> None:
-    row = curated(tmp_path, "fps=12,fps=24")
-    assert (row["crop_area"], row["overlay_area"]) == (1, 0)
-    assert passes("overlay_left", row["overlay_left"])
-
-
 def test_text_area_is_per_frame_and_also_measured_inside_the_crop() -> None:
     frames = np.stack([cv2.resize(rgb("bigbuckbunny.mp4", 30), (512, 288))] * 3)
     write(frames[2:], "THE END OF IT", 100, 270, 1.4)

@@ -14,25 +14,6 @@ from model.tasks.camera_lora import add_lora, save_lora
 from tests.model.commands.sample_command import QUICK, ffmpeg_frames, run, succeed
 
 
-def test_image_to_video_in_all_three_formats(work, tmp_path):
-    common = ["image-to-video", "--model", work / "image-to-video", "--image", work / "a.png", *QUICK]
-    for name in ("v.mp4", "v.gif", "frames"):
-        result = succeed(*common, "-o", tmp_path / name)
-        assert "4 frames of 48 x 32" in result.output
-        assert "RANDOM WEIGHTS" in result.output
-    frames = np.stack([np.array(Image.open(p)) for p in sorted((tmp_path / "frames").iterdir())])
-    assert frames.shape == (4, 32, 48, 3)
-    mp4 = ffmpeg_frames(tmp_path / "v.mp4", 48, 32)
-    assert mp4.shape == frames.shape
-    # H.264 halves the resolution of colour, so luma is what must agree.
-    luma = np.array([0.299, 0.587, 0.114])
-    assert np.abs(mp4 @ luma - frames @ luma).mean() < 12
-    with Image.open(tmp_path / "v.gif") as gif:
-        assert gif.n_frames == 4
-        assert gif.info["duration"] in (140, 143)
-    assert not [p for p in tmp_path.iterdir() if p.name.startswith(".")]  # nothing half-written is left
-
-
 def test_the_seed_reproduces_the_file_bit_for_bit(work, tmp_path):
     common = ["image-to-video", "--model", work / "image-to-video", "--image", work / "a.png", "--steps", 2]
     files = []

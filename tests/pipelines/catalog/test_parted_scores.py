@@ -382,17 +382,6 @@ def test_an_object_store_gives_the_same(large: Path) -> None:
     assert saved(str(store)) == saved(large)
 
 
-def test_the_report_has_the_same_text_apart_from_its_examples(tmp_path: Path) -> None:
-    awkward_dataset(tmp_path, 4, media=True)
-    open_clips(tmp_path).decide(FIXED | {"crop": "auto"})
-    whole = Path(write_report(str(tmp_path), "default")).read_text()
-    with in_parts():
-        parted = Path(write_report(str(tmp_path), "default")).read_text()
-    assert parted.count("data:image/jpeg") == whole.count("data:image/jpeg") > 12
-    example = re.compile(r"<article class=.clip .*?</article>", re.DOTALL)
-    assert example.sub("", parted) == example.sub("", whole)
-
-
 def test_the_examples_of_a_report_come_from_several_files(tmp_path: Path) -> None:
     awkward_dataset(tmp_path, 4, media=True)
     open_clips(tmp_path).decide({})

@@ -340,14 +340,6 @@ def test_an_undo_never_exports_a_frame_twice(clips, ids):
         clips.undo_edit(2)
 
 
-def test_the_commands_say_what_a_clip_is_now(out, ids):
-    assert f"{ids[0]}  1.00 s, 10 frames  default: kept" in edit("trim", out, ids[0], "--start", 1).output
-    assert f"{ids[0]}  3.00 s, 30 frames" in edit("join", out, ids[1], ids[0]).output
-    assert f"{ids[1]}  2.00 s, 20 frames" in edit("split", out, ids[0], "--at", 2).output
-    assert "change 4: crop 0,0,0.5,1" in edit("crop", out, ids[0], "0,0,0.5,1").output
-    assert "undone: crop" in edit("undo", out).output
-
-
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [

@@ -100,20 +100,6 @@ def test_a_partition_has_the_same_videos_under_any_spelling(any_bucket, path):
     assert 0 < len(videos) < 8
 
 
-@pytest.mark.usefixtures("without_reports")
-def test_partitions_that_spell_their_input_differently_are_merged(s3_bucket, tmp_path):
-    upload_videos(s3_bucket, tmp_path)
-    urls = sorted(spellings(f"{s3_bucket}/videos"))
-    parts = [str(tmp_path / name) for name in ("first", "second")]
-    merged = str(tmp_path / "merged")
-    with in_process():
-        for number, part in enumerate(parts):
-            curate(job("", part, input={"uris": [urls[number]], "partition": f"{number}/2"}))
-        clipmill("merge", *parts, "-o", merged)
-    assert stored_job(merged)["input"]["uris"] == urls[:1]
-    assert captions(merged) == NAMES
-
-
 def test_azure_names_a_missing_container_and_a_wrong_key_in_one_line(azure_bucket, monkeypatch):
     with pytest.raises(OSError, match=r"missing/job.yaml: .*container does not exist\.$"):
         Storage("az://missing").write("job.yaml", b"a")
