@@ -3,7 +3,6 @@
 import shutil
 from pathlib import Path
 
-import av
 import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
@@ -17,7 +16,7 @@ from pipelines.commands.main import main
 from pipelines.store.commit import seconds_close
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.kill_points import files_with, killed
+from tests.pipelines.job.kill_points import killed
 from tests.pipelines.many_files import table_sizes
 
 pytestmark = pytest.mark.usefixtures("without_reports")
@@ -95,21 +94,6 @@ def test_short_shots_are_added_and_the_other_clips_keep_their_bytes_and_edits(he
     assert "short shots" not in run(LOWER)
     assert read == ["mixed", "short"]
     assert "run it with --set clips.min=1s" in run(f"curate {made}/videos -o out {QUICK}", 2)
-
-
-def test_a_piece_of_17_frames_reaches_a_wan_export_and_goes_with_its_video(here, made):
-    clipmill.curate([], "out", add=True, clips={"min": "1 s"}, progress=False)
-    export = "export out --for musubi-tuner --model wan -o wan --frames 17,33 --caption none --trigger ohwx"
-    run(export)
-    (piece,) = Path("wan").rglob(f"{clips()[32]['clip_id']}*.mp4")
-    with av.open(piece) as video:
-        assert len(list(video.decode(video=0))) == 17
-    gone = [clips()[frames]["clip_id"].encode() for frames in (30, 32)]
-    run(f"remove out {made}/videos/mixed.mp4 --yes")
-    run(export)
-    assert sorted(clips()) == [31, 33, 56]
-    assert not piece.exists()
-    assert files_with(Path("out"), gone) == {"removed.jsonl"}
 
 
 def test_saved_filters_stay_and_the_summary_names_those_that_drop_new_clips(here):

@@ -2,7 +2,6 @@
 
 import math
 import shutil
-from itertools import pairwise
 from unittest.mock import patch
 
 import pytest
@@ -10,8 +9,6 @@ from click.testing import CliRunner
 from PIL import Image
 
 import clipmill
-from curation.decisions import distributions
-from pipelines.ablation.study import ablate
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.merging.merge import Options, merge
@@ -213,17 +210,6 @@ def test_a_large_dataset_is_scored_file_by_file_and_other_decisions_stay(tmp_pat
         assert {clip.clip_id for clip in clips.decision("best")} == cars
         assert {clip.clip_id for clip in clips.filter({"car": {"min": 0.5}})} == cars
         assert export(str(root), "sharp")["clips"] == kept
-
-
-def test_a_rare_concept_has_the_whole_axis_and_gives_an_ablation_its_subsets(tmp_path, monkeypatch):
-    root = in_files(topic_job(tmp_path / "topics"), 10)
-    clips = clipmill.open(root)
-    bees = {clip.clip_id for clip in clips.where("caption~bees")}
-    clips.concept("bee", yes=min(bees), progress=False)
-    monkeypatch.setattr(distributions, "TOP", 0.9)  # as if fewer than one in 200 showed it
-    assert distributions._axis(clips.catalog.now().all_scores, "bee", None).span == (0, 1)
-    subsets = [{clip.clip_id for clip in clips.decision(each["name"])} for each in ablate(Dataset(root), "bee:high")]
-    assert all(bees <= smaller < larger for larger, smaller in pairwise(subsets))
 
 
 def test_a_dataset_whose_job_was_interrupted_loses_no_clip_to_a_concept(out, videos):

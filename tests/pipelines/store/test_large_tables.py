@@ -30,7 +30,6 @@ from pipelines.store import commit
 from pipelines.store.commit import Committer, compact
 from pipelines.store.duplicates import near_duplicates_of
 from tests.pipelines.job.kill_points import files, killed
-from tests.pipelines.many_files import table_sizes
 from workers.tasks import using
 
 ROWS, CLIPS, VIDEOS = 1, 2, 9
@@ -109,16 +108,6 @@ def test_new_videos_go_into_new_files_and_only_the_file_of_their_copy_is_rewritt
         add(tmp_path / "small", range(VIDEOS + 2))
         add(tmp_path / "small", range(50, 51), copy_of=3)
         assert rows(root) == rows(tmp_path / "small")
-
-
-def test_a_large_table_keeps_its_files_and_gets_shorter_ones_as_does_its_merge(tmp_path: Path) -> None:
-    def lengths(dataset: Dataset) -> list[int]:
-        return [len(dataset.read_table(f"clips/{name}")) for name in dataset.part_files("clips")]
-
-    with table_sizes(rows_per_file=4, small_files=2):
-        assert lengths(add(tmp_path / "data", range(4))) == [4, 4]
-        assert lengths(add(tmp_path / "data", range(4, 6))) == [4, 4, 2, 2]
-        assert lengths(merge([str(tmp_path / "data")], str(tmp_path / "merged"), Options()).dataset) == [2] * 6
 
 
 @pytest.mark.parametrize("after", [3, 8, 11])

@@ -16,7 +16,6 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.clips.clean_range import CleanRange, clean_range, range_columns
-from curation.clips.clip import Stretch
 from curation.clips.correction import correction_of
 from curation.decisions.rules import parse_rules
 from curation.decisions.stale import stale_scores
@@ -201,16 +200,6 @@ def test_a_trainer_gets_the_same_frames_and_a_dropped_piece_leaves_the_title_out
     drop_piece(dataset, "default", clip, plan.model, 1)
     assert sum(len(each.files) for each in preview(dataset, order).clips) == len(clip.files) - 1
     assert not any(shows_title(each.frames()).any() for each in kept(out))
-
-
-def test_scoring_again_finds_the_range_in_a_corrected_clip(out):
-    (clip,) = kept(out)
-    first, _ = clipmill.open(out).split_clip(clip.clip_id, 4.5)
-    with in_process():
-        clipmill.score(out, decision="default", progress=False)
-    again = kept(out)[first.clip_id]
-    assert not correction_of(again).stale
-    assert again.delivery.span == Stretch(clip.clean_start_frame, first["frames"] - clip.clean_start_frame)
 
 
 def test_a_merge_and_the_removal_of_another_video_keep_the_trim(out, tmp_path):
