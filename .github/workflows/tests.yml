@@ -29,7 +29,7 @@ jobs:
     container:
       image: python:3.11-bookworm
       options: --init --shm-size 4g
-    timeout-minutes: 45
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:

@@ -2,6 +2,8 @@
 
 import json
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -150,6 +152,16 @@ def test_what_was_decided_can_be_read_back(root: Path) -> None:
         with pytest.raises(RulesError):
             decide_module.write_decision(Dataset(root), open_scores(Dataset(root)), Rules((broken,)), "broken")
     assert "broken" not in decide_module.names(Dataset(root))
+
+
+def test_neither_deciding_nor_exporting_can_decode_a_frame(root: Path, rules: Path) -> None:
+    program = (
+        "import sys; from pipelines.catalog.decide import decide; from pipelines.export.shards.write import export; "
+        f"decide({str(root)!r}, {{'motion.coarse': {{'min': 0.1}}}}, 'blind'); export({str(root)!r}, 'blind'); "
+        "assert not {'av', 'cv2', 'torch'} & sys.modules.keys(), sorted(sys.modules)"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True, cwd=Path(__file__).parents[3])
+    assert json.loads((root / "shards/blind/index.json").read_text())["clips"] > 0
 
 
 def test_a_preset_names_the_rules_that_it_leaves_out(root: Path) -> None:

@@ -100,6 +100,22 @@ def said(page: Page, text: str) -> None:
     expect(page.locator("#toast")).to_contain_text(text)
 
 
+def test_clips_fill_the_first_screen_play_on_hover_and_load_as_one_scrolls(
+    tab: Callable[..., Page], copy: Path
+) -> None:
+    page = tab()
+    assert page.locator(".tile").first.bounding_box()["y"] < 160
+    expect(page.locator(".tile img").nth(17)).to_be_in_viewport(ratio=1)
+    expect(page.locator(".caption").nth(3)).to_contain_text(ATTACK)
+    page.locator(".tile").nth(2).hover()
+    page.locator(".tile").nth(1).hover()
+    page.wait_for_function("() => document.querySelector('.tile:nth-child(2) video')?.currentTime > 0")
+    for tiles in (96, 110):
+        page.locator(".tile").last.scroll_into_view_if_needed()
+        page.locator(".tile").nth(tiles - 1).wait_for(state="attached")
+    assert shown(page) == ids(copy)
+
+
 def test_the_controls_sort_and_filter_and_the_url_holds_the_view(tab: Callable[..., Page], copy: Path) -> None:
     page = tab()
     page.get_by_label("Sort by").select_option("duration_s")
@@ -216,6 +232,34 @@ def test_choices_under_unsaved_rules_go_into_the_link(tab: Callable[..., Page], 
     said(page, "dropped 1 clip; save these rules")
     assert ids(copy)[0] in page.url
     assert manual(copy) == {}
+
+
+def test_captions_are_edited_with_the_keyboard_and_replaced_in_a_selection(
+    tab: Callable[..., Page], copy: Path
+) -> None:
+    page, order = tab(), ids(copy)
+    editor = page.get_by_label("Caption", exact=True)
+    page.keyboard.press("Enter")
+    for number, more in enumerate((" Brown.\n", " Grey.\n", " Discarded.")):
+        expect(editor).to_have_value(re.compile(f"number {number}.$"))
+        expect(editor).to_be_focused()
+        page.keyboard.type(more)
+    page.keyboard.press("Escape")
+    wait_in_browse(page, "!unsaved.waiting.length")
+    assert edited(copy) == {order[0]: "A horse number 0. Brown.", order[1]: "A cat number 1. Grey."}
+    expect(page.locator(".tile").nth(2)).to_be_focused()
+    for key in ("Space", "ArrowLeft", "Space", "r"):
+        page.keyboard.press(key)
+    for key in (*"cat", "Tab", *"lynx"):
+        page.keyboard.press(key)
+    expect(page.locator("#preview")).to_contain_text("Changes 2 clips")
+    page.keyboard.press("Enter")
+    expect(page.locator(".caption").nth(1)).to_have_text("A lynx number 1. Grey.")
+    assert set(edited(copy)) == set(order[:3])
+    page = tab()
+    page.get_by_role("button", name="History").click()
+    page.get_by_role("dialog").get_by_role("button", name="Undo").first.click()
+    expect(page.locator(".caption").nth(1)).to_have_text("A cat number 1. Grey.")
 
 
 def test_after_type_captions_a_click_on_a_clip_leads_to_its_caption(tab: Callable[..., Page], copy: Path) -> None:

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 import pyarrow.parquet as pq
 import pytest
 from fastapi import FastAPI
+from playwright.sync_api import expect
 
 import clipmill
 from curation.decisions import by_part
@@ -26,7 +27,7 @@ from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.registry import Registry
 from pipelines.selection import conditions
 from tests.benchmarks.many_clips import write_dataset
-from tests.pipelines.dashboard.pages import fetch, serving_app
+from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb, kept_clips, serving_app, settled
 from tests.pipelines.many_files import huge_dataset
 
 RULES = {"motion.coarse": {"min": 0.2}}
@@ -63,6 +64,25 @@ def post(url, **body):
 
 def ids(clips):
     return clips.to_arrow(["clip_id"])["clip_id"].to_pylist()
+
+
+def test_every_page_is_offered_and_counts_all_clips(page, server, others):
+    decide(str(others / "huge"), {}, "everything")
+    kept, rules = kept_by_duckdb(others / "huge", 0.2, text=None), f"rules={json.dumps(RULES)}"
+    page.goto(f"{server}/d/huge?{rules}")
+    settled(page)
+    assert kept_clips(page) == kept
+    page.goto(f"{server}/d/huge/browse?{rules}&verdict=kept")
+    expect(page.locator('[data-test="count"]')).to_contain_text(f"{kept} of 80 clips")
+    page.goto(f"{server}/d/huge/compare?{rules}")
+    expect(page.locator(".facts")).to_contain_text(f"{80 - kept}only by everything")
+    page.goto(f"{server}/d/huge/marks")
+    expect(page.get_by_text("No mark recurs")).to_be_visible()
+
+
+def test_every_count_of_the_menu_leads_to_as_many_clips(browse):
+    for verdict, _, clips in get(f"{browse}/clips")["verdicts"]:
+        assert get(f"{browse}/clips?verdict={verdict.replace(' ', '+')}")["total"] == clips
 
 
 def test_edits_and_saved_views_reach_the_clips_of_all_files(huge, browse):

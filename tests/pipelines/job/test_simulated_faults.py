@@ -42,6 +42,13 @@ def test_one_bad_node_or_gpu_costs_nothing_and_is_named(fault, words):
     assert [node.name[:5] for node in job.usage.nodes if node.set_aside or node.failures] == ["node1"]
 
 
+def test_a_job_with_a_bad_gpu_keeps_the_rate_of_its_healthy_ones():
+    with simulated([Node(16, 4, 40, broken={("work", 0)})]) as world:
+        world.run([world.job(stages_of(MODELS))], videos("short", 0.05), 400)
+    assert rate(world.stored, 60, 400) > 0.9 * optimum(MODELS, [Node(16, 3, 40)])
+    assert not world.unscored
+
+
 def test_two_bad_nodes_do_not_confirm_each_other():
     nodes = [Node(4, broken={("work", "source")}), Node(4, broken={("work", "source")}), Node(2)]
     items = list(islice(feed(read_s=0.2), 30))
@@ -159,6 +166,21 @@ def test_random_combinations_of_faults_lose_nothing(seed):
         world.leave(draw.choice(bad))
         world.run(executors, left, 3000)
     assert_nothing_is_lost(world, items)
+
+
+def test_a_lone_job_has_the_cluster_and_shares_it_while_another_runs():
+    nodes, items = [Node(8, 4, 40), Node(8, 4, 40)], videos("short", 0.05)
+    with simulated(nodes) as world:
+        first = world.job(stages_of(MODELS), owner="ann")
+        world.run([first], items, 60)
+        assert rate(world.stored, 30, 60) > 0.95 * optimum(MODELS, nodes)
+        second = world.job(stages_of(MODELS), owner="bob")
+        world.run([first, second], items, 120)
+        assert [sum(len(node.gpus) for node in job.usage.nodes) for job in (first, second)] == [4, 4]
+        world.end(second)
+        world.run([first], items, 170)
+        assert rate(world.stored, 140, 170) > 0.95 * optimum(MODELS, nodes)
+    assert {kind for _, kind in world.ended} == {"done"}
 
 
 def test_a_second_job_gets_its_cpus_within_a_minute_even_from_long_videos():

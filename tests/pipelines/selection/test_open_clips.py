@@ -1,10 +1,12 @@
 """An open selection follows its dataset, and no way to save a decision loses a manual choice."""
 
+import multiprocessing
 import pickle
 import subprocess
 import sys
 import tarfile
 from concurrent.futures import ThreadPoolExecutor
+from operator import itemgetter
 from pathlib import Path
 
 import pyarrow as pa
@@ -199,6 +201,15 @@ def test_a_pickled_selection_is_its_recipe(root):
     assert type(pickle.loads(data)) is clipmill.Clips
     assert ids(pickle.loads(data)) == others
     assert len(data) < 2000
+
+
+@pytest.mark.parametrize("method", ["spawn", "fork"])
+def test_a_data_loader_reads_a_selection(root, method):
+    from torch.utils.data import DataLoader
+
+    selection, context = every_step(root), multiprocessing.get_context(method)
+    loader = DataLoader(selection, num_workers=1, multiprocessing_context=context, collate_fn=itemgetter(0))
+    assert [(clip.clip_id, bytes(clip)) for clip in loader] == [(clip.clip_id, bytes(clip)) for clip in selection]
 
 
 # --- manual choices ---

@@ -154,6 +154,15 @@ def test_a_disk_without_room_for_both_keeps_the_files_as_they_are(
     check(dataset, range(5))
 
 
+def test_a_small_source_costs_an_object_store_one_request(s3: object, monkeypatch: pytest.MonkeyPatch) -> None:
+    asked: list[str] = []
+    read = Storage.read
+    monkeypatch.setattr(Storage, "read", lambda self, name: asked.append(name) or read(self, name))
+    dataset = add("s3://films/small", range(6))
+    assert len([name for name in asked if name.startswith("media/")]) == 6
+    check(dataset, range(6))
+
+
 def test_with_the_layout_append_new_sources_leave_the_packed_files_alone(tmp_path: Path) -> None:
     Storage(tmp_path).write("job.yaml", b"{decision: {name: default}, shards: {layout: append}}")
     before = set(add(tmp_path, range(40)).storage.list("media"))
