@@ -42,6 +42,7 @@ from pipelines.dashboard.view import View, read_view
 
 _LOCAL = ["127.0.0.1", "localhost", "[::1]"]
 _PATIENCE_S = 120.0  # opening ten million clips takes a while; the page waits
+_DRAWING_S = 3.0
 _RECONNECT_S = 20.0  # NiceGUI derives its ping timeout from this; with its 3 s, pages on a busy machine reload
 
 
@@ -266,6 +267,8 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
             await warn(dataset, view, is_judged=True)
             cards = show_statistics(dataset, told, view, base)
             await ui.context.client.connected()  # the clips of a large dataset must not hold up the page
+            with suppress(TimeoutError):  # a hidden tab draws nothing
+                await ui.run_javascript("new Promise(requestAnimationFrame)", timeout=_DRAWING_S)
             await show_edges(dataset, told, cards, view, base)
 
     @ui.page("/d/{name}/marks", response_timeout=_PATIENCE_S)

@@ -6,6 +6,7 @@
 DATASET comes from `grown_dataset`, and its job has saved the decision `default` and the report (`changes --steps
 decide`). One clip is dropped and one caption edited; both are taken back. Each round starts the dashboard anew, so it
 has only what the dataset's `cache/` holds. With --release, that commit's dashboard takes turns with this one.
+Releases up to 0.8 delete the cache of other code, so both then start without one.
 With --service, the pages are those of a job of `clipmill serve`, which already runs on this machine.
 The step `search` needs embeddings, and runs only if it is named.
 
