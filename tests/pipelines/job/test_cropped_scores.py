@@ -154,6 +154,24 @@ def test_stale_scores_are_reported_and_only_they_are_scored_again(videos, out):
     assert rows(out)[0]["motion_coarse"] == pytest.approx(before[0]["motion_coarse"], rel=0.02)
 
 
+def test_curate_leaves_stale_scores_alone(videos, out):
+    before = rows(out)
+    clipmill.curate(videos, out, **SMALL, **CROPS)
+    assert rows(out) == before
+    assert warnings_of(out, "default")
+
+
+def test_scoring_later_gives_what_the_job_would_have(videos, out, tmp_path):
+    brightness = scorer(name="brightness", timeout_s=None)(lambda frames: frames.mean())
+    clipmill.score(out, scorers=[brightness], decision="cropped")
+    clipmill.curate(videos, tmp_path / "at_once", scorers=[brightness], **SMALL, **CROPS)
+    later, at_once = rows(out)[0], rows(tmp_path / "at_once")[0]
+    for name in ("brightness", "motion_coarse"):
+        assert later[name] == pytest.approx(at_once[name], rel=0.02)
+        assert later[f"{name}_scored_on"] == at_once[f"{name}_scored_on"] is not None
+    assert "adding --scorer for brightness" in warnings_of(out, "default")[0]
+
+
 def test_a_rescored_rectangle_takes_the_scores_of_its_crop_along(out, monkeypatch):
     clipmill.score(out, decision="cropped")
     found = Overlays.score

@@ -7,15 +7,18 @@ from pathlib import Path
 from typing import Any
 
 import av
+import pyarrow as pa
 import pytest
 import webdataset
 
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.curate import JobFailed
-from tests.bad_media import write_bad_films
+from pipelines.store.commit import seconds_close
+from tests.bad_media import EXPECTED, write_bad_films
+from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import content, job, write_short_films
+from tests.pipelines.job.jobs import content, job, rows, write_short_films
 
 
 @pytest.fixture(autouse=True)
@@ -34,6 +37,21 @@ def finished(films: Path, tmp_path_factory: pytest.TempPathFactory) -> Dataset:
     """A job over good and bad films."""
     with in_process():
         return curate(job(films, tmp_path_factory.mktemp("job") / "out"))
+
+
+def test_every_source_is_one_row_and_the_seconds_add_up(finished: Dataset, films: Path) -> None:
+    expected = EXPECTED | {"good.mp4": ("duplicate", "duplicate"), "copy-of-good.mp4": ("ok", None)}
+    found = rows(finished)
+    assert {path.name for path in films.iterdir()} == found.keys()
+    for name, outcome in expected.items():
+        assert (found[name]["status"], found[name]["reason"]) == outcome, found[name]["message"]
+    assert found["good.mp4"]["duplicate_of"] == str(films / "copy-of-good.mp4")
+    assert seconds_close(finished.sources())
+    clips = finished.clips()
+    for row in found.values():
+        mine = clips.filter(pa.compute.equal(clips["source_uri"], row["source_uri"])).to_pylist()
+        assert len(mine) == row["clips"]
+        assert sum(clip["duration_s"] for clip in mine) == pytest.approx(row["kept_s"], abs=1e-6)
 
 
 def test_the_shards_open_in_plain_webdataset_and_every_clip_plays(finished: Dataset) -> None:
@@ -62,6 +80,26 @@ def test_a_finished_job_run_again_does_no_work(finished: Dataset, films: Path, m
 
     monkeypatch.setattr("pipelines.job.execution.workplace.Workplace.run", work)
     assert content(curate(job(films, finished.storage.root))) == before
+
+
+def test_text_is_scored_and_gated_clips_are_not(tmp_path: Path) -> None:
+    text = {"implementation": "ppocr", "cpus": 0.5}
+    film = make_film(tmp_path / "film.mp4", [Shot(name, 35) for name in ("bikes.1", "bunny", "bikes.3")]).path
+    plain = curate(job(film, tmp_path / "plain", scores={"text": text})).clips().to_pylist()
+    bound = sorted(row["motion_coarse"] for row in plain)[len(plain) // 2]
+    gates = {"motion.coarse": {"min": bound}}
+    gated = curate(job(film, tmp_path / "gated", scores={"text": text}, gates=gates)).clips().to_pylist()
+    assert [row["clip_id"] for row in gated] == [row["clip_id"] for row in plain]
+    for before, after in zip(plain, gated, strict=True):
+        assert before["gate"] is None
+        assert len(before["text_area"]) == 3
+        assert before["text_area_model"]
+        assert after["motion_coarse"] == before["motion_coarse"]
+        if before["motion_coarse"] < bound:
+            assert (after["gate"], after["text_area"], after["text_area_model"]) == ("motion.coarse", None, None)
+        else:
+            assert (after["gate"], after["text_area"]) == (None, before["text_area"])
+    assert {row["gate"] for row in gated} == {None, "motion.coarse"}
 
 
 def test_a_dataset_that_cannot_be_written_to_stops_the_job(tmp_path: Path) -> None:

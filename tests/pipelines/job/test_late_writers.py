@@ -24,6 +24,8 @@ from curation.dataset.segment import segment_name
 from curation.dataset.steps import Steps
 from curation.dataset.storage import Storage
 from pipelines.api.whole_job import curate
+from pipelines.catalog.decisions.files import decide
+from pipelines.export.shards.write import export
 from pipelines.job.verify import verify
 from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process
@@ -165,6 +167,14 @@ def held_tasks(monkeypatch, tmp_path):
 
     monkeypatch.setattr(tasks, "in_threads", holding)
     return held
+
+
+def test_a_late_task_of_an_export_changes_no_shard(tmp_path, held_tasks):
+    root = str(make_dataset(tmp_path / "out", clips=4))
+    for dropped in ("0%", "50%"):
+        decide(root, {"motion.coarse": {"drop_lowest": dropped}}, "default")
+        export(root, "default")
+    assert held_tasks["write_shard"] > 10
 
 
 @pytest.mark.long

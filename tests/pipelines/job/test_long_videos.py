@@ -13,11 +13,13 @@ import pyarrow as pa
 import pytest
 
 from curation.cuts.cut import Cut
-from curation.cuts.ranges import Range, joined, tapered
+from curation.cuts.ranges import Range, joined, split, tapered
 from curation.dataset.steps import FOLDER
 from curation.dataset.storage import Storage
 from curation.source import _shots as source_shots
 from curation.source._clips import _ClipMaker
+from curation.video import frames as video_frames
+from curation.video.probe import probe
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed, Refused
@@ -149,6 +151,13 @@ def steps_run(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return names
 
 
+def test_ranges_depend_on_keyframes_and_on_what_is_wanted(video: Path, tmp_path: Path) -> None:
+    info = probe(video)
+    assert [each.first for each in split(info, [(0, 960)], LENGTH)] == [0, *EDGES]
+    assert split(info, [(0, 960)], 481) == split(info, [(100, 300), (700, 900)], LENGTH) == [Range(0, 960)]
+    assert split(probe(make(tmp_path / "a.mp4", gop=None)), [(0, 960)], LENGTH) == [Range(0, 960)]
+
+
 def test_the_last_ranges_are_cut_into_clips_in_smaller_pieces() -> None:
     ranges = [Range(0, 2400), Range(2400, 4800), Range(4800, 7201)]
     assert [each.stop for each in tapered(ranges)] == [2400, 3600, 4800, 5400, 6000, 6600, 7201]
@@ -178,6 +187,29 @@ def test_a_cut_a_fade_and_a_flash_are_at_the_edges(whole: Dataset) -> None:
     assert [edge for edge in EDGES if any(start < edge < end for start, end in spans(whole))] == [720]
     assert all(whole.clips()["has_audio"].to_pylist())
     assert seconds_close(whole.sources())
+
+
+@pytest.mark.parametrize("number", [1, 3])
+def test_ranges_give_the_dataset_of_the_whole_show_progress_and_decode_only_overlaps_twice(
+    video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    decoded, decode, seen = list[int](), video_frames.decode, list[tuple[int, int]]()
+
+    def counted(*arguments: Any, **options: Any) -> Iterator[Any]:
+        for place, frame in decode(*arguments, **options):
+            decoded.append(place)
+            yield place, frame
+
+    monkeypatch.setattr(video_frames, "decode", counted)
+    workers = Workers(number)
+    dataset = run(spec_of(video, tmp_path / "out"), workers, show=lambda now: seen.append((now.bytes_done, now.clips)))
+    assert stored(dataset) == stored(whole)
+    assert number == 1 or sum("(cuts-" in item for item in workers.items) > 1
+    assert len(decoded) == 960 + len(EDGES) * 2 * 192
+    done = [each for each, _ in seen]
+    assert done == sorted(done)
+    assert np.unique(done) / video.stat().st_size == pytest.approx(DONE, abs=0.01)
+    assert seen[-1][1] == whole.clips().num_rows
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,8 @@
 
 import errno
 import os
+import shutil
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -11,10 +13,11 @@ from click.testing import CliRunner
 from pipelines.api.whole_job import curate
 from pipelines.commands.main import KEPT, main
 from pipelines.job import curate as curate_module
-from tests.media import film
+from pipelines.job.curate import JobFailed
+from tests.media import film, small_bikes
 from tests.pipelines.conftest import Faults
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import job, rows, write_short_films
+from tests.pipelines.job.jobs import content, job, rows, write_short_films
 
 
 def test_a_busy_object_store_costs_time_and_nothing_else(s3: Any, s3_faults: Faults, tmp_path: Path) -> None:
@@ -46,6 +49,31 @@ def test_a_busy_object_store_costs_time_and_nothing_else(s3: Any, s3_faults: Fau
     curate(spec)
     s3.invalidate_cache()
     assert s3.find("films/out") == listing
+
+
+def test_a_disk_that_fills_up_ends_the_job_and_space_carries_it_on(tmp_path: Path) -> None:
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    size = 70 << 20  # what `check_space` asks for, and too little once somebody else writes, too
+    if os.geteuid() != 0 or subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "x", disk]).returncode:
+        pytest.skip("mounting a small disk needs root")
+    films = write_short_films(tmp_path / "films", 1)
+    shutil.copy(small_bikes(), films)
+    try:
+        spec = job(films, disk / "out")
+
+        def fill(progress: Any) -> None:
+            if progress.stage == "curating" and not (disk / "other").exists():
+                free = os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize
+                (disk / "other").write_bytes(b"\0" * (free - (96 << 10)))
+
+        with in_process():
+            with pytest.raises(JobFailed, match="cannot write to"):
+                curate(spec, show=fill)
+            (disk / "other").unlink()
+            assert content(curate(spec)) == content(curate(job(films, tmp_path / "undisturbed")))
+    finally:
+        subprocess.run(["umount", "-l", disk], check=True)
 
 
 def test_a_disk_that_is_full_at_the_end_is_told_in_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
