@@ -88,7 +88,10 @@ def _describe_data(config: TrainConfig) -> list[str]:
     from model.training.stage_data.stage_shards import held_out_shards
 
     pinned, lines = RunData(config.output).pinned(config), []
-    held_out = held_out_shards(pinned)
+    try:
+        held_out = held_out_shards(pinned)
+    except (DataError, ValueError) as error:
+        raise ConfigError(f"{_SOURCE}: {error}") from error
     for stage in pinned.stages:
         multiple = math.gcd(stage.height, stage.width, _LARGEST_SIZE_MULTIPLE)  # the model's own needs its weights
         try:

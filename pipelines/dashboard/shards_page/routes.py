@@ -22,7 +22,7 @@ from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._task import Task
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import head
-from pipelines.dashboard.registry import Registry, Runs, real_place
+from pipelines.dashboard.registry import ListedRun, Registry, Runs, real_place
 from pipelines.dashboard.run_page.folder import DataVersion, RunFolder
 from pipelines.dashboard.shards_page._exports import export_rows
 from pipelines.dashboard.shards_page._tasks import Keeping, WritingShards
@@ -81,8 +81,8 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
             .render(
                 rows=rows,
                 outdated=outdated,
-                runs=_runs_on(data, runs),
-                states={run_name: run.state for run_name, run in listed.items()},
+                runs=_runs_on(data, listed),
+                listed=listed,
                 run_of=lambda hold: by_place.get(real_place(hold.holder)) if hold.kind == "run" else None,
                 dataset=str(data.dataset),
                 size=size,
@@ -137,10 +137,10 @@ def _user(request: Request) -> str | None:
     return None if principal is None else str(principal.name)
 
 
-def _runs_on(data: OpenDataset, runs: Runs) -> dict[str, list[DataVersion]]:
+def _runs_on(data: OpenDataset, listed: dict[str, ListedRun]) -> dict[str, list[DataVersion]]:
     """Return, by the name of each run on this dataset, the versions that it reads."""
     place, found = real_place(str(data.dataset)), {}
-    for name, run in runs.listed().items():
+    for name, run in listed.items():
         with suppress(OSError):  # its own page says what is wrong with it
             if read := [each for each in RunFolder(run.output).data() if real_place(each.dataset) == place]:
                 found[name] = read
