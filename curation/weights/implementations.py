@@ -82,7 +82,8 @@ _FAST_TEXT = Implementation(
 
 _ALL = (
     _FAST_TEXT,
-    replace(_FAST_TEXT, name="fast_v2", doc="`fast`, also for a dataset that has the scores of `fast_v1`"),
+    replace(_FAST_TEXT, name="fast_v3", doc="`fast`, also for a dataset that has the scores of an earlier version"),
+    replace(_FAST_TEXT, name="fast_v2", options={"reread": False}, doc="`fast` before 0.9: reads a large box once"),
     replace(_FAST_TEXT, name="fast_v1", options={"small_print": False}, doc="`fast` before 0.6: misses small print"),
     Implementation(
         "text",

@@ -28,7 +28,7 @@ _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption
 _COLUMNS |= {role: f"{role}_model" for role in ("caption_spatial", "caption_temporal")} | {"flow": "motion_flow_model"}
 _COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(SCORERS).items() if each.role in SUCCESSORS}
 _COLUMNS |= {"text": "text_area_model"}
-_FAST_V1 = "pp_ocr_v6_small_fast"
+_FORMER_FAST = {"pp_ocr_v6_small_fast": "fast_v1", "pp_ocr_v6_small_fast@2": "fast_v2"}
 log = logging.getLogger("clipmill.job")
 
 
@@ -103,16 +103,18 @@ def _name_ending(choice: Choice) -> str:
 
 def _with_fast_version(spec: Spec) -> Spec:
     """`fast` means the version that the dataset has scores of."""
-    is_fast = spec.scores.text.implementation == "fast"
-    if not is_fast or ("text", _FAST_V1) not in _models(Dataset(earlier_dataset(spec)), ["text"]):
+    if spec.scores.text.implementation != "fast":
         return spec
-    _point_out_fast_v2(spec.output)
-    return _with_text(spec, "fast_v1")
+    stored = dict(_models(Dataset(earlier_dataset(spec)), ["text"]))
+    former = _FORMER_FAST.get(stored.get("text", ""))
+    if former == "fast_v1":
+        _point_out_small_print(spec.output)
+    return _with_text(spec, former) if former else spec
 
 
 @cache  # once is enough
-def _point_out_fast_v2(dataset: str) -> None:
-    command = shlex.join(["clipmill", "score", dataset, "--set", "scores.text=fast_v2"])
+def _point_out_small_print(dataset: str) -> None:
+    command = shlex.join(["clipmill", "score", dataset, "--set", "scores.text=fast_v3"])
     log.warning("this dataset keeps its text detector, which misses dense small text; to measure again: %s", command)
 
 

@@ -176,10 +176,10 @@ Gpus = Annotated[float | Literal["auto"], BeforeValidator(_checked_gpus)]
 
 class TextStage(_Section):
     implementation: Annotated[
-        Literal["off", "auto", "fast", "fast_v1", "fast_v2", "craft", "craft_all", "ppocr"], Off
+        Literal["off", "auto", "fast", "fast_v1", "fast_v2", "fast_v3", "craft", "craft_all", "ppocr"], Off
     ] = "auto"
     """OCR model. `auto`: the dataset's; for a new one `fast`, or `craft` with the profile paper. `fast`: PP-OCR at a
-    small size, in the dataset's version: `fast_v1` or `fast_v2`. `craft`: CRAFT where PP-OCR sees text. `craft_all`:
+    small size, in the dataset's version: `fast_v1` to `fast_v3`. `craft`: CRAFT where PP-OCR sees text. `craft_all`:
     CRAFT always. `ppocr`: PP-OCR always. Or `off`."""
     cpus: float = Field(default=1.0, gt=0)
     """CPUs per actor."""

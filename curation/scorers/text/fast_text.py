@@ -21,6 +21,8 @@ _GLANCE_PX = 224 * 128  # a third of the cost
 _LINE_PX, _LONGEST_PX = 48, 320  # what the recognizer takes
 _SURE_BOX = 0.5  # mean probability of text in a box
 _SURE = 0.85  # probability of a character; patterns, faces and wheels are read as less probable ones
+_REREAD_AREA = 0.035  # of the frame: two such boxes drop a clip by the paper's limit
+_REREAD_SIZE = 1.25  # of the box, for its second reading
 _VERTICAL = 2  # height over width of a line of two characters; a face is less
 _MARGIN = 0.04  # of a line's height on each side: PP-OCR's boxes cut off ascenders and descenders
 
@@ -32,7 +34,7 @@ class _In16Bits(PPOCRTextArea):
 class FastTextArea(_In16Bits):
     """`detect` takes the frames of one clip. `large`: see `boxes`.
 
-    Without `small_print` it is the first version, which datasets that have its scores keep.
+    Without `small_print` it is the first version, and without `reread` the second. A dataset keeps its version.
     """
 
     name = "pp_ocr_v6_small_fast"
@@ -46,17 +48,21 @@ class FastTextArea(_In16Bits):
         canvas_px: int = LOOK_PX,
         large: float = 0.1,
         small_print: bool = True,
+        reread: bool = True,
     ) -> None:
         super().__init__(weights=weights, threads=threads, canvas_px=canvas_px, surely=_SURE_BOX)
         self._glance = _In16Bits(weights=weights, threads=threads, canvas_px=_GLANCE_PX)
         self._fine = _In16Bits(weights=weights, threads=threads, canvas_px=FINE_PX, surely=_SURE_BOX)
         self._large, self._sees_small_print = large, small_print
-        self.name += self.name_ending(small_print=small_print)
+        self._rereads = small_print and reread
+        self.name += self.name_ending(small_print=small_print, reread=reread)
         self._recognizer = str(weights[1] if weights and len(weights) > 1 else PP_OCR_RECOGNIZER.path()), threads
 
     @staticmethod
-    def name_ending(*, small_print: bool = True, **_: object) -> str:
-        return "@2" if small_print else ""
+    def name_ending(*, small_print: bool = True, reread: bool = True, **_: object) -> str:
+        if not small_print:
+            return ""
+        return "@3" if reread else "@2"
 
     def boxes(self, frame: NDArray[np.uint8]) -> list[Polygon]:
         """Most false boxes are large, so a line higher than `large` of the frame's short side must be readable."""
@@ -98,13 +104,12 @@ class FastTextArea(_In16Bits):
     ) -> bool:
         if height > _VERTICAL * width:  # vertical text, which the recognizer reads on its side
             width, height, angle = height, width, angle + 90
-        scale = _LINE_PX / height
-        length = int(np.clip(16 * round(width * scale / 16), _LINE_PX, _LONGEST_PX))
-        warp = cv2.getRotationMatrix2D(centre, angle, scale)
-        warp[:, 2] += np.subtract((length / 2, _LINE_PX / 2), centre)
-        smooth = cv2.GaussianBlur(frame, (0, 0), 0.4 / scale)
-        line = cv2.warpAffine(smooth, warp, (length, _LINE_PX), borderMode=cv2.BORDER_REPLICATE)
-        return self._characters(line) >= 2 or self._characters(line[:, ::-1]) >= 2  # selfies are mirrored
+        lines = [_straight_line(frame, centre, width, height, angle)]
+        # A person or a pattern can be read as two characters by chance, but hardly again with more room around it.
+        if self._rereads and width * height > _REREAD_AREA * frame.shape[0] * frame.shape[1]:
+            lines.append(_straight_line(frame, centre, _REREAD_SIZE * width, _REREAD_SIZE * height, angle))
+        mirrored = [line[:, ::-1] for line in lines]  # as in selfies
+        return any(all(self._characters(line) >= 2 for line in views) for views in (lines, mirrored))
 
     def _characters(self, line: np.ndarray) -> int:
         batch = (line[..., ::-1].astype(np.float32) / 127.5 - 1).transpose(2, 0, 1)[None]
@@ -112,6 +117,18 @@ class FastTextArea(_In16Bits):
         best = steps.argmax(axis=1)
         is_new = (best > 0) & (np.diff(best, prepend=0) != 0)  # CTC: 0 is blank, and a repeat is the same character
         return int(np.count_nonzero(steps.max(axis=1)[is_new] > _SURE))
+
+
+def _straight_line(
+    frame: NDArray[np.uint8], centre: tuple[float, float], width: float, height: float, angle: float
+) -> np.ndarray:
+    """Return a box of the frame, level and at the recognizer's size."""
+    scale = _LINE_PX / height
+    length = int(np.clip(16 * round(width * scale / 16), _LINE_PX, _LONGEST_PX))
+    warp = cv2.getRotationMatrix2D(centre, angle, scale)
+    warp[:, 2] += np.subtract((length / 2, _LINE_PX / 2), centre)
+    smooth = cv2.GaussianBlur(frame, (0, 0), 0.4 / scale)
+    return cv2.warpAffine(smooth, warp, (length, _LINE_PX), borderMode=cv2.BORDER_REPLICATE)
 
 
 def _looks_the_same(a: NDArray[np.uint8], b: NDArray[np.uint8]) -> bool:

@@ -8,7 +8,7 @@ import pytest
 
 from curation.scorers.text._small_print import has_small_print
 from curation.scorers.text.fast_text import FastTextArea
-from curation.scorers.text.text_area import union_ratio
+from curation.scorers.text.text_area import PPOCRTextArea, union_ratio
 from curation.scorers.text.text_look import TextLook
 from curation.weights.registry import load, name_of
 from pipelines.spec import parse_spec
@@ -37,6 +37,20 @@ def test_no_first_look_skips_a_page_at_the_start_of_a_clip(letters: float) -> No
     assert TextLook().views(frames)[0] is not None
 
 
+@pytest.mark.parametrize(("reread", "boxes"), [(False, 1), (True, 0)])
+def test_a_large_box_that_is_read_by_chance_is_not_confirmed(monkeypatch, reread: bool, boxes: int) -> None:
+    person = np.array([[100, 60], [400, 60], [400, 200], [100, 200]], np.float32)
+    characters = iter([2, 0, 0])
+    monkeypatch.setattr(PPOCRTextArea, "boxes", lambda *_: [person])
+    monkeypatch.setattr(FastTextArea, "_characters", lambda *_: next(characters))
+    assert len(FastTextArea(reread=reread).boxes(np.zeros((288, 512, 3), np.uint8))) == boxes
+
+
+def test_large_letters_are_confirmed() -> None:
+    frame = cv2.putText(np.full((288, 512, 3), 200, np.uint8), "SALE", (90, 180), cv2.FONT_HERSHEY_SIMPLEX, 4, 0, 10)
+    assert union_ratio(FastTextArea().boxes(frame), 288, 512) > 0.1
+
+
 def test_faint_text_does_not_look_like_a_blank_frame() -> None:
     blank = np.full((288, 512, 3), 100, np.uint8)
     frames = [blank + small("credits", 0.04)[0] // 10, blank, blank]
@@ -49,7 +63,15 @@ def test_foliage_and_streets_get_no_second_look(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("stored", "asked", "used"), [("", "auto", ""), ("", "fast", ""), ("", "fast_v2", "@2"), ("@2", "fast", "@2")]
+    ("stored", "asked", "used"),
+    [
+        ("", "auto", ""),
+        ("", "fast", ""),
+        ("", "fast_v2", "@2"),
+        ("@2", "fast", "@2"),
+        ("@2", "fast_v3", "@3"),
+        ("@3", "fast", "@3"),
+    ],
 )
 def test_a_dataset_keeps_its_version_of_the_detector(tmp_path: Path, stored: str, asked: str, used: str) -> None:
     name = "pp_ocr_v6_small_fast"
