@@ -119,8 +119,8 @@ def find_regions(
         cues["changing_text"] = bool(lines) and changes_alone(whole, frame, frames, picture)
         # Reading other frames is slow, and only a doubtful text needs it.
         if source_frames is not None and is_text and _probability(cues) < CERTAIN:
-            read_lines = functools.partial(_lines, box=whole, picture=picture, find_text=find_text)
-            cues["text_in_other_shots"] = is_in_other_shots(whole, frame, source_frames, picture, read_lines)
+            read_here = functools.partial(_lines, box=whole, picture=picture, find_text=find_text)
+            cues["text_in_other_shots"] = is_in_other_shots(whole, frame, source_frames, picture, read_here)
         is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
         shown = np.ones(len(frames), bool) if is_faint else _shown(whole.of(frames), peaks)
         regions.append(Region(_with_plate(whole, frame, picture) if lines else whole, cues, shown))
@@ -160,7 +160,8 @@ def _touches(box: Box, others: Iterable[Box]) -> bool:
     return any(box.within(other).area for other in others)
 
 
-def _read(image: Luma, find_text: FindText) -> list[Box]:
+def read_lines(image: Luma, find_text: FindText) -> list[Box]:
+    """Return the boxes of the lines of text in an image."""
     padded = np.pad(image, [(0, -side % 32) for side in image.shape], "edge")  # PP-OCR would stretch it
     found = map(cv2.boundingRect, find_text(cv2.cvtColor(padded, cv2.COLOR_GRAY2RGB)))
     return [Box(x, y, x + width, y + height) for x, y, width, height in found]
@@ -169,13 +170,13 @@ def _read(image: Luma, find_text: FindText) -> list[Box]:
 def _lines(frame: Luma, box: Box, picture: Box, find_text: FindText) -> list[Box]:
     """The lines of text that the box covers a good part of."""
     near = box.grown(*_AROUND_PX).within(picture)
-    lines = (line.moved(near.left, near.top).within(picture) for line in _read(near.of(frame), find_text))
+    lines = (line.moved(near.left, near.top).within(picture) for line in read_lines(near.of(frame), find_text))
     return [line for line in lines if 5 * line.within(box).area > line.area]
 
 
 def _wide_lines(mean: Luma, picture: Box, find_text: FindText) -> list[Box]:
     """A stock library's mark can be too faint for the network. It is large, so half the size shows it."""
-    halves = _read(cv2.resize(picture.of(mean), None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA), find_text)
+    halves = read_lines(cv2.resize(picture.of(mean), None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA), find_text)
     lines = (Box(*(2 * edge for edge in half)).moved(picture.left, picture.top).within(picture) for half in halves)
     return [line for line in lines if line.area and line.width > max(_WIDE * picture.width, 3 * line.height)]
 

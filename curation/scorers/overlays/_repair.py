@@ -50,12 +50,14 @@ class Timeline(NamedTuple):
         edges_s: when each frame of the clip starts, and the last one ends.
         flawed: what only a trim removes.
         min_s: the shortest clip that is worth delivering.
+        after_s: how long the video goes on after the clip.
     """
 
     numbers: NDArray[np.int64]
     edges_s: NDArray[np.float64]
     flawed: tuple[Flaw, ...] = ()
     min_s: float = np.inf
+    after_s: float = np.inf
 
     @property
     def whole(self) -> range:
@@ -69,6 +71,11 @@ class Timeline(NamedTuple):
         beside = np.concatenate([[-1], self.numbers, [len(self.whole)]])
         runs = runs_of(is_shown)
         return tuple(range(int(beside[run.start]) + 1, int(beside[run.stop + 1])) for run in runs)
+
+    def end_of_video(self, last_s: float) -> tuple[range, ...]:
+        """Return the clip's frames that begin in the video's last seconds, if it has any."""
+        first = int(np.searchsorted(self.edges_s, self.edges_s[-1] + self.after_s - last_s))
+        return (self.whole[first:],) if first in self.whole else ()
 
     def with_flaws(self, ranges: Iterable[range], reason: str) -> "Timeline":
         """Return this timeline with more flawed frames."""

@@ -1,9 +1,10 @@
-"""Bars around the image (black, coloured or blurred), and the dividing line of a split screen.
+"""Bars around the image (black, coloured, blurred or decorated), and the dividing line of a split screen.
 
 Both show as a seam: an edge that is straight to the pixel, crosses the frame and stays in place. A dark scene has no
 seam, so darkness alone is never a bar. Frames are (N, H, W) full-range luma.
 """
 
+import itertools
 from typing import NamedTuple
 
 import cv2
@@ -19,6 +20,11 @@ _NOISE = 4  # levels by which a bar of one colour varies after compression
 _WIDEST, _THINNEST = 0.42, 0.008  # of the side; 2.39:1 in a vertical frame leaves bars of 0.38
 _BLACK_SEAM, _PLAIN_SEAM = 0.3, 0.6  # fraction of its length over which the seam must show
 _EMPTY = 0.7  # fraction of a bar that is black or plain; the rest may be titles and logos
+_STILL, _MOVING = 0.9, 0.5  # fractions of a decorated bar that never changes, and of the image beside it that does
+_WHOLE_SEAM = 0.85  # fraction of its length over which the seam of a bar that moves must show
+_REPLACED_LEVELS, _REPLACED = 16, 0.8  # beside such a bar, this fraction of the image changes by so much
+_BESIDE_PX = 8  # the rows of the image that count as beside a bar
+_SAME_HEIGHT = 0.012  # of the side, by which opposite bars may differ
 _NARROWEST, _FLATTEST = 0.42, 3.6  # width over height: a phone's screen has 0.45, and the widest monitor 32:9
 _SMALLEST = 0.25  # of the frame, between bars that are not black; a phone's screen in a wide frame has 0.26
 _OBJECT = 0.8  # of the side; a narrower image may be an object before a wall
@@ -193,6 +199,11 @@ def _bar_pair(frames: Luma, known_top: int, known_bottom: int, only_black: bool)
     plain = (_mean_response(frames, [[-1, 0, 2, 0, -1]]) < 2).mean(axis=1)
     upper, lower = _plain_bars(plain, seams[0]), _plain_bars(plain[::-1], seams[1])
     pairs = [(a, b) for a in upper for b in lower if abs(a - b) <= 3 or min(seams[0][a], seams[1][b]) > 0.9]
+    pairs += _frame_pairs(frames, *seams)
+    # In one shot little may move beside a frame that the whole source has shown.
+    known_seams = (each[max(0, row - 1) : row + 2] for each, row in zip(seams, (known_top, known_bottom), strict=True))
+    if known_top and known_bottom and np.concatenate(list(known_seams)).max(initial=0) >= _PLAIN_SEAM:
+        pairs.append((known_top, known_bottom))
     a, b = max(pairs, key=sum, default=(0, 0))
     return (a if a > top + 3 else top), (b if b > bottom + 3 else bottom)
 
@@ -223,3 +234,38 @@ def _black_bar(brightest: Luma, seams: NDArray[np.float64], known: int) -> int:
 
 def _plain_bars(plain: NDArray[np.float64], seams: NDArray[np.float64]) -> list[int]:
     return [row for row in np.flatnonzero(seams >= _PLAIN_SEAM).tolist() if plain[: row - 1].mean() >= _EMPTY]
+
+
+def _frame_pairs(frames: Luma, upper: NDArray[np.float64], lower: NDArray[np.float64]) -> list[tuple[int, int]]:
+    """Return the heights of a top and a bottom bar that stay in place around a moving image, whatever they show.
+
+    Args:
+        upper, lower: the `_seams` from the top and from the bottom.
+    """
+    if min(upper.max(initial=0), lower.max(initial=0)) < _BLACK_SEAM:
+        return []
+    spans = np.ptp(frames, axis=0)
+    tops, bottoms = (np.flatnonzero(seams >= _BLACK_SEAM).tolist() for seams in (upper, lower))
+    clear_tops = {row for row in tops if _ends_motion(spans, row, upper[row])}
+    clear_bottoms = {row for row in bottoms if _ends_motion(spans[::-1], row, lower[row])}
+    pairs = []
+    for top, bottom in itertools.product(tops, bottoms):
+        is_clear = top in clear_tops, bottom in clear_bottoms
+        # A sticker may hide much of one seam. Then the opposite bar vouches for one of its own height.
+        if all(is_clear) or (any(is_clear) and abs(top - bottom) <= _SAME_HEIGHT * len(spans)):
+            pairs.append((top, bottom))
+    return pairs
+
+
+def _ends_motion(spans: Luma, row: int, seam: float) -> bool:
+    """Return whether the image moves along a seam, as it does not along a shelf before a fixed camera.
+
+    Args:
+        spans: by how many levels each pixel changes.
+        seam: the fraction of the row in which the seam shows.
+    """
+    beside = spans[row + 2 :][:_BESIDE_PX]
+    if seam >= _WHOLE_SEAM and (beside > _REPLACED_LEVELS).mean() >= _REPLACED:
+        return True
+    is_still = (spans[: row - 1] <= 2 * _NOISE).mean() >= _STILL
+    return bool(is_still and seam >= _PLAIN_SEAM and (beside > 2 * _NOISE).mean() >= _MOVING)

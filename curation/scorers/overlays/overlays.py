@@ -12,6 +12,8 @@ import cv2
 import numpy as np
 
 from curation.scorers.flaws.ranges import Flaw
+from curation.scorers.overlays._button import floating_button
+from curation.scorers.overlays._changing_text import ChangingText
 from curation.scorers.overlays._crop import best_rectangle, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._insets import corner_inset
@@ -23,11 +25,13 @@ from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.agencies import agency_mark
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
+from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
 
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
-_MATCHED = 0.99  # the probability of an agency's mark, an inset or a logo on black that its own test has found
+_MATCHED = 0.99  # the probability of what its own test has found, such as an agency's mark or a logo on black
 _SUSPECTED_INSET = 0.5
+_STOPPING_S = 2.0  # in which a person opens the menus that stop a screen recording
 _CHECKED_FRAMES, FACE_FRAMES = 3, 4
 _MARGIN_PX = 3
 _CROPS = 2  # a crop that still shows a likely overlay is made once more
@@ -87,6 +91,7 @@ class OverlaySearch:
 
     def __init__(self, network: Network) -> None:
         self._network, self._find_text = network, PPOCRTextArea(surely=_SURE_TEXT).boxes
+        self._read_text = FastTextArea(large=0, small_print=False).boxes
         self._face_network = FaceNetwork()
         self._fixed_in = lru_cache(maxsize=1)(self._find_fixed)  # the clips of a source come one after another
 
@@ -106,8 +111,16 @@ class OverlaySearch:
         seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
         in_corner = corner_inset(frames, picture, is_suspected=_kinds(seen.kinds)["inset"] > _SUSPECTED_INSET)
-        for box in filter(None, (agency_mark(frames, picture), in_corner)):
-            found.append(Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _MATCHED, (timeline.whole,)))
+        # The scene shows through the button, and least in the mean of the whole source.
+        button = floating_button(frames) or (None if others is None else floating_button(others))
+        for box in filter(None, (agency_mark(frames, picture), in_corner, button)):
+            if box.within(picture).area:
+                found.append(Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _MATCHED, (timeline.whole,)))
+        changing = ChangingText(frames, timeline, picture, self._read_text)
+        found += changing.in_regions(regions)
+        found += changing.at_sudden_changes(clip.run, found) if clip else []
+        if button:
+            timeline = timeline.with_flaws(timeline.end_of_video(_STOPPING_S), "a phone's controls")
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
 

@@ -52,7 +52,7 @@ _SHORTEST_S = 1.0  # whatever `clips.min_s` is: the scores need two frames at 2 
 class Bars(BuiltIn):
     stage = SOURCE
     needs_luma = True
-    version = 2
+    version = 3
     columns = (
         Column(
             "picture_area",
@@ -75,7 +75,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 9
+    version = 10
     columns = (
         Column(
             "crop_area",
@@ -212,7 +212,8 @@ def _timeline(clip: ClipInput, seen: "Evidence") -> "Timeline":
         timeline = timeline.with_flaws(dark_ranges(seen.run), "black frames")
         in_time = time_flaws(seen.inside_bars(seen.run), clip.row["rate_fps"])
         timeline = timeline._replace(flawed=(*timeline.flawed, *in_time.flawed))
-    return timeline._replace(min_s=max(_SHORTEST_S, clip.source.get("min_s", 0.0)))
+    min_s = max(_SHORTEST_S, clip.source.get("min_s", 0.0))
+    return timeline._replace(min_s=min_s, after_s=clip.source.get("after_s", np.inf))
 
 
 def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", found: "Findings") -> dict[str, Any]:

@@ -4,12 +4,15 @@ import re
 import subprocess
 from pathlib import Path
 
+import cv2
 import numpy as np
 import pytest
 
 from curation.cuts import detector
 from curation.cuts.cascade import detector as learned
+from curation.cuts.cascade._jumps import jump_cuts
 from curation.cuts.cut import Cut
+from curation.cuts.pairs import HEIGHT, WIDTH
 from curation.dataset.segment import Segment
 from curation.source import SourceSettings, SourceStage
 from curation.video.probe import probe
@@ -39,6 +42,22 @@ def cuts_of(path: Path) -> list[Cut]:
 def test_a_second_removed_from_a_talking_head_is_a_cut(tmp_path: Path) -> None:
     path = edited(tmp_path, JUMP)
     assert spans(cuts_of(path)) == [("hard", 40, 40)]
+
+
+def drawing(zoom: float, pen_x: int) -> np.ndarray:
+    """A thumb of lines on white paper, under a pen."""
+    paper = np.full((360, 640), 230, np.uint8)
+    cv2.ellipse(paper, (320, 180), (round(110 * zoom), round(80 * zoom)), 20, 0, 360, 40, 8)
+    cv2.line(paper, (pen_x, 180), (pen_x + 90, 360), 70, 24)
+    light = cv2.resize(paper, (WIDTH, HEIGHT), interpolation=cv2.INTER_AREA).ravel()
+    return np.concatenate([light, np.full(len(light) // 2, 128, np.uint8)])
+
+
+@pytest.mark.parametrize(("zoom", "cuts"), [(1.0, []), (1.7, [20])])
+def test_the_same_drawing_at_another_zoom_is_a_cut_although_the_pen_moves_fast(zoom: float, cuts: list[int]) -> None:
+    pen = [round(320 + 60 * np.sin(number / 3)) for number in range(40)]
+    thumbs = np.stack([drawing(zoom if number >= 20 else 1, x) for number, x in enumerate(pen)])
+    assert [each.start for each in jump_cuts(thumbs) if each.probability >= 0.5] == cuts
 
 
 @pytest.mark.parametrize(

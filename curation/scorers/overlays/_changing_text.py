@@ -1,0 +1,121 @@
+"""Text that appears, changes or goes, as captions do that come word by word.
+
+The network looks for what lasts, and such a word may show in only one of the frames that it sees. The tiny copies of
+all frames show when and where it comes, because the scene around it moves on as before.
+The constants were chosen on the tuning part of tests/benchmarks/clean.py and of clean_footage.py.
+"""
+
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import cv2
+import numpy as np
+
+from curation.scorers.overlays._regions import FindText, Region, read_lines
+from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Timeline
+from curation.scorers.overlays.bars import Box, Luma, evenly
+
+_REACH = 4  # steps on each side that a step is compared with; bridges repeated frames
+_TIMES, _LEVELS = 1.5, 12  # a pixel jumps if its step exceeds so many times those, plus grey levels
+_WORD = 9, 3  # pixels of a tiny frame
+_DENSE = 0.33  # fraction of a word's pixels that jump
+_FEWEST_PX = 24  # that jump in a tiny frame
+_ALONE = 0.5  # of the jumping pixels lie in the changed line; a cut or a flash has them everywhere
+_HIGHEST, _FLAT = 0.25, 1.5  # a changed word's height over the frame's, and its width over its height
+_MOST_READ = 3  # sudden changes of a clip
+_READ_FRAMES = 2  # of a doubtful region
+_AROUND_PX = 16  # above and below a change
+_COVERED = 0.8  # of a change, by a known overlay
+_IN_LINE = 0.4  # of a change, by a line of text
+_PROBABILITY = 0.9
+_MARGIN_PX = 5  # the outline and the shadow of a caption lie outside the box that PP-OCR gives
+
+
+class _Change(NamedTuple):
+    """Where the image has changed suddenly, and the number of the first frame after that."""
+
+    box: Box
+    frame: int
+
+
+@dataclass(frozen=True)
+class ChangingText:
+    """The search in one clip.
+
+    Attributes:
+        frames: those with the timeline's `numbers`.
+        read_text: finds only lines whose characters can be read. In a flat band, a hand or a face passes for a line.
+    """
+
+    frames: Luma
+    timeline: Timeline
+    picture: Box
+    read_text: FindText
+
+    def in_regions(self, regions: Iterable[Region]) -> list[Overlay]:
+        """Return the whole lines of the doubtful regions whose text changes. The network has missed other words."""
+        doubtful = (each for each in regions if each.cues.get("changing_text") and each.probability < CERTAIN)
+        return [
+            overlay
+            for region in doubtful
+            for at in evenly(np.flatnonzero(region.shown), _READ_FRAMES).tolist()
+            for overlay in self._lines(region.box, at, self.timeline.whole)
+        ]
+
+    def at_sudden_changes(self, run: Luma, known: Sequence[Overlay]) -> list[Overlay]:
+        """Return the lines that come or go at once, and that the `known` overlays do not cover.
+
+        Args:
+            run: tiny copies of all the clip's frames.
+        """
+        found: list[Overlay] = []
+        changes = sorted(_changes(run, self.frames.shape[1:]), key=lambda change: -change.box.area)
+        inside = (each for each in changes if 2 * each.box.within(self.picture).area > each.box.area)
+        unknown = (each for each in inside if not _is_covered(each, (*known, *found)))
+        for box, first in itertools.islice(unknown, _MOST_READ):
+            after = int(np.searchsorted(self.timeline.numbers, first))
+            if after > 0:
+                found += self._lines(box, after - 1, range(first))
+            if after < len(self.frames):
+                found += self._lines(box, after, range(first, self.timeline.whole.stop))
+        return found
+
+    def _lines(self, changed: Box, at: int, during: range) -> list[Overlay]:
+        """Return the lines of one of the frames that run through a box, if they fill much of it."""
+        band = changed.grown(self.picture.width, _AROUND_PX).within(self.picture)
+        lines = [line.moved(band.left, band.top) for line in read_lines(band.of(self.frames[at]), self.read_text)]
+        if sum(line.within(changed).area for line in lines) < _IN_LINE * changed.area:
+            return []
+        boxes = (line.grown(_MARGIN_PX, _MARGIN_PX) for line in lines if line.within(changed).area)
+        return [Overlay(box.within(self.picture), _PROBABILITY, (during,)) for box in boxes]
+
+
+def _is_covered(change: _Change, overlays: Sequence[Overlay]) -> bool:
+    around = range(change.frame - 1, change.frame + 1)
+    boxes = (each.box for each in overlays if each.probability >= LIKELY and each.shows_in(around))
+    return any(change.box.within(box).area >= _COVERED * change.box.area for box in boxes)
+
+
+def _changes(run: Luma, shape: tuple[int, ...]) -> Iterator[_Change]:
+    """Yield the sudden changes that are confined to a flat box, in pixels of frames of this shape."""
+    if len(run) <= 2 * _REACH:
+        return
+    count, height, width = run.shape
+    rows = np.ascontiguousarray(run).reshape(count, -1)
+    steps = cv2.absdiff(rows[1:], rows[:-1])
+    others = cv2.dilate(steps, (np.arange(-_REACH, _REACH + 1) != 0).astype(np.uint8)[:, None])
+    has_jumped = steps > cv2.convertScaleAbs(others, alpha=_TIMES, beta=_LEVELS)
+    scale = np.tile(np.divide(shape[::-1], (width, height)), 2)
+    for step in np.flatnonzero(np.count_nonzero(has_jumped, axis=1) >= _FEWEST_PX).tolist():
+        jumps = has_jumped[step].reshape(height, width)
+        is_dense = cv2.blur(jumps.astype(np.float32), _WORD) > _DENSE
+        _, _, parts, _ = cv2.connectedComponentsWithStats(is_dense.view(np.uint8))
+        if len(parts) == 1:  # only the background
+            continue
+        x, y, across, down, _ = max(parts[1:].tolist(), key=lambda part: part[cv2.CC_STAT_AREA])
+        is_alone = jumps[max(0, y - 1) : y + down + 1].sum() >= _ALONE * jumps.sum()
+        if is_alone and down <= min(across / _FLAT, _HIGHEST * height):
+            edges = (scale * (x, y, x + across, y + down)).round().astype(int)
+            yield _Change(Box(*edges.tolist()), step + 1)
