@@ -134,7 +134,20 @@ def _inside(frames: Luma, known: Box, *, only_black: bool) -> Box:
     left, right = _bar_pair(sideways, known.left, width - known.right, only_black)
     if left or right:  # the side bars hid a part of the horizontal seams
         top, bottom = _bar_pair(frames[:, :, left : width - right], top, bottom, only_black)
+    elif not (top or bottom or only_black):
+        return _inside_four_bars(frames)
     return Box(left, top, width - right, height - bottom)
+
+
+def _inside_four_bars(frames: Luma) -> Box:
+    """Return the image inside a frame on all sides. Its seams cross only the middle of the frames."""
+    _, height, width = frames.shape
+    left, right = _bar_pair(_transposed(frames[:, height // 4 : -height // 4]), 0, 0, only_black=False)
+    if left and right:
+        top, bottom = _bar_pair(frames[:, :, left : width - right], 0, 0, only_black=False)
+        if top and bottom:
+            return Box(left, top, width - right, height - bottom)
+    return Box(0, 0, width, height)
 
 
 def _is_image(frames: Luma, box: Box) -> bool:

@@ -12,12 +12,12 @@ import cv2
 import numpy as np
 
 from curation.scorers.flaws.ranges import Flaw
-from curation.scorers.overlays._button import floating_button
 from curation.scorers.overlays._changing_text import ChangingText
 from curation.scorers.overlays._crop import best_rectangle, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._insets import corner_inset
 from curation.scorers.overlays._network import KINDS, Network, Prediction
+from curation.scorers.overlays._phone import floating_button, home_bar
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
@@ -113,13 +113,14 @@ class OverlaySearch:
         in_corner = corner_inset(frames, picture, is_suspected=_kinds(seen.kinds)["inset"] > _SUSPECTED_INSET)
         # The scene shows through the button, and least in the mean of the whole source.
         button = floating_button(frames) or (None if others is None else floating_button(others))
-        for box in filter(None, (agency_mark(frames, picture), in_corner, button)):
+        controls = [box for box in (button, home_bar(frames)) if box]
+        for box in filter(None, (agency_mark(frames, picture), in_corner, *controls)):
             if box.within(picture).area:
                 found.append(Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _MATCHED, (timeline.whole,)))
         changing = ChangingText(frames, timeline, picture, self._read_text)
         found += changing.in_regions(regions)
         found += changing.at_sudden_changes(clip.run, found) if clip else []
-        if button:
+        if controls:
             timeline = timeline.with_flaws(timeline.end_of_video(_STOPPING_S), "a phone's controls")
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")

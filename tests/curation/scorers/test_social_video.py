@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 from curation.dataset.segment import Segment
-from curation.scorers.overlays._button import floating_button
 from curation.scorers.overlays._changing_text import ChangingText
+from curation.scorers.overlays._phone import floating_button, home_bar
 from curation.scorers.overlays._regions import Region
 from curation.scorers.overlays._repair import Overlay, Timeline
 from curation.scorers.overlays.bars import Box, inside_bars
@@ -50,6 +50,13 @@ def test_where_nothing_moves_only_the_source_tells_a_frame_from_a_shelf():
 
 def test_a_shot_that_fills_the_screen_does_not_get_the_frame_of_its_source():
     assert inside_bars(luma(*SHOTS[1]), of_source=Box(0, 60, 512, 228)) == FRAME
+
+
+def test_a_small_picture_has_a_blurred_frame_on_all_sides():
+    footage, picture = luma(*SHOTS[0]), Box(120, 65, 392, 223)
+    frames = np.stack([cv2.GaussianBlur(frame, (0, 0), 12) // 3 for frame in footage])
+    picture.of(frames)[:] = [cv2.resize(frame, (picture.width, picture.height)) for frame in footage]
+    assert inside_bars(frames) == pytest.approx(picture, abs=1)
 
 
 def search_in(frames):
@@ -109,6 +116,13 @@ def test_a_blurred_light_and_a_ball_in_the_middle_are_no_buttons():
     assert floating_button(frames) is None
     assert floating_button(with_disc(frames, (488, 140), blur_px=5)) is None
     assert floating_button(with_disc(frames, (256, 144))) is None
+
+
+@pytest.mark.parametrize(("left", "right", "is_found"), [(190, 322, True), (100, 300, False), (0, 512, False)])
+def test_a_centred_line_at_the_bottom_of_one_frame_is_the_home_bar(left, right, is_found):
+    frames = luma(*SHOTS[0]) // 2
+    frames[1, 279:283, left:right] = 255
+    assert home_bar(frames) == (Box(left, 274, right, 288) if is_found else None)
 
 
 @pytest.mark.parametrize(("after_s", "frames"), [(0, (range(25, 50),)), (0.6, (range(40, 50),)), (1.5, ())])

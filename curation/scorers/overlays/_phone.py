@@ -1,7 +1,7 @@
-"""The floating button in a recording of a phone's screen: a bright disc that stays at the border.
+"""The controls in a recording of a phone's screen: the floating button, and the home bar at the bottom.
 
-It is translucent and has no text, so the network takes it for scenery. In the mean of a clip's frames it is round to
-the pixel, as lamps and blurred lights are not.
+They have no text, so the network takes them for scenery. The button is a translucent disc that stays at the border.
+In the mean of a clip's frames it is round to the pixel, as lamps and blurred lights are not.
 The constants were chosen on the tuning part of tests/benchmarks/clean.py and of clean_footage.py.
 """
 
@@ -21,10 +21,31 @@ _RIM_PX = 1.5  # on each side of the disc's edge
 _ANGLES = np.linspace(0, 2 * np.pi, 16, endpoint=False)
 _STEP_LEVELS = 12  # by which the disc is brighter than its surroundings, all around
 _EVEN = 0.5  # the smallest step over the largest
-_FLAT = (
-    0.3  # of the step, by which the centre may differ from the rest; that of a blurred light is brighter
-)
+_FLAT = 0.3  # of the step, by which the centre may differ from the rest; that of a blurred light is brighter
 _PLATE = 2.2  # radii from the centre to the edge of the dark plate behind the disc
+
+_BAR_ROWS = 0.05  # of the short side: the home bar lies within so much of the bottom
+_BAR_PX = 3  # from its middle row to the scene
+_BAR_LEVELS = 25  # by which it is brighter or darker than the scene, above and below
+_BAR_WIDTHS = 0.18, 0.42  # of the frame's width: an iPhone's takes 0.26 when turned, and 0.36 upright
+_OFF_CENTRE = 0.01  # of the width
+
+
+def home_bar(frames: Luma) -> Box | None:
+    """Return the box of a thin, centred line at the bottom, if any of these frames has one."""
+    _, height, width = frames.shape
+    top = height - round(_BAR_ROWS * min(height, width))
+    rows = np.pad(frames[:, top - _BAR_PX :], ((0, 0), (0, 1), (0, 0)), "edge").astype(np.int16)
+    middle = rows[:, _BAR_PX:-_BAR_PX]
+    above, below = middle - rows[:, : -2 * _BAR_PX], middle - rows[:, 2 * _BAR_PX :]
+    is_line = (np.minimum(above, below) > _BAR_LEVELS) | (np.maximum(above, below) < -_BAR_LEVELS)
+    for line in is_line[is_line[..., width // 2]]:
+        gaps = np.flatnonzero(~line)
+        left, right = gaps[gaps < width // 2].max(initial=-1) + 1, gaps[gaps > width // 2].min(initial=width)
+        is_centred = abs((left + right) / 2 - width / 2) <= _OFF_CENTRE * width
+        if is_centred and _BAR_WIDTHS[0] <= (right - left) / width <= _BAR_WIDTHS[1]:
+            return Box(int(left), top, int(right), height)
+    return None
 
 
 def floating_button(frames: Luma) -> Box | None:
