@@ -169,7 +169,7 @@ class _ClipMaker:
             scored = FinishedClip(row, clip.data, thumbnail, shown if len(shown) >= len(keys) else [])
             scored.luma, scored.source = LumaFrames(*luma.frames()), {"layout": layout, "timing": luma.timing()}
             scored.source["lines"] = luma.lines()
-            scored.source["after_s"] = info.duration_s - float(info.times_s[clip.span.end_frame - 1])
+            scored.source["after_s"] = info.duration_s - row["start_s"] - row["duration_s"]
             scored.rough = luma.key_frames() if chosen.rough_key_frames else []
             if candidates is not None:
                 scored.source["continuity"] = continuity(candidates, clip.span.start_frame, clip.span.end_frame)

@@ -24,6 +24,8 @@ _STILL_VALID = {
 Measuring them again would change verdicts unasked."""
 _KEEP_THEIR_SCALE = ("camera_network", "continuity", "crop_area")
 """Scorers whose later versions are more accurate, and mean the same by each value."""
+_ONE_TEXT_SCALE = {"pp_ocr_v6_small_fast@2", "pp_ocr_v6_small_fast@3"}
+"""These differ only in a few false boxes. The first version also misses small print."""
 REVISED = {
     "motion_coarse": "farneback",
     "sharpness": "image_quality",
@@ -51,6 +53,9 @@ def full_version(stored: str) -> str:
 
 def have_one_scale(versions: Iterable[str]) -> bool:
     """Whether a threshold means the same for the scores of all these versions."""
+    versions = set(versions)
+    if versions <= _ONE_TEXT_SCALE:
+        return True
     names = {re.split("[@+]", version)[0] for version in versions}
     return len(names) == 1 and names.issubset(_KEEP_THEIR_SCALE)
 

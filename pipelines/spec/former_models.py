@@ -105,8 +105,8 @@ def _with_fast_version(spec: Spec) -> Spec:
     """`fast` means the version that the dataset has scores of."""
     if spec.scores.text.implementation != "fast":
         return spec
-    stored = dict(_models(Dataset(earlier_dataset(spec)), ["text"]))
-    former = _FORMER_FAST.get(stored.get("text", ""))
+    stored = list(_models(Dataset(earlier_dataset(spec)), ["text"]))
+    former = next((name for model, name in _FORMER_FAST.items() if ("text", model) in stored), None)
     if former == "fast_v1":
         _point_out_small_print(spec.output)
     return _with_text(spec, former) if former else spec

@@ -72,6 +72,11 @@ class Timeline(NamedTuple):
         runs = runs_of(is_shown)
         return tuple(range(int(beside[run.start]) + 1, int(beside[run.stop + 1])) for run in runs)
 
+    @property
+    def has_unflawed_range(self) -> bool:
+        """Whether a trim can remove all flaws and leave enough."""
+        return any(_unflawed_ranges((), self))
+
     def end_of_video(self, last_s: float) -> tuple[range, ...]:
         """Return the clip's frames that begin in the video's last seconds, if it has any."""
         first = int(np.searchsorted(self.edges_s, self.edges_s[-1] + self.after_s - last_s))

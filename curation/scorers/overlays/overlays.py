@@ -120,10 +120,11 @@ class OverlaySearch:
         changing = ChangingText(frames, timeline, picture, self._read_text)
         found += changing.in_regions(regions)
         found += changing.at_sudden_changes(clip.run, found) if clip else []
-        if controls:
-            timeline = timeline.with_flaws(timeline.end_of_video(_STOPPING_S), "a phone's controls")
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
+        without_end = timeline.with_flaws(timeline.end_of_video(_STOPPING_S), "a phone's controls")
+        if controls and without_end.has_unflawed_range:  # or else the clip would keep its other flaws too
+            timeline = without_end
 
         may_crop = any(each.probability >= POSSIBLE for each in found)
         places = evenly(np.arange(len(frames)), FACE_FRAMES) if may_crop else [len(frames) // 2]

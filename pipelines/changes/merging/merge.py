@@ -314,7 +314,8 @@ def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, ma
     if any("copy_signature" in columns for columns in lacking.values()):
         warnings.append("clips from before 0.6 get copy_signature from `clipmill score --only old-fingerprints`")
     if outdated:
-        warnings.append(f"some clips have {some_of(outdated)} from an earlier version; `clipmill score` updates them")
+        command = "clipmill score --set scores.text=fast_v3" if "text_area" in outdated else "clipmill score"
+        warnings.append(f"some clips have {some_of(outdated)} from an earlier version; `{command}` updates them")
     if revised:
         options = " ".join(f"--set scores.versions.{column}=2" for column in revised)
         warnings.append(

@@ -15,8 +15,8 @@ from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.scorer import Bars, Overlays
 from curation.scorers.text.fast_text import FastTextArea
 from curation.source import SourceSettings, SourceStage
-from curation.weights.versions import full_version
-from tests.curation.scorers.test_overlays import FRAME, write
+from curation.weights.versions import full_version, have_one_scale
+from tests.curation.scorers.test_overlays import FRAME, _search, write
 from tests.curation.scorers.test_quality import SHOTS, luma, warped
 from tests.media.packaged import film
 
@@ -130,6 +130,14 @@ def test_only_the_last_clips_reach_into_the_end_of_a_video(after_s, frames):
     assert TIMELINE._replace(after_s=after_s).end_of_video(1.01) == frames
 
 
+@pytest.mark.parametrize(("min_s", "kept"), [(0.5, range(5, 26)), (1.5, range(5, 50))])
+def test_a_recording_that_is_too_short_to_lose_its_end_is_still_trimmed_at_its_start(min_s, kept):
+    frames = luma(*SHOTS[0]) // 2
+    frames[:, 279:283, 190:322] = 255
+    timeline = TIMELINE._replace(min_s=min_s, after_s=1.01)
+    assert _search().search(frames, FRAME, None, timeline.with_flaws([range(5)], "black frames")).frames == kept
+
+
 def test_a_screen_recording_loses_its_button_and_its_last_seconds(tmp_path):
     disc = "if(lt(hypot(X-488,Y-140),11),lum(X,Y)/4+150,if(lt(max(abs(X-488),abs(Y-140)),22),lum(X,Y)/4,lum(X,Y)))"
     graph = f"scale=512:288,setsar=1,geq=lum='{disc}':cb='cb(X,Y)':cr='cr(X,Y)'"
@@ -148,3 +156,8 @@ def test_a_screen_recording_loses_its_button_and_its_last_seconds(tmp_path):
 )
 def test_the_crops_that_0_8_stored_are_not_outdated(scorer, stored):
     assert full_version(stored) == scorer.model(scorer.columns[0])
+
+
+@pytest.mark.parametrize(("former", "merges"), [("@2", True), ("", False)])
+def test_the_text_area_of_0_8_can_be_merged_with_a_new_one(former, merges):
+    assert have_one_scale([f"pp_ocr_v6_small_fast{former}", FastTextArea().name]) == merges
