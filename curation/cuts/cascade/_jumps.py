@@ -30,8 +30,9 @@ _NEW_REACH = 8  # steps on each side that the area of new pixels is compared wit
 _NEW_NOISE = 0.003  # fraction of the pixels
 _LEAST_NEW, _MUCH_NEW = 0.04, 0.1  # fractions of the pixels; the odds of a cut grow from one to the other
 _NEW_ROWS = HEIGHT // 4  # captions take fewer
-_NEW_RATIO, _NEW_RATIO_IF_FIXED = 4.0, 2.0  # give a confidence of 0.5; a moving camera's dropped frames reach 3.5
+_NEW_RATIO, _NEW_RATIO_IF_FIXED = 4.0, 2.0  # give odds of 1; a moving camera's dropped frames reach 3.5
 _FIXED_LEVELS, _FIXED = 6, 0.65  # a fixed camera leaves this fraction of the pixels within so many levels
+_MOST_CONFIDENT = 0.45  # a window on a screen changes in that way too, so it is no cut, but a job splits the shot
 
 
 def jump_cuts(thumbs: np.ndarray) -> list[Transition]:
@@ -85,7 +86,7 @@ def _replacements(light: np.ndarray) -> list[Transition]:
             is_fixed = (cv2.absdiff(*pair) <= _FIXED_LEVELS).mean() >= _FIXED
             needed = _NEW_RATIO_IF_FIXED if is_fixed else _NEW_RATIO
             odds = float(ratios[k] / needed * min(1.0, areas[k] / _MUCH_NEW)) ** 4
-            found.append(Transition("hard", k + 1, k + 1, odds / (1 + odds)))
+            found.append(Transition("hard", k + 1, k + 1, min(odds / (1 + odds), _MOST_CONFIDENT)))
     return found
 
 

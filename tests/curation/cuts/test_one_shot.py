@@ -14,6 +14,7 @@ from curation.cuts.cascade._jumps import jump_cuts
 from curation.cuts.cut import Cut
 from curation.cuts.pairs import HEIGHT, WIDTH
 from curation.dataset.segment import Segment
+from curation.scorers.overlays._repair import POSSIBLE_CUT
 from curation.source import SourceSettings, SourceStage
 from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, spans
@@ -54,10 +55,10 @@ def drawing(zoom: float, pen_x: int) -> np.ndarray:
 
 
 @pytest.mark.parametrize(("zoom", "cuts"), [(1.0, []), (1.7, [20])])
-def test_the_same_drawing_at_another_zoom_is_a_cut_although_the_pen_moves_fast(zoom: float, cuts: list[int]) -> None:
+def test_the_same_drawing_at_another_zoom_is_a_jump_although_the_pen_moves_fast(zoom: float, cuts: list[int]) -> None:
     pen = [round(320 + 60 * np.sin(number / 3)) for number in range(40)]
     thumbs = np.stack([drawing(zoom if number >= 20 else 1, x) for number, x in enumerate(pen)])
-    assert [each.start for each in jump_cuts(thumbs) if each.probability >= 0.5] == cuts
+    assert [each.start for each in jump_cuts(thumbs) if each.probability > POSSIBLE_CUT] == cuts
 
 
 @pytest.mark.parametrize(
