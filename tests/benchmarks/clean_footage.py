@@ -12,6 +12,8 @@ names the difficulty. Within each kind of footage the videos were sorted by thei
     framed           no delivered clip shows the decorated or blurred frame, and each usable clip is delivered
     phone_recording  no delivered clip shows the phone's buttons or its control panel
     jump_cuts        no delivered clip has a cut; these are between close-ups of one subject
+
+The videos without text also give the false alarms of this checkout's text detectors, on two grey frames a second.
 """
 
 import argparse
@@ -20,6 +22,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import cv2
+import numpy as np
+
+from curation.scorers.overlays.learning.footage import decoded
+from curation.scorers.text.fast_text import FastTextArea
+from curation.scorers.text.text_area import union_ratio
 from tests.benchmarks import clean, clean_run
 from tests.benchmarks.clean_labels import Delivered, Labels, labelled_s
 from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list
@@ -47,6 +55,17 @@ def mistakes(exported: Sequence[Delivered], rows: Sequence[dict[str, Any]], vide
         areas = (area for row in labelled for area in row["text_area"] or ())
         found.update(f"text area {area:.2f}" for area in areas if area > _MOST_TEXT)
     return found
+
+
+def print_false_alarms(videos: dict[str, Labels]) -> None:
+    """Print in how many frames of these videos without text the default detector and its predecessor find some."""
+    of_videos = (decoded(Path(path), video["clips"][-1]["span_s"][1]) for path, video in videos.items())
+    frames = [cv2.cvtColor(frame, cv2.COLOR_GRAY2RGB) for some in of_videos for frame in some]
+    table = []
+    for detector in (FastTextArea(reread=False), FastTextArea()):
+        areas = np.array([union_ratio(detector.boxes(frame), *frame.shape[:2]) for frame in frames])
+        table.append([detector.name, len(frames), int((areas > 0).sum()), int((areas > _MOST_TEXT).sum())])
+    print_table(["detector", "frames without text", "with a box", "above 7 %"], table)
 
 
 def _options() -> argparse.Namespace:
@@ -79,6 +98,8 @@ def main() -> None:
             print(f"  {Path(path).name}, {video['footage']}: {', '.join(sorted(found))}")
     table = [[name, sum(each), len(each), f"{100 * sum(each) / len(each):.0f}"] for name, each in is_right.items()]
     print_table(["footage", "right", "videos", "%"], sorted(table))
+    if without_text := {path: video for path, video in videos.items() if video["footage"] == "no_text"}:
+        print_false_alarms(without_text)
 
 
 if __name__ == "__main__":

@@ -21,6 +21,7 @@ _GLANCE_PX = 224 * 128  # a third of the cost
 _LINE_PX, _LONGEST_PX = 48, 320  # what the recognizer takes
 _SURE_BOX = 0.5  # mean probability of text in a box
 _SURE = 0.85  # probability of a character; patterns, faces and wheels are read as less probable ones
+_FEWEST = 2  # characters of a readable line
 _REREAD_AREA = 0.035  # of the frame: two such boxes drop a clip by the paper's limit
 _REREAD_SIZE = 1.25  # of the box, for its second reading
 _VERTICAL = 2  # height over width of a line of two characters; a face is less
@@ -104,12 +105,20 @@ class FastTextArea(_In16Bits):
     ) -> bool:
         if height > _VERTICAL * width:  # vertical text, which the recognizer reads on its side
             width, height, angle = height, width, angle + 90
-        lines = [_straight_line(frame, centre, width, height, angle)]
-        # A person or a pattern can be read as two characters by chance, but hardly again with more room around it.
-        if self._rereads and width * height > _REREAD_AREA * frame.shape[0] * frame.shape[1]:
-            lines.append(_straight_line(frame, centre, _REREAD_SIZE * width, _REREAD_SIZE * height, angle))
-        mirrored = [line[:, ::-1] for line in lines]  # as in selfies
-        return any(all(self._characters(line) >= 2 for line in views) for views in (lines, mirrored))
+        is_large = self._rereads and width * height > _REREAD_AREA * frame.shape[0] * frame.shape[1]
+
+        def characters(size: float, direction: int) -> int:
+            line = _straight_line(frame, centre, size * width, size * height, angle)
+            return self._characters(line[:, ::direction])
+
+        def is_text(direction: int) -> bool:
+            count = characters(1, direction)
+            # A person or a pattern can be read as two characters by chance, but hardly again with more room around it.
+            if is_large and count == _FEWEST:
+                count = characters(_REREAD_SIZE, direction)
+            return count >= _FEWEST
+
+        return is_text(1) or is_text(-1)  # selfies are mirrored
 
     def _characters(self, line: np.ndarray) -> int:
         batch = (line[..., ::-1].astype(np.float32) / 127.5 - 1).transpose(2, 0, 1)[None]
