@@ -212,7 +212,10 @@ def _bar_pair(frames: Luma, known_top: int, known_bottom: int, only_black: bool)
     plain = (_mean_response(frames, [[-1, 0, 2, 0, -1]]) < 2).mean(axis=1)
     upper, lower = _plain_bars(plain, seams[0]), _plain_bars(plain[::-1], seams[1])
     pairs = [(a, b) for a in upper for b in lower if abs(a - b) <= 3 or min(seams[0][a], seams[1][b]) > 0.9]
-    pairs += _frame_pairs(frames, *seams)
+    # A frame may lie inside other bars, but then on both sides. A pole beside one bar is no frame.
+    outer = max([*pairs, (top, bottom)], key=sum)
+    inner = _frame_pairs(frames, *seams)
+    pairs += [pair for pair in inner if not all(outer) or min(np.subtract(pair, outer)) > _SEAM_PX]
     # In one shot little may move beside a frame that the whole source has shown.
     known_seams = (each[max(0, row - 1) : row + 2] for each, row in zip(seams, (known_top, known_bottom), strict=True))
     if known_top and known_bottom and np.concatenate(list(known_seams)).max(initial=0) >= _PLAIN_SEAM:
