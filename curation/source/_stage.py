@@ -201,7 +201,8 @@ class SourceStage:
             cuts = found.cuts
             if found.candidates is not None and not found.damaged:  # damage looks like a transition
                 rate_fps, needed = float(info.nominal_rate), chosen.min_confidence
-                cuts = with_margins(cuts, found.candidates, info.frames, rate_fps, chosen.min_s, info.breaks, needed)
+                candidates = _beyond_first_keyframes(info, found.candidates)
+                cuts = with_margins(cuts, candidates, info.frames, rate_fps, chosen.min_s, info.breaks, needed)
             cuts = [*cuts, *_damaged_ends(info, found.damaged)]
             speech = SourceSpeech(self._speech, info) if self._speech and info.audio else None
             with source.clock("cuts_s"):
@@ -236,6 +237,12 @@ class SourceStage:
             steps.save(name, made[name])
             yield from _progress(source, [name], cost)
         return [made[name] for name in ranges]
+
+
+def _beyond_first_keyframes(info: VideoInfo, candidates: Sequence[Cut]) -> list[Cut]:
+    """Leave out the jump with which the decoder recovers in a recording that begins between keyframes."""
+    first_keyframes = {start + int(info.keyframe[start:].argmax()) for start in info.breaks}
+    return [each for each in candidates if each.kind != "hard" or each.end_frame not in first_keyframes]
 
 
 def _damaged_ends(info: VideoInfo, damaged: Sequence[int]) -> Iterator[Cut]:

@@ -82,7 +82,10 @@ def _replacements(light: np.ndarray) -> list[Transition]:
     for k in (_REACH + np.flatnonzero(stands_out[_REACH:-_REACH])).tolist():
         pair = light[k : k + 2]
         is_tall = np.count_nonzero(is_new[k].sum(axis=1) > 1) >= _NEW_ROWS
-        if is_tall and _content_changes(pair, cv2.dilate(is_new[k].view(np.uint8), None) > 0):
+        # Between frozen frames, such a step is a slide or a very low frame rate.
+        sides = light[max(0, k - _NEW_REACH) : k + 1], light[k + 1 : k + 2 + _NEW_REACH]
+        is_live = any(np.ptp(side, axis=0).max() > _NEW_LEVELS for side in sides)
+        if is_tall and is_live and _content_changes(pair, cv2.dilate(is_new[k].view(np.uint8), None) > 0):
             is_fixed = (cv2.absdiff(*pair) <= _FIXED_LEVELS).mean() >= _FIXED
             needed = _NEW_RATIO_IF_FIXED if is_fixed else _NEW_RATIO
             odds = float(ratios[k] / needed * min(1.0, areas[k] / _MUCH_NEW)) ** 4

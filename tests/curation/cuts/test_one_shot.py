@@ -61,6 +61,11 @@ def test_the_same_drawing_at_another_zoom_is_a_jump_although_the_pen_moves_fast(
     assert [each.start for each in jump_cuts(thumbs) if each.probability > POSSIBLE_CUT] == cuts
 
 
+def test_the_steps_of_a_very_low_frame_rate_are_no_jumps() -> None:
+    thumbs = np.stack([drawing(1 + number // 15 / 2, 320) for number in range(45)])
+    assert not [each for each in jump_cuts(thumbs) if each.probability > POSSIBLE_CUT]
+
+
 @pytest.mark.parametrize(
     "graph",
     [
