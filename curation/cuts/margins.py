@@ -8,12 +8,23 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from curation.cuts.cut import MIN_CONFIDENCE, Cut
+from curation.video.probe import VideoInfo
 
 _TAIL = 0.15  # of a gradual transition's length: its faint ends escape the detector
 _MIN_TAIL = 2  # frames, or half of a shorter one
 _DOUBTFUL = 0.1  # confidence of a rejected candidate
 _TRIM_S = 1.2  # of a shot, at either end
 _LIKELY = 0.4  # of the confidence that a cut needs; about half of such candidates are cuts
+
+
+def cuts_for_job(
+    info: VideoInfo, cuts: Sequence[Cut], candidates: Sequence[Cut], min_s: float, min_confidence: float
+) -> list[Cut]:
+    """Return the cuts of a video with their margins, and after them the candidates at which a job splits or trims."""
+    # In a recording that begins between keyframes, the decoder recovers with a jump at the first one.
+    first_keyframes = {start + int(info.keyframe[start:].argmax()) for start in info.breaks}
+    candidates = [each for each in candidates if each.kind != "hard" or each.end_frame not in first_keyframes]
+    return with_margins(cuts, candidates, info.frames, float(info.nominal_rate), min_s, info.breaks, min_confidence)
 
 
 def with_margins(

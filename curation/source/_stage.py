@@ -20,7 +20,7 @@ from curation.clips.remaining import StoredClip, remaining
 from curation.clips.spans import Spans, id_with_spans
 from curation.cuts import detector, detector_version
 from curation.cuts.cut import Cut, CutDetector
-from curation.cuts.margins import with_margins
+from curation.cuts.margins import cuts_for_job
 from curation.cuts.paper.detector import cuts_per_pass
 from curation.cuts.ranges import Frames, split, tapered
 from curation.dataset.entries import Entry
@@ -200,9 +200,7 @@ class SourceStage:
         if (planned := source.steps.load("plan", _Planned)) is None:
             cuts = found.cuts
             if found.candidates is not None and not found.damaged:  # damage looks like a transition
-                rate_fps, needed = float(info.nominal_rate), chosen.min_confidence
-                candidates = _beyond_first_keyframes(info, found.candidates)
-                cuts = with_margins(cuts, candidates, info.frames, rate_fps, chosen.min_s, info.breaks, needed)
+                cuts = cuts_for_job(info, cuts, found.candidates, chosen.min_s, chosen.min_confidence)
             cuts = [*cuts, *_damaged_ends(info, found.damaged)]
             speech = SourceSpeech(self._speech, info) if self._speech and info.audio else None
             with source.clock("cuts_s"):
@@ -237,12 +235,6 @@ class SourceStage:
             steps.save(name, made[name])
             yield from _progress(source, [name], cost)
         return [made[name] for name in ranges]
-
-
-def _beyond_first_keyframes(info: VideoInfo, candidates: Sequence[Cut]) -> list[Cut]:
-    """Leave out the jump with which the decoder recovers in a recording that begins between keyframes."""
-    first_keyframes = {start + int(info.keyframe[start:].argmax()) for start in info.breaks}
-    return [each for each in candidates if each.kind != "hard" or each.end_frame not in first_keyframes]
 
 
 def _damaged_ends(info: VideoInfo, damaged: Sequence[int]) -> Iterator[Cut]:

@@ -7,7 +7,7 @@ import json
 from curation.cuts import detector
 from curation.cuts.cascade.detector import LearnedDetector
 from curation.cuts.cut import Cut, CutDetector, Seen
-from curation.cuts.margins import with_margins
+from curation.cuts.margins import cuts_for_job
 from curation.errors import CannotDecode
 from curation.video.probe import VideoInfo, probe
 
@@ -40,8 +40,7 @@ def _search(finder: CutDetector, info: VideoInfo, seen: Seen) -> tuple[list[Cut]
     if not isinstance(finder, LearnedDetector):
         return finder.detect(info, seen=seen), []
     found, rejected = finder.cuts_and_candidates(info, seen=seen)
-    rate_fps = float(info.nominal_rate)
-    in_job = with_margins(found, rejected, info.frames, rate_fps, _MIN_S, info.breaks, finder.min_confidence)
+    in_job = cuts_for_job(info, found, rejected, _MIN_S, finder.min_confidence)
     return found, sorted(in_job[len(found) :], key=lambda each: each.start_frame)
 
 
