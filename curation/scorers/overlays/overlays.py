@@ -94,6 +94,7 @@ class OverlaySearch:
         self._read_text = FastTextArea(large=0, small_print=False).boxes
         self._face_network = FaceNetwork()
         self._fixed_in = lru_cache(maxsize=1)(self._find_fixed)  # the clips of a source come one after another
+        self._button_in = lru_cache(maxsize=1)(lambda source: floating_button(source.frames))
 
     def search(
         self,
@@ -111,9 +112,7 @@ class OverlaySearch:
         seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
         in_corner = corner_inset(frames, picture, is_suspected=_kinds(seen.kinds)["inset"] > _SUSPECTED_INSET)
-        # The scene shows through the button, and least in the mean of the whole source.
-        button = floating_button(frames) or (None if others is None else floating_button(others))
-        controls = [box for box in (button, home_bar(frames)) if box]
+        controls = self._phone_controls(frames, source)
         for box in filter(None, (agency_mark(frames, picture), in_corner, *controls)):
             if box.within(picture).area:
                 found.append(Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _MATCHED, (timeline.whole,)))
@@ -173,6 +172,14 @@ class OverlaySearch:
         seen = self._network.predict([planes.of_frame(number) for number in numbers])
         shown = frames[list(numbers)]
         return seen, find_regions(seen.overlay, shown, shared, box, self._find_text, source_frames, fixed)
+
+    def _phone_controls(self, frames: Luma, source: SourceLayout | None) -> list[Box]:
+        """Return the floating button and the home bar of a phone's screen recording."""
+        button = floating_button(frames)
+        # The scene shows through the button, and least in the mean of the whole source.
+        if button is None and source and source.frames is not None:
+            button = self._button_in(source)
+        return [box for box in (button, home_bar(frames)) if box]
 
     def _find_fixed(self, source: SourceLayout) -> list[Region]:
         """Return the certain overlays that different shots of a source have in the same place."""
