@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from curation.clips.correction import CORRECTION, MANUAL_CROP, WHOLE_FRAME
+from curation.clips.correction import CORRECTION, JOB_FINDINGS, MANUAL_CROP, WHOLE_FRAME
 from curation.clips.delivery import plan_delivery
 from curation.clips.join import joined
 from curation.clips.render import render
@@ -35,12 +35,13 @@ class StoredClipStage:
         self.settings = settings
         self._scorers = SharedFrameScorers(settings)
 
-    def take_up(self, clip: FinishedClip, film_frames: int) -> None:
+    def take_up(self, clip: FinishedClip, film_frames: int, job_findings: dict[str, Any] | None = None) -> None:
         """Fill in `frames`, `small`, and the columns of motion; all from `clip.data`. A clip that cannot be decoded has
         no frames, and says so in these columns.
 
         Args:
             film_frames: how many frames the clip's film has.
+            job_findings: of a corrected clip, the bars and overlays that its job found.
         """
         chosen = self.settings
         # The 2 fps frames of a crop take their detail from the luma frames.
@@ -59,6 +60,8 @@ class StoredClipStage:
                 if all(pts in pictures for pts in keys):
                     clip.frames = [pictures[pts] for pts in keys]
                 clip.luma, clip.source = LumaFrames(*luma.frames()), {"timing": luma.timing(), "lines": luma.lines()}
+                if job_findings:
+                    clip.source |= {JOB_FINDINGS: job_findings}
                 if self._trims_cuts(clip.row):
                     cuts = possible_cuts(info)
                     clip.source |= {"candidates": cuts, "continuity": continuity(cuts, 0, info.frames)}

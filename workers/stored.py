@@ -7,7 +7,7 @@ from typing import Any
 import cv2
 import pyarrow as pa
 
-from curation.clips.correction import stored_parts
+from curation.clips.correction import JOB_FINDINGS, stored_parts
 from curation.dataset.media import Media
 from curation.dataset.scored_files import write_scored
 from curation.dataset.storage import Storage
@@ -33,6 +33,7 @@ class StoredClipActor:
         for _, uri, note, clips in messages(batch):
             assert clips is not None
             segment = unpack(note["source_id"], note["index"], clips)
+            findings = note.pop(JOB_FINDINGS, {})
             began = time.process_time()
             with span("fetch", uri, clips=len(segment.clips)):
                 try:
@@ -42,7 +43,8 @@ class StoredClipActor:
                     continue
                 for clip, parts in zip(segment.clips, stored, strict=True):
                     fill_in(clip, parts)
-                    self._stage.take_up(clip, note.get("frames_of", {}).get(clip.row["source_id"], note["film_frames"]))
+                    frames = note.get("frames_of", {}).get(clip.row["source_id"], note["film_frames"])
+                    self._stage.take_up(clip, frames, findings.get(clip.row["clip_id"]))
             note["timings"] = {"scores_s": time.process_time() - began}
             answers.append(message("segment", uri, note, pack(segment)))
         return pa.concat_tables(answers)

@@ -13,6 +13,8 @@ MANUAL_CROP = ("manual_left", "manual_top", "manual_right", "manual_bottom")
 WHOLE_FRAME = [0.0, 0.0, 1.0, 1.0]
 PART = ("clip_id", "start_pts", "end_pts", "media_file", "media_offset", "media_size")
 """The columns that say where a stored clip is, in its source and in `media/`."""
+JOB_FINDINGS = "job_findings"
+"""The key under which scorers get the bars and overlays that the job found in a corrected clip's frames."""
 
 
 class Footage(NamedTuple):

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from curation.clips.clean_range import clean_range
+from curation.clips.correction import JOB_FINDINGS
 from curation.errors import CannotScore
 from curation.scorers.overlays.bars import Box, Luma, inside_bars
 from curation.scorers.overlays.overlays import SourceLayout
@@ -52,7 +53,11 @@ def evidence_of(clip: ClipInput) -> Evidence:
     (frames, run), layout = clip.luma, clip.source.get("layout")
     if picture := picture_box(clip.row, *frames.shape[1:]):  # the bars have been found
         return Evidence(frames, run, layout, picture)
-    return Evidence(frames, run, layout, inside_bars(frames, layout.picture if layout else None))
+    picture = inside_bars(frames, layout.picture if layout else None)
+    if of_job := picture_box(clip.source.get(JOB_FINDINGS, {}), *frames.shape[1:]):
+        in_both = picture.within(of_job)
+        picture = in_both if in_both.area else of_job
+    return Evidence(frames, run, layout, picture)
 
 
 def clean_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.clips.correction import CORRECTION, correction_of
+from curation.clips.correction import CORRECTION, JOB_FINDINGS, correction_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import CAPTIONS, CLIPS
 from curation.dataset.segment import FinishedClip, Segment
@@ -155,7 +155,7 @@ class Unscored:
                 if held and (full or any(row[name] != held[0][name] for name in same)):
                     yield _segment(held, self._schema)
                     held, size = [], 0
-                held.append(row)
+                held.append(row | {JOB_FINDINGS: self._corrections.job_findings.get(row["clip_id"])})
                 size += more
             if held:
                 yield _segment(held, self._schema)
@@ -287,6 +287,7 @@ def _packed(rows: list[dict[str, Any]], schema: pa.Schema) -> StoredSegment:
     note = {"source_id": source, "index": 0, "film_frames": rows[0]["film_frames"]}
     note["frames_of"] = {row["source_id"]: row["film_frames"] for row in rows}
     note["bad_before"] = sum(row["bad_before"] for row in rows)
+    note[JOB_FINDINGS] = {row["clip_id"]: row[JOB_FINDINGS] for row in rows if row[JOB_FINDINGS]}
     clips = pack(Segment(source, 0, [FinishedClip(row, b"", b"") for row in rows], schema))
     return StoredSegment(
         name=name,

@@ -3,6 +3,7 @@
 A clip's luma frames have a fixed area, bars included. In the middle third of a portrait frame, small text is lost.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import cv2
@@ -12,7 +13,7 @@ from numpy.typing import NDArray
 from curation.errors import CannotDecode
 from curation.scorers.evidence import Evidence
 from curation.scorers.overlays._planes import size_for
-from curation.scorers.overlays._repair import Timeline
+from curation.scorers.overlays._repair import Overlay, Timeline
 from curation.scorers.overlays._searched import AllFrames
 from curation.scorers.overlays.bars import Box, Luma
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout
@@ -37,11 +38,12 @@ class CloseUp:
         luma_px, own_px = self.seen.frames[0].size, self.clip.row["width"] * self.clip.row["height"]
         return bool(self.seen.picture.area < _SMALL * luma_px and own_px >= _MORE_PIXELS * luma_px)
 
-    def findings(self, search: OverlaySearch, timeline: Timeline) -> Findings:
+    def findings(self, search: OverlaySearch, timeline: Timeline, known: Sequence[Overlay] = ()) -> Findings:
         """Return what the search finds, in pixels of the luma frames. Raises CannotDecode."""
         whole = Box(0, 0, *self._size)
         all_frames = AllFrames(self.seen.inside_bars(self.seen.run), self._decode)
-        found = search.search(self._decode(timeline.numbers), whole, self._layout(whole), timeline, all_frames)
+        known = [each._replace(box=self._in_close_up(each.box)) for each in known]
+        found = search.search(self._decode(timeline.numbers), whole, self._layout(whole), timeline, all_frames, known)
         return replace(
             found,
             overlays=[self._in_frame(box) for box in found.overlays],
@@ -74,6 +76,11 @@ class CloseUp:
 
     def _enlarged(self, image: np.ndarray) -> np.ndarray:
         return cv2.resize(self.seen.picture.of(image), self._size)
+
+    def _in_close_up(self, box: Box) -> Box:
+        picture = self.seen.picture
+        x, y = np.divide(self._size, (picture.width, picture.height))
+        return Box(*np.multiply(box.moved(-picture.left, -picture.top), (x, y, x, y)).round().astype(int).tolist())
 
     def _in_frame(self, box: Box) -> Box:
         picture = self.seen.picture

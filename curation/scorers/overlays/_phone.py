@@ -15,6 +15,8 @@ from curation.scorers.overlays.bars import Box, Luma
 
 Levels = NDArray[np.float32]
 
+CONTROLS = "a phone's controls"
+"""The `clean_reason` of a recording that loses its end."""
 _SMALLEST, _LARGEST = 0.028, 0.055  # of the frame's short side: the disc's radius
 _REACH = 0.17  # of the short side: from the border to the disc's far side
 _RIM_PX = 1.5  # on each side of the disc's edge

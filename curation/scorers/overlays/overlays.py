@@ -17,7 +17,7 @@ from curation.scorers.overlays._crop import best_rectangle, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._insets import corner_inset
 from curation.scorers.overlays._network import KINDS, Network, Prediction
-from curation.scorers.overlays._phone import floating_button, home_bar
+from curation.scorers.overlays._phone import CONTROLS, floating_button, home_bar
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
@@ -103,14 +103,19 @@ class OverlaySearch:
         source: SourceLayout | None,
         timeline: Timeline | None = None,
         clip: AllFrames | None = None,
+        known: Sequence[Overlay] = (),
     ) -> Findings:
-        """`picture`: the image inside the bars. Without a `timeline` nothing is trimmed; `clip` gives more frames."""
+        """`picture`: the image inside the bars. Without a `timeline` nothing is trimmed; `clip` gives more frames.
+
+        The `known` overlays count as found.
+        """
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
         frames, timeline = searched_frames(frames, timeline, clip)
         shared = source.shared if source else None
         others, fixed = (source.frames, self._fixed_in(source)) if source else (None, [])
         seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
+        found += [each._replace(box=each.box.within(picture)) for each in known if each.box.within(picture).area]
         in_corner = corner_inset(frames, picture, is_suspected=_kinds(seen.kinds)["inset"] > _SUSPECTED_INSET)
         controls = self._phone_controls(frames, source)
         for box in filter(None, (agency_mark(frames, picture), in_corner, *controls)):
@@ -121,7 +126,7 @@ class OverlaySearch:
         found += changing.at_sudden_changes(clip.run, found) if clip else []
         is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
         timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
-        without_end = timeline.with_flaws(timeline.end_of_video(_STOPPING_S), "a phone's controls")
+        without_end = timeline.with_flaws(timeline.end_of_video(_STOPPING_S), CONTROLS)
         if controls and without_end.has_unflawed_range:  # or else the clip would keep its other flaws too
             timeline = without_end
 

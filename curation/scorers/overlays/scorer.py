@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.clips.clean_range import CleanRange, range_columns
-from curation.clips.correction import MANUAL_CROP
+from curation.clips.correction import JOB_FINDINGS, MANUAL_CROP
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scorers.flaws.playback import time_flaws
@@ -184,16 +184,19 @@ class Overlays(BuiltIn):
 
     def _findings(self, clip: ClipInput, seen: "Evidence", timeline: "Timeline") -> "Findings":
         from curation.scorers.overlays._close_up import CloseUp
+        from curation.scorers.overlays._earlier import earlier_overlays
         from curation.scorers.overlays._searched import AllFrames
         from curation.video.clip_frames import sample_luma
 
         has_all = "timing" in clip.source and len(seen.run) == len(timeline.whole)
+        _, height, width = seen.frames.shape
+        known = earlier_overlays(clip.source.get(JOB_FINDINGS, {}), (width, height), timeline)
         close_up = CloseUp(clip, seen)
         if has_all and close_up.shows_more:
             with suppress(CannotDecode):  # the luma frames still say much
-                return close_up.findings(self._search, timeline)
+                return close_up.findings(self._search, timeline, known)
         all_frames = AllFrames(seen.run, lambda numbers: sample_luma(clip.data, numbers)[0]) if has_all else None
-        return self._search.search(seen.frames, seen.picture, seen.source, timeline, all_frames)
+        return self._search.search(seen.frames, seen.picture, seen.source, timeline, all_frames, known)
 
 
 def _timeline(clip: ClipInput, seen: "Evidence") -> "Timeline":

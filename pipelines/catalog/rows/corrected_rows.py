@@ -63,6 +63,7 @@ class CorrectedRows:
     Attributes:
         stored_ids: by the id of each corrected clip, those of the stored clips that it is made of.
         joined_parts: as `ScoreTable.joined_parts`.
+        job_findings: by the id of each clip with other footage and no manual crop, what scoring it starts from.
     """
 
     def __init__(self, dataset: Dataset, edits: Edits | None = None) -> None:
@@ -73,6 +74,7 @@ class CorrectedRows:
         self._replaced = pa.array([*footages.keys() | crops.keys() | marks.keys() | columns.keys()], pa.string())
         self.stored_ids: dict[str, list[str]] = {}
         self.joined_parts: list[tuple[str, Row]] = []
+        self.job_findings: dict[str, Row] = {}
         if not self:
             return
         shown = (key for key in (*footages, *crops, *marks, *columns) if footages.get(key) != JOINED)
@@ -96,6 +98,8 @@ class CorrectedRows:
             if key in footages or key in crops or key in marks:
                 overlays = _Overlays.of(edits, key, ids, marks)
                 row = _corrected(key, parts, clips[key], crops.get(key), measured.get(key, {}), overlays)
+            if (footage := clips[key]) and not crops.get(key):
+                self.job_findings[key] = _job_findings(_used(parts, footage), row)
             joined = columns.get(key, {})
             rows.append(row | {name: fitting(joined[name], schema.field(name).type) for name in joined.keys() & row})
         self._rows = pa.Table.from_pylist(rows, schema)
@@ -213,6 +217,15 @@ def _corrected(
     pointers = [{name: each[name] for name in PART} for each in parts]
     stored_s = sum(each["duration_s"] for each in parts)
     return row | {CORRECTION: Correction(footage, pointers, stored_s, key, sorted(stale)).as_json()}
+
+
+def _job_findings(parts: list[Row], row: Row) -> Row:
+    """Return the rectangles, overlays and clean end of these stored clips, in the time of the corrected one."""
+    findings = _common_rectangles(parts) | {OVERLAY_BOXES: retimed_repairs(parts, row).get(OVERLAY_BOXES, [])}
+    last = parts[-1]
+    if trim := clean_range(last):
+        findings |= {"clean_reason": last["clean_reason"], "clean_end_s": last["start_s"] + trim.end_s - row["start_s"]}
+    return findings
 
 
 def _in_clean_range(parts: list[Row], row: Row) -> Row:

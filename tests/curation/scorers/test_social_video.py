@@ -138,11 +138,16 @@ def test_a_recording_that_is_too_short_to_lose_its_end_is_still_trimmed_at_its_s
     assert _search().search(frames, FRAME, None, timeline.with_flaws([range(5)], "black frames")).frames == kept
 
 
-def test_a_screen_recording_loses_its_button_and_its_last_seconds(tmp_path):
+def write_recording(path):
+    """A phone's screen recording of 4.6 s, with a floating button at the right."""
     disc = "if(lt(hypot(X-488,Y-140),11),lum(X,Y)/4+150,if(lt(max(abs(X-488),abs(Y-140)),22),lum(X,Y)/4,lum(X,Y)))"
     graph = f"scale=512:288,setsar=1,geq=lum='{disc}':cb='cb(X,Y)':cr='cr(X,Y)'"
     command = ["ffmpeg", "-v", "error", "-i", film("bigbuckbunny.mp4"), "-t", "4.6", "-an", "-vf", graph]
-    subprocess.run([*command, "-preset", "ultrafast", tmp_path / "a.mp4"], check=True)
+    subprocess.run([*command, "-preset", "ultrafast", path], check=True)
+
+
+def test_a_screen_recording_loses_its_button_and_its_last_seconds(tmp_path):
+    write_recording(tmp_path / "a.mp4")
     segment = next(each for each in SourceStage(SourceSettings(overlays=True)).run(tmp_path / "a.mp4"))
     assert isinstance(segment, Segment)
     row = segment.clips[0].row
