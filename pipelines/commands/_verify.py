@@ -9,6 +9,7 @@ import click
 
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
+from pipelines.catalog.tables.unfinished import check_finished
 from pipelines.catalog.words.formatting import clip_count, count, some_of
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.curate import refuse
@@ -28,7 +29,7 @@ def command(dataset: str, repair: bool, address: str | None) -> None:
     """Check that a dataset with its shards, or an export, has every clip that it reports.
 
     Rows are counted and the sizes of files compared; no clip is decoded. `clipmill export --verify` also compares the
-    checksums of the shards. Exit code: 0 if nothing is missing, else 1.
+    checksums of the shards. Exit code: 0 if nothing is missing or unfinished, else 1.
     """
     opened = Dataset(dataset)
     storage = opened.storage
@@ -40,6 +41,7 @@ def command(dataset: str, repair: bool, address: str | None) -> None:
         check_is_dataset(opened)
         with in_parts(address):
             is_whole = _check_dataset(opened, repair)
+        is_whole &= _check_finished(opened)
         for name in storage.folders("shards"):
             again = shlex.join(["clipmill", "export", dataset, "--decision", name])
             is_whole &= _check_shards(Storage(storage.url(f"shards/{name}")), f"run: {again}")
@@ -65,6 +67,15 @@ def _check_dataset(dataset: Dataset, repair: bool) -> bool:
         way_out = f"run `{again}`, or `clipmill resume` for a job of the service"
     contents = f"{clip_count(verdict.clips)} of {count(verdict.videos)} videos"
     return _report(str(dataset), contents, verdict.problems, way_out)
+
+
+def _check_finished(dataset: Dataset) -> bool:
+    try:
+        check_finished(dataset)
+    except DatasetError as error:
+        click.echo(str(error))
+        return False
+    return True
 
 
 def _check_shards(storage: Storage, way_out: str) -> bool:

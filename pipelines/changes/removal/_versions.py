@@ -5,6 +5,7 @@ hold can be read at any moment, also after a kill. This comes before the newest 
 """
 
 import json
+from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
@@ -32,7 +33,12 @@ from curation.dataset.shard_listing import (
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.dataset.versions import Hold, Versions
 from pipelines.changes.removal.media import Show
-from pipelines.changes.removal.shards import _copy_others, _index, _updated, contents
+from pipelines.changes.removal.shards import _copy_others, _index, _updated, contents, log
+
+_DAMAGED = (
+    "warning: %s of the export %s has no intact copy, so these versions keep only the clips that can be read of it: "
+    "%s; export again, and keep that version instead"
+)
 
 
 class _Cleared(NamedTuple):
@@ -68,10 +74,12 @@ def _cleared_shards(versions: Versions, doomed: set[str], show: Show) -> dict[st
     if not held:
         return cleared
     copies, listed = HeldCopies(versions), {}
+    holders: dict[str, list[str]] = defaultdict(list)
     pooled = set(storage.list(versions.pool))
     for hold in versions.holds():
         for entry in entries(versions.listing(hold.name)):
             listed[entry["id"]] = entry
+            holders[entry["id"]].append(hold.name)
             if hold.kind == "name" and not pooled.issuperset([entry["id"] + TAR, entry["id"] + INDEX]):
                 copies.repair(entry, verify=False)  # its only copy can be in the hold's folder
     for folder in (*(inside(versions.export, split) for split in ("", *SPLITS)), versions.pool):
@@ -83,7 +91,7 @@ def _cleared_shards(versions: Versions, doomed: set[str], show: Show) -> dict[st
                 show(f"rewriting {stem}{TAR} for its holders")
                 intact = copies.repair(listed[its_id], verify=True)
                 if intact is None:
-                    show(f"{stem}{TAR} is damaged; its holders keep what can be read of it")
+                    log.warning(_DAMAGED, listed[its_id]["shard"] + TAR, versions.name, ", ".join(holders[its_id]))
                 cleared[its_id] = _clear(versions, intact or stem, doomed)
     return cleared
 

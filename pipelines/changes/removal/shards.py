@@ -5,6 +5,7 @@ folder's index.json are set aside under other names: a reader finds a whole tar,
 """
 
 import json
+import logging
 import tarfile
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -20,12 +21,14 @@ from curation.dataset.segment import add_member, parquet_bytes
 from curation.dataset.shard_listing import VersionError, add_version, read_listing, totals, write_listing
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from pipelines.catalog.words.formatting import clip_count
 from pipelines.changes.removal.media import Show, key, members
 from pipelines.export.shards.layout import GROUPS, OWN_DIGEST, SOURCES
 from pipelines.export.shards.summary import write_summary
 
 _ASIDE = ".removing"
 _MEMBERS = ("mp4", "json", "txt")
+log = logging.getLogger("clipmill.remove")
 
 
 def _export_folders(storage: Storage) -> list[str]:
@@ -131,9 +134,13 @@ def _rewrite(storage: Storage, stem: str, doomed: set[str]) -> None:
     if storage.exists(f"{stem}.tar") and any(key(each) not in doomed for each, _ in members(storage, f"{stem}.tar")):
         with storage.new_file(f"{stem}.tar") as file:
             offsets = _copy_others(storage, stem, doomed, file)
+    index = _index(storage, name + _ASIDE)
+    if index is not None and (lost := _unreadable(index, offsets, doomed)):
+        tar = storage.url(f"{stem}.tar")
+        log.warning("warning: %s was damaged, and lost %s of other videos; export again", tar, clip_count(lost))
     if not offsets:
         storage.remove(f"{stem}.tar")
-    elif (index := _index(storage, name + _ASIDE)) is not None:
+    elif index is not None:
         _replace(storage, name, _updated(index, offsets, int(storage.fs.size(storage.path(f"{stem}.tar")))))
     storage.remove(name + _ASIDE)
 
@@ -148,9 +155,18 @@ def _copy_others(storage: Storage, stem: str, doomed: set[str], file: IO[bytes])
     return offsets
 
 
+def _is_copied(clip_id: str, offsets: dict[str, int]) -> bool:
+    return all(f"{clip_id}.{kind}" in offsets for kind in _MEMBERS)
+
+
+def _unreadable(index: pa.Table, offsets: dict[str, int], doomed: set[str]) -> int:
+    """Count the clips that should have stayed in a shard, and could not be copied."""
+    return sum(not _is_copied(clip_id, offsets) for clip_id in set(index["clip_id"].to_pylist()) - doomed)
+
+
 def _updated(index: pa.Table, offsets: dict[str, int], size: int) -> pa.Table:
     """A shard's index for its new tar. It names no plan, so the next export looks at the shard again."""
-    rows = [row for row in index.to_pylist() if all(f"{row['clip_id']}.{kind}" in offsets for kind in _MEMBERS)]
+    rows = [row for row in index.to_pylist() if _is_copied(row["clip_id"], offsets)]
     for row in rows:
         row |= {f"{kind}_offset": offsets[f"{row['clip_id']}.{kind}"] for kind in _MEMBERS}
     outdated = (b"clipmill_plan", SOURCES, OWN_DIGEST)

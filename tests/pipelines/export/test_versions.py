@@ -20,6 +20,7 @@ from model.data.table import SampleTable
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decide
 from pipelines.changes.removal._versions import purge_versions
+from pipelines.changes.removal.shards import purge
 from pipelines.commands.main import main
 from pipelines.export.shards import _media
 from pipelines.export.shards.write import export
@@ -274,6 +275,24 @@ def test_a_takedown_rewrites_a_version_from_its_intact_copy(root, links):
     purge_versions(Storage(root), [min(before)], print)
     del before[min(before)]
     assert published(root / "versions/default/v1") == before
+
+
+def test_a_takedown_says_that_a_damaged_shard_has_lost_other_clips(root, caplog):
+    before = read(root / "shards/default")
+    command(root, "--keep", "v1")
+    harm(root / "shards/default/000000.tar", "truncated")
+    for step in (purge_versions, purge):
+        step(Storage(root), [min(before)], print)
+    lost = len(before) - 1 - len(read(root / "shards/default"))
+    assert f"000000.tar was damaged, and lost {lost} clips of other videos" in caplog.text
+    assert "keep only the clips that can be read of it: v1;" in caplog.text
+
+
+def test_a_dataset_with_an_unfinished_takedown_is_not_called_whole(root):
+    (root / REMOVAL).write_text("{}")
+    result = CliRunner().invoke(main, ["verify", str(root)])
+    assert result.exit_code == 1
+    assert "`clipmill remove` is running or did not finish" in result.output
 
 
 def test_a_takedown_finds_a_clip_whose_only_copy_is_in_a_named_version(root):
