@@ -138,7 +138,7 @@ class JoinedTable:
         return Joined(tuple(self._names), self._matched, clips, unknown, cleared, self._rounded_columns())
 
     def _rounded_columns(self) -> tuple[str, ...]:
-        """pandas makes floats of integers beside a missing value, and a CSV reader of those beyond 63 bits."""
+        """pandas makes floats of integers beside a missing value."""
         floats = [field.name for field in self._fields if pa.types.is_floating(field.type)]
         sql = 'SELECT count(*) FROM given WHERE isfinite("{0}"::DOUBLE) AND abs("{0}"::DOUBLE) >= {1}'
         return tuple(name for name in floats if number(self._con, sql.format(name, EXACT_FLOATS)))

@@ -1,13 +1,17 @@
 """`clipmill join`: add columns from a file to a dataset's clips."""
 
+import json
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import click
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
-from pyarrow import csv, json
+from pyarrow import csv
+from pyarrow import json as arrow_json
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
@@ -18,6 +22,7 @@ from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.decide import plainly
 
 _BATCH_ROWS, _BUFFER_BYTES = 8192, 8 << 20
+_INTEGER = r"^\s*[-+]?\d+\s*$"
 
 
 @click.command("join")
@@ -64,13 +69,37 @@ def _read(file: str) -> pa.RecordBatchReader:
         if suffix == "parquet":
             stored = pq.ParquetFile(Storage(file).open(""), pre_buffer=False, buffer_size=_BUFFER_BYTES)
             return pa.RecordBatchReader.from_batches(stored.schema_arrow, _batches(stored, file))
-        data = arrow_file(Storage(file).read(""))  # the types of text follow only from all its rows
-        if suffix == "jsonl":
-            return json.read_json(data).to_reader()
-        # An id such as 1234e567... must not become a number, nor the country "NA" a null.
-        types = csv.ConvertOptions(column_types={"clip_id": pa.string()}, null_values=[""], strings_can_be_null=True)
-        parsing = csv.ParseOptions(delimiter="," if suffix == "csv" else "\t", newlines_in_values=True)
-        return csv.read_csv(data, parse_options=parsing, convert_options=types).to_reader()
+        data = Storage(file).read("")  # the types of text follow only from all its rows
+        read = _read_jsonl if suffix == "jsonl" else partial(_read_csv, "," if suffix == "csv" else "\t")
+        table = read(data, [])
+        # Arrow makes floats of integers beyond 63 bits, such as hashes. As text they keep every digit.
+        if huge := [name for name, column in zip(table.column_names, table.columns, strict=True) if _is_huge(column)]:
+            as_text = read(data, huge)
+            for place, (name, column) in enumerate(zip(as_text.column_names, as_text.columns, strict=True)):
+                if name in huge and pc.all(pc.match_substring_regex(column, _INTEGER)).as_py():
+                    table = table.set_column(place, name, pc.utf8_trim_whitespace(column))
+        return table.to_reader()
+
+
+def _is_huge(column: pa.ChunkedArray) -> bool:
+    return pa.types.is_floating(column.type) and (pc.max(pc.abs(column)).as_py() or 0) >= 2**63
+
+
+def _read_csv(delimiter: str, data: bytes, as_text: list[str]) -> pa.Table:
+    # An id such as 1234e567... must not become a number, nor the country "NA" a null.
+    texts = dict.fromkeys(["clip_id", *as_text], pa.string())
+    types = csv.ConvertOptions(column_types=texts, null_values=[""], strings_can_be_null=True)
+    parsing = csv.ParseOptions(delimiter=delimiter, newlines_in_values=True)
+    return csv.read_csv(arrow_file(data), parse_options=parsing, convert_options=types)
+
+
+def _read_jsonl(data: bytes, as_text: list[str]) -> pa.Table:
+    table = arrow_json.read_json(arrow_file(data))
+    for name in as_text:  # Arrow cannot read a JSON number as text
+        values = (json.loads(line).get(name) for line in data.splitlines() if line.strip())
+        texts = pa.array([None if value is None else str(value) for value in values], pa.string())
+        table = table.set_column(table.column_names.index(name), name, texts)
+    return table
 
 
 def _batches(stored: pq.ParquetFile, file: str) -> Iterator[pa.RecordBatch]:
@@ -82,5 +111,5 @@ def _batches(stored: pq.ParquetFile, file: str) -> Iterator[pa.RecordBatch]:
 def _reading(file: str) -> Iterator[None]:
     try:
         yield
-    except pa.ArrowException as error:
+    except (pa.ArrowException, json.JSONDecodeError) as error:
         raise DatasetError(f"{file} cannot be read: {str(error).splitlines()[0]}") from None

@@ -84,6 +84,20 @@ def test_a_gate_compares_every_digit():
     assert [breaks(rule, {"start_pts": FIRST + step}) for step in range(2)] == [True, False]
 
 
+@pytest.mark.parametrize("suffix", ["csv", "jsonl"])
+def test_unsigned_hashes_in_a_text_file_keep_every_digit(tmp_path, suffix):
+    root, file = str(make_dataset(tmp_path / "data", clips=3, media=False)), tmp_path / f"hashes.{suffix}"
+    hashes = dict(zip(Dataset(root).clips()["clip_id"].to_pylist(), [2**64 - 1, 2**64 - 2, None], strict=True))
+    if suffix == "csv":
+        lines = ["clip_id,phash,mass", *(f"{key},{value or ''},1e30" for key, value in hashes.items())]
+    else:
+        lines = [json.dumps({"clip_id": key, "phash": value, "mass": 1e30}) for key, value in hashes.items()]
+    file.write_text("\n".join(lines))
+    assert CliRunner().invoke(main, ["join", root, str(file)]).exit_code == 0
+    found = clipmill.open(root).where(f"phash={2**64 - 2}").to_arrow(["phash", "mass"])
+    assert found.to_pylist() == [{"phash": str(2**64 - 2), "mass": 1e30}]
+
+
 def test_ids_are_not_rounded_to_floats_without_a_word(tmp_path):
     dataset = Dataset(make_dataset(tmp_path / "data", clips=1, media=False))
     table = dataset.clips().select(["clip_id"]).append_column("post_id", pa.array([float(FIRST)]))
