@@ -16,6 +16,7 @@ _PHRASE = re.compile(
 """Where a sentence or a phrase begins."""
 _NEEDS_MORE = re.compile(
     r"\b(?:\w{3,}ed|\w+ly|being|set|lit|laden|clad|made|worn|rich|close|appears?|seems?"
+    r"|strewn|hidden|overgrown|shown|seen|drawn|written|taken|held|hung|stuck|built|caught|\w+ed high"
     r"|(?:interact|lean|focus|engag|participat|rest|ly|li)(?:e?s|ing))$"
     r"|\b(?:puts?|putting|places|placing)\b(?:(?! (?:in|on|into|onto) ).)*$"
 )

@@ -27,6 +27,7 @@ from tests.synthetic import make_dataset
         ("A hand holds a small, white, *round thing, possibly a shoe.", "A hand holds a small, white, round thing."),
         ("A close-up of a plastic container filled with *beads.", "A close-up of a plastic container."),
         ("A box on a table is partially filled with *sand.", "A box on a table is partially filled with sand."),
+        ("A small cat hidden behind a *sofa.", "A small cat hidden behind a sofa."),
         ("Two children are interacting with a *goat.", "Two children are interacting with a goat."),
         ("A woman puts a cup on a *piano, with a smile.", "A woman puts a cup on a piano."),
         ("A dog runs *on a beach.", "A dog runs on a beach."),
