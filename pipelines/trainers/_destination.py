@@ -11,6 +11,7 @@ from curation.dataset.file_lock import file_locked
 from curation.dataset.storage import DESKTOP_FILES, Storage
 from pipelines.catalog.dataset import DatasetError
 
+BYTE_ORDER_MARK = "\ufeff"
 _PARTIAL = ".partial-"  # in the folder itself: trainers take every file beside the clips for a clip
 _LOCK = ".clipmill.lock"
 log = logging.getLogger("clipmill.export")

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pipelines.trainers._destination import Destination
+from pipelines.trainers._destination import BYTE_ORDER_MARK, Destination
 from pipelines.trainers._owners import Files, clip_id_of
 from pipelines.trainers.plan import DELETED, ExportPlan, LeftOut, Planned
 from pipelines.trainers.target import Bucket, Model
@@ -51,6 +51,13 @@ def trimmed_frames(clip: Planned, model: Model | None) -> int:
 def mark(text: str) -> str:
     """What the record keeps of a text that the export wrote."""
     return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def remove_byte_order_marks(out: Destination, files: Files) -> None:
+    """Some editors begin a file with this mark. Trainers read it as the first character of the trigger word."""
+    for name, text in out.captions(list(files)).items():
+        if text.startswith(BYTE_ORDER_MARK):
+            out.put(f"{name}.txt", text.removeprefix(BYTE_ORDER_MARK))
 
 
 def unused_captions(out: Destination, files: Files, plan: ExportPlan) -> list[str]:

@@ -8,6 +8,8 @@ data set has an `audio` block (helpers/data_backend/factory.py). MiniMax-H3 also
 main configuration: `init_backend_config` there does not pass that key on from a data set, whatever the manual says.
 The audio data set that it derives (`_inject_s2v_audio_configs`) has no repeats, and must fill a batch too.
 It trims clips for Wan to 8n+1 frames (`adjust_video_frames` in helpers/models/wan/model.py).
+Its threads can end before their queue has passed on the clips that they found, but its processes cannot
+(`compute_aspect_ratio_bucket_indices` in helpers/metadata/backends/base.py).
 """
 
 import json
@@ -121,7 +123,8 @@ TRAINER = Trainer(
     "simpletuner",
     (replace(WAN, frame_step=8, size_step_px=32), *(replace(model, size_step_px=64) for model in _ALIGNED_TO_64)),
     configure,
-    'set data_backend_config to "{folder}/multidatabackend.json" in SimpleTuner\'s configuration, and train',
+    'set data_backend_config to "{folder}/multidatabackend.json" in SimpleTuner\'s configuration, and '
+    "enable_multiprocessing to true, without which it can skip clips; then train",
     batch_size=_BATCH_SIZE,
     full_buckets=True,
 )

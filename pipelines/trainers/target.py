@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from curation.clips.delivery import Audio
-from pipelines.trainers._destination import Destination
+from pipelines.trainers._destination import BYTE_ORDER_MARK, Destination
 
 
 class Bucket(NamedTuple):
@@ -134,7 +134,8 @@ def _models(*names: str) -> tuple[Model, ...]:
 def captioned(folder: Path | Destination, buckets: Sequence[Bucket]) -> list[tuple[str, str]]:
     """The clips in an export's folder, by their names there, with their captions; also such as a person has added."""
     out = folder if isinstance(folder, Destination) else Destination(folder)
-    return [(f"{clip}.mp4", text) for clip, text in out.captions(out.clips(each.name for each in buckets)).items()]
+    texts = out.captions(out.clips(each.name for each in buckets))
+    return [(f"{clip}.mp4", text.removeprefix(BYTE_ORDER_MARK).strip()) for clip, text in texts.items()]
 
 
 def _unambiguous(buckets: Sequence[Bucket]) -> list[list[Bucket]]:

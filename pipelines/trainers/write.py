@@ -34,6 +34,7 @@ from pipelines.trainers._folder_edits import (
     TRIMMED,
     inherited_captions,
     mark,
+    remove_byte_order_marks,
     trimmed_frames,
     unused_captions,
 )
@@ -176,6 +177,7 @@ def _write(
     record.lengths = list(plan.lengths) if plan.at_pauses else []
     owner, done = Owner(dataset), Written(left_out=list(plan.left_out))
     before = dict(record.files)
+    remove_byte_order_marks(out, before)
     inherited = inherited_captions(out, before, plan)
     wanted = {name: clip for clip in plan.clips for name in clip.names}
     planned = wanted | plan.deleted

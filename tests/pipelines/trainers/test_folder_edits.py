@@ -53,6 +53,17 @@ def test_each_piece_keeps_its_own_caption(dataset: Dataset, tmp_path: Path) -> N
     assert len(list(tmp_path.glob("*/*.txt"))) == 3
 
 
+def test_what_an_editor_adds_to_a_caption_reaches_no_trainer(dataset: Dataset, tmp_path: Path) -> None:
+    export_for(dataset, replace(THREE, trainer="diffsynth"), tmp_path)
+    edited, only_saved, _ = sorted(tmp_path.glob("*/*.txt"))
+    edited.write_text("mine\r\n", encoding="utf-8-sig")
+    only_saved.write_text("cars", encoding="utf-8-sig")
+    _, written = export_for(dataset, replace(SMALLER, trainer="diffsynth"), tmp_path)
+    assert (written.captions_kept, written.captions_unused) == (1, [])
+    assert captions(tmp_path) == ["mine\n", "cars", "cars"]
+    assert [clip["prompt"] for clip in json.loads((tmp_path / "metadata.json").read_text())] == ["mine", "cars", "cars"]
+
+
 def test_a_deleted_video_stays_out_until_it_is_asked_for(dataset: Dataset, tmp_path: Path) -> None:
     export_for(dataset, THREE, tmp_path)
     first, second, third = sorted(tmp_path.glob("*/*.mp4"))
