@@ -7,8 +7,8 @@
 #   make test-install  the wheel, unpinned, with the newest and the lowest versions, and on Python 3.13 (CI: VERSIONS=short)
 #   make properties    property tests with twenty times as many, new examples (or TIMES=…)
 #   make sequences     the same for the state machine that changes datasets
-#   make test-long     those, the extended tests, a two-node cluster whose processes are killed, and
-#                      large models from the Hugging Face hub; each of LONG_GROUPS is a target too
+#   make test-long     those, the extended tests, a two-node cluster whose processes are killed, other people's
+#                      trainers, and large models from the Hugging Face hub; each of LONG_GROUPS is a target too
 #   make coverage      the lines and branches that no test of CI reaches (test-results/coverage/)
 #   make format        apply the code style
 #   TORCH=cuda make …  set up with the CUDA build of torch instead of the CPU build
@@ -19,7 +19,7 @@ PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d"
 TORCH ?= cpu
 GROUP := slow
 COVERED := quick,slow,extended
-LONG_GROUPS := long-benchmarks long-walk-throughs long-models long-training long-jobs long-datasets
+LONG_GROUPS := long-benchmarks long-walk-throughs long-trainers long-models long-training long-jobs long-datasets
 VERSIONS ?= newest lowest python3.13
 export ORT_DISABLE_TELEMETRY := 1
 # Clipmill refuses a GPU that torch cannot use, so the CPU build is not shown one.

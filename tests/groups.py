@@ -32,6 +32,7 @@ SLOW = ("ray", "browser", *dict.fromkeys(BY_FOLDER.values()))
 LONG_BY_PATH = {
     "test_benchmarks.py": "long-benchmarks",
     "test_walk_throughs.py": "long-walk-throughs",
+    "outside_trainers/": "long-trainers",
     "curation/": "long-models",
     "model/training/test_training_faults_on_hosts.py": "long-training",
     "model/": "long-models",

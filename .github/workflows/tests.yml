@@ -77,5 +77,5 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [long-benchmarks, long-walk-throughs, long-models, long-training, long-jobs, long-datasets, properties, sequences, coverage]
+        target: [long-benchmarks, long-walk-throughs, long-trainers, long-models, long-training, long-jobs, long-datasets, properties, sequences, coverage]
     steps: *steps

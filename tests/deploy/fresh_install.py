@@ -94,9 +94,11 @@ def find_python(folder: Path, version: str) -> str:
         return _uv(folder, "python", "find", "--system", "--no-python-downloads", version).strip()
     if not shutil.which("micromamba"):
         raise click.ClickException(f"no Python {version} is installed; get one with: uv python install {version}")
-    channel = ("--override-channels", "-c", "conda-forge")
-    _run(folder, "micromamba", "create", "-q", "-y", "-p", str(folder / "python"), *channel, f"python={version}")
-    return str(folder / "python/bin/python")
+    prefix = folder / f"python{version}"
+    if not (prefix / "bin/python").exists():
+        channel = ("--override-channels", "-c", "conda-forge")
+        _run(folder, "micromamba", "create", "-q", "-y", "-p", str(prefix), *channel, f"python={version}")
+    return str(prefix / "bin/python")
 
 
 def install(folder: Path, form: str, python: str) -> None:

@@ -13,6 +13,7 @@ import pytest
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError, render
 from tests.model.training.training_configs import FEW, small_run
+from tests.outside_trainers.environments import WITHOUT_NETWORK
 
 BLOCK_BYTES, HEADER_BYTES, ENDS_A_RECORD = 32768, 7, (1, 4)
 IN_TURN = """
@@ -51,8 +52,7 @@ def records(path: Path) -> list:
 def train_without_a_network(folder: Path, *configs, **variables: str) -> str:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("WANDB_")}
     environment |= {"WANDB_MODE": "offline", "WANDB_ERROR_REPORTING": "false", "HOME": str(folder)} | variables
-    isolated = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
-    command = [*isolated, sys.executable, "-c", IN_TURN, *map(render, configs)]
+    command = [*WITHOUT_NETWORK, sys.executable, "-c", IN_TURN, *map(render, configs)]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, stdin=subprocess.DEVNULL)
     assert done.returncode == 0, done.stderr
     return done.stderr

@@ -1,0 +1,74 @@
+"""Installs other people's trainers, each into an environment of its own, and runs them without a network.
+
+The environments stay in `.venv/trainers/`, because they take gigabytes to download.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.deploy.fresh_install import find_python
+
+
+class Release(NamedTuple):
+    requirements: tuple[str, ...]
+    day: str
+    """No package that was published later is installed: the trainers give no upper bounds."""
+
+
+RELEASES = {
+    "diffsynth": Release(("diffsynth[audio]==2.1.12",), "2026-10-23"),
+    "finetrainers": Release(("finetrainers==0.2.0", "av"), "2025-05-01"),
+    "simpletuner": Release(("simpletuner[cpu]==4.10.1",), "2026-10-23"),
+}
+PYTHON = "3.12"  # SimpleTuner's oldest
+FOLDER = Path(sys.prefix, "trainers")
+PROGRAMS = Path(__file__).with_name("programs")
+WITHOUT_NETWORK = ("unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "-")
+NO_TELEMETRY = {
+    "DIFFSYNTH_SKIP_DOWNLOAD": "true",
+    "DO_NOT_TRACK": "1",
+    "HF_HUB_DISABLE_TELEMETRY": "1",
+    "HF_HUB_OFFLINE": "1",
+    "ORT_DISABLE_TELEMETRY": "1",
+    "WANDB_ERROR_REPORTING": "false",
+    "WANDB_MODE": "disabled",
+}
+
+
+def install(trainer: str) -> Path:
+    """Return the trainer's environment, and make it first unless it has this release."""
+    release, environment = RELEASES[trainer], FOLDER / trainer
+    record = environment / "release.txt"
+    if record.exists() and record.read_text() == repr(release):
+        return environment
+    shutil.rmtree(environment, ignore_errors=True)
+    FOLDER.mkdir(exist_ok=True)
+    uv = [Path(sys.executable).with_name("uv"), "--quiet"]
+    # PyTorch's own index does not say when a file was published.
+    variables = {name: value for name, value in os.environ.items() if name != "UV_TORCH_BACKEND"}
+    subprocess.run([*uv, "venv", "--python", find_python(FOLDER, PYTHON), environment], check=True)
+    options = ["--python", environment, "--exclude-newer", release.day]
+    subprocess.run([*uv, "pip", "install", *options, *release.requirements], env=variables, check=True)
+    record.write_text(repr(release))
+    return environment
+
+
+def run(trainer: str, folder: Path, *command: object) -> None:
+    """Run a command of the trainer's environment in `folder`, which is also its home and holds its log."""
+    variables = NO_TELEMETRY | {
+        "CUDA_VISIBLE_DEVICES": "",
+        "HOME": str(folder),
+        "LANG": "C.UTF-8",
+        "OMP_NUM_THREADS": "1",
+        "PATH": f"{install(trainer)}/bin:{os.environ['PATH']}",
+        "PYTHONPATH": str(PROGRAMS),
+    }
+    log = folder / "trainer.log"
+    with log.open("w") as file:
+        words = [*WITHOUT_NETWORK, *map(str, command)]
+        done = subprocess.run(words, cwd=folder, env=variables, stdout=file, stderr=subprocess.STDOUT)
+    assert done.returncode == 0, f"{log} ends:\n{log.read_text()[-4000:]}"
