@@ -12,6 +12,7 @@ from click.testing import CliRunner
 import clipmill
 from pipelines.commands.main import COMMANDS, main
 from tests import results_plot
+from tests.groups import LONG_GROUPS
 from tests.references import FENCED, ROOT, regenerated
 
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted(ROOT.glob("docs/**/*.md"))]
@@ -91,6 +92,7 @@ def test_benchmark_modules_and_make_targets_exist(page):
     paths = {name: ROOT / name.replace(".", "/") for name in modules}
     assert not [name for name, path in paths.items() if not (path.is_dir() or path.with_suffix(".py").exists())]
     targets = re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), re.M)
+    targets += LONG_GROUPS
     assert set(re.findall(r"(?:`|^)make ([\w-]+)(?:[` ]|$)", text, re.M)) <= set(targets)
 
 
