@@ -162,6 +162,7 @@ def _lock_folder(output: Storage, run: str, locks: ExitStack) -> bool:
         output.remove(_LOCK)  # a frozen predecessor keeps the lock of the old file
     try:
         file = locks.enter_context(output.local(_LOCK).open("a"))
+        os.register_at_fork(after_in_child=file.close)  # decoding processes outlive a killed rank for a moment
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         raise Held("another `clipmill train` is running there") from None

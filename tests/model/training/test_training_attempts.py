@@ -1,5 +1,6 @@
 """The next attempt of a run takes over from a frozen one at once, and the frozen one changes nothing when it wakes."""
 
+import multiprocessing
 import os
 import signal
 import time
@@ -45,6 +46,22 @@ def save(output, step, value):
 
 def contents(output):
     return {name: read_file(output / name) for name in file_sizes(output) if "lease" not in name}
+
+
+def test_a_decoding_process_that_outlives_its_rank_does_not_keep_the_next_launch_out(tmp_path):
+    context = multiprocessing.get_context("fork")
+    meeting = context.Barrier(2, timeout=60)
+    decoder = context.Process(target=lambda: (meeting.wait(), meeting.wait()))
+    with ExitStack() as locks:
+        output_lock._lock_folder(Storage(tmp_path), "first", locks)
+        decoder.start()
+        meeting.wait()
+        with pytest.raises(lease.Held):
+            output_lock._lock_folder(Storage(tmp_path), "second", locks)
+    with ExitStack() as locks:
+        assert output_lock._lock_folder(Storage(tmp_path), "second", locks)
+    meeting.wait()
+    decoder.join()
 
 
 def test_a_replaced_attempt_changes_nothing(output, tmp_path, monkeypatch):
