@@ -38,6 +38,8 @@ from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
 from tests.released.stored import ARCHIVES, NEWEST, SAMPLE, unpacked
 
+WITH_ALL_SCORES = ("8d2c42f", "8a73374")  # releases after which no default score was added
+
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Each test gets the first release, the newest, and one that its name seeds. The rest of the matrix is long."""
@@ -124,7 +126,7 @@ def test_a_dataset_goes_on_with_the_models_that_its_profile_had(
     clipmill("curate", place / "job.yaml")
     assert used == [model]
     clipmill("score", dataset)  # the scores that came or changed after the release
-    may_lack_none = request.node.callspec.params["place"] == NEWEST
+    may_lack_none = request.node.callspec.params["place"].name.startswith(WITH_ALL_SCORES)
     assert used == [model, model] or (may_lack_none and used == [model])
     assert same(yaml.safe_load(asked)["models"], yaml.safe_load((dataset / "job.yaml").read_text())["models"])
     assert "searched in captions" not in clipmill("find", dataset, "a square", "-n", 1)
