@@ -144,7 +144,7 @@ def decide_command(
             data = _read_rules(path)
             rules = rules_of_data(data, where, scores, click.echo, base)
             if not (isinstance(data, dict) and data.get(EXTENDS) == name):
-                _warn_of_lost_rules(where, name, rules)
+                _warn_of_lost_rules(where, name, _sampling.applied(rules, sampling))
         elif base is not None:
             rules = base
         else:

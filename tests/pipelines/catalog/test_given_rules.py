@@ -64,3 +64,5 @@ def test_the_command_extends_a_preset_and_warns_when_rules_are_lost(clips, tmp_p
     assert "leave the preset out" in decide("extends: default", "--preset", "clean").stderr
     assert decide("{extends: default, height: null}").stderr == ""
     assert "replaces decision default, without its rules for crop, width. To add" in decide("frames: {min: 2}").stderr
+    repeated = [decide("frames: {min: 2}", "--validation", "50%") for _ in range(2)]
+    assert [(each.exit_code, each.stderr) for each in repeated] == [(0, "")] * 2
