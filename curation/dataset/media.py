@@ -34,18 +34,38 @@ class Media:
         key, slash, name = (media_file or "").partition("/")
         if not slash:
             return self._storage, f"media/{media_file}"
-        if key not in self._parts:  # a merge may have added it since
-            self._open_parts()
-        if key not in self._parts:
+        part = self._parts.get(key) or self._open_parts().get(key)  # a merge may have added it since
+        if part is None:
             raise FileNotFoundError(errno.ENOENT, f"parts.json has no part {key}", self._storage.url("parts.json"))
-        return self._parts[key].locate(name)
+        return part.locate(name)
+
+    def forget_parts(self) -> None:
+        """Look the parts up again: a tar that seems missing may be in one that was moved and merged again."""
+        self._parts = {}
 
     def read(self, media_file: str, offset: int, size: int) -> bytes:
+        try:
+            return self._read(media_file, offset, size)
+        except FileNotFoundError:
+            if not is_in_part(media_file):
+                raise
+        self.forget_parts()
+        return self._read(media_file, offset, size)
+
+    def _read(self, media_file: str, offset: int, size: int) -> bytes:
         storage, path = self.locate(media_file)
         return storage.read_range(path, offset, size)
 
     def read_many(self, ranges: Sequence[tuple[str, int, int]]) -> list[bytes | Exception]:
         """`read` of each, or why it failed. An object store gets the requests at once, and one for neighbours."""
+        found = self._read_many(ranges)
+        absent = (name for (name, _, _), each in zip(ranges, found, strict=True) if isinstance(each, FileNotFoundError))
+        if not any(map(is_in_part, absent)):
+            return found
+        self.forget_parts()
+        return self._read_many(ranges)
+
+    def _read_many(self, ranges: Sequence[tuple[str, int, int]]) -> list[bytes | Exception]:
         found: dict[int, bytes | Exception] = {}
         requests: dict[Any, list[ByteRange]] = defaultdict(list)  # by file system
         for number, (media_file, offset, size) in enumerate(ranges):
@@ -73,19 +93,20 @@ class Media:
 
     def sizes(self) -> dict[str, int]:
         """The bytes of each of those tars."""
-        self._open_parts()
         found = {name: size for name, (size, *_) in self._storage.stamps("media").items()}
-        for key, part in self._parts.items():
+        for key, part in self._open_parts().items():
             found |= {f"{key}/{name}": size for name, size in part.sizes().items()}
         return found
 
-    def _open_parts(self) -> None:
+    def _open_parts(self) -> dict[str, "Media"]:
         merged = read_parts(self._storage)
         try:
             parts = merged.parts if merged else ()
-            self._parts = {part.key: Media(Storage(part.location(self._storage))) for part in parts}
+            opened = {part.key: Media(Storage(part.location(self._storage))) for part in parts}
         except (ValueError, ImportError) as error:  # the package of a part's store is not installed here
             raise OSError(f"{self._storage.url('parts.json')}: {error}") from None
+        self._parts = opened
+        return opened
 
 
 def missing(media_file: str) -> str:

@@ -63,6 +63,7 @@ def routes(registry: Registry) -> APIRouter:
         try:
             if anew:
                 where.refresh()
+                where.dataset.media.forget_parts()
             found = where.stored(clip_id, place)
         except (DatasetError, SchemaError) as error:
             raise HTTPException(404, str(error)) from None

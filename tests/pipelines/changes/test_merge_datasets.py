@@ -201,6 +201,24 @@ def test_a_part_that_has_moved_is_named_and_found_again(parts: tuple[Dataset, Da
     assert [bool(clip.read_bytes()) for clip in clipmill.open(str(whole))] == [True] * (CLIPS + CLIPS // 2)
 
 
+@pytest.mark.parametrize("reader", ["one", "many", "dashboard"])
+def test_an_open_dataset_follows_a_part_that_was_moved_and_merged_again(parts, tmp_path, reader):
+    whole, clip_id = merged(parts)[0], ids(parts[1])[0]
+    row = next(row for row in whole.clips().to_pylist() if row["clip_id"] == clip_id)
+    place = row["media_file"], row["media_offset"], row["media_size"]
+    app = FastAPI()
+    app.include_router(routes(Registry([str(whole)])))
+    read = {
+        "one": lambda: whole.media.read(*place),
+        "many": lambda: whole.media.read_many([place])[0],
+        "dashboard": lambda: TestClient(app).get(f"/d/all/clip/{clip_id}.mp4").content,
+    }[reader]
+    before = read()
+    assert len(before) == row["media_size"]
+    merged([(tmp_path / "b").rename(tmp_path / "c")])
+    assert read() == before
+
+
 def test_a_locked_part_does_not_hold_up_a_removal(parts: tuple[Dataset, Dataset]) -> None:
     a, _ = parts
     whole, doomed = merged(parts)[0], ids(a)[0]
