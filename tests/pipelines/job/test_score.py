@@ -121,7 +121,7 @@ def test_no_kill_loses_a_score_or_has_it_measured_twice(
 ) -> None:
     """Killed at every change to the dataset, before it or after it, and run again."""
 
-    def measure(_: object, clip: FinishedClip, film_frames: int) -> None:
+    def measure(_: object, clip: FinishedClip, film_frames: int, _findings: object) -> None:
         clip.row |= {"motion_coarse": float(film_frames + len(clip.data)), "motion_coarse_model": "farneback"}
 
     monkeypatch.setattr(StoredClipStage, "take_up", measure)
