@@ -42,8 +42,13 @@ class Actor:
     def large(self, data):
         return socket.gethostname(), data
 
+def workers():
+    return [each["NodeID"] for each in ray.nodes() if each["Alive"] and each["NodeManagerHostname"] == "worker"]
+
 with cluster("auto"):
-    [node] = [each["NodeID"] for each in ray.nodes() if each["Alive"] and each["NodeManagerHostname"] == "worker"]
+    while len(workers()) > 1:  # the head lists a rebooted host's old node until its health checks have failed
+        time.sleep(0.5)
+    [node] = workers()
     options = {"scheduling_strategy": On(node, False), "runtime_env": {"env_vars": {"A": "1"}}}
     actor = ray.remote(Actor).options(num_cpus=1, **options).remote()
     print("ran on", ray.get(actor.large.remote(ray.put(bytes(10**7))), timeout=120)[0])
