@@ -181,6 +181,8 @@ class Membership(ExitStack):
             self._note(node, NO_ANSWER)
 
     def _checked(self, node: RayNode, asked_at: float, answer: "Future[Finding]") -> None:
+        if self._over.is_set():  # the marker may have been removed before the node looked for it
+            return
         try:
             finding, clock_problem = finding_of(answer, asked_at)
         except RayError:  # the node or its worker is lost; if it is still there, it is asked again

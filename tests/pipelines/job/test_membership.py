@@ -4,11 +4,14 @@ import socket
 import subprocess
 import sys
 import time
+from concurrent.futures import Future
+from types import SimpleNamespace
 
 import pytest
 import ray
 from click.testing import CliRunner
 
+from curation.dataset.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.commands.main import main
 from pipelines.errors import Refused
@@ -62,6 +65,22 @@ def test_a_job_is_refused_if_no_node_has_its_version(ray_cluster, tmp_path, monk
     with pytest.raises(Refused, match=r"no node can run stage source; \S+: runs another version of Clipmill"):
         curate(job(write_short_films(tmp_path / "videos", 1), tmp_path / "out"))
     assert not (tmp_path / "out").exists()
+
+
+@on_ray
+def test_a_node_that_is_checked_after_the_work_has_ended_is_not_blamed(ray_cluster, tmp_path, monkeypatch):
+    answer, questions, warnings = Future(), [], []
+
+    def ask_slow_node(node, check, needs):
+        questions.append((check, needs))
+        return SimpleNamespace(future=lambda: answer)
+
+    monkeypatch.setattr(membership, "ask_node", ask_slow_node)
+    with Membership(Storage(tmp_path), warnings.append):
+        [(check, needs)] = questions
+        assert check(needs).problem is None
+    answer.set_result(check(needs))
+    assert warnings == []
 
 
 @on_ray
