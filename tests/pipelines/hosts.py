@@ -163,8 +163,9 @@ class Host:
     def processes(self, title: str = "") -> list[psutil.Process]:
         """The host's processes whose command line contains the title."""
         own, found = os.readlink(f"/proc/{self._pid}/ns/pid"), []
-        for process in psutil.process_iter():
+        for pid in psutil.pids():  # process_iter caches processes, and a long test sees their ids reused
             with suppress(psutil.Error, OSError):
+                process = psutil.Process(pid)
                 if os.readlink(f"/proc/{process.pid}/ns/pid") == own and title in " ".join(process.cmdline()):
                     found.append(process)
         return found
