@@ -14,6 +14,7 @@ from curation.dataset import lists
 from curation.dataset._list_files import open_list
 from curation.dataset.lists import ListError, NoColumn
 from curation.dataset.path_lines import is_path_line
+from curation.fetch.parquet_footer import column_chunks
 
 _PARQUET_ROWS = 10_000
 _FILE_BYTES = 512  # on average; some writers store names as bytes too
@@ -75,16 +76,15 @@ def _table(kind: str, opened: IO[Any], wanted: lists._Wanted) -> lists._Table:
 def file_columns(stored: pq.ParquetFile) -> list[str]:
     """The columns that hold files: as bytes, or as `{bytes, path}` like Hugging Face's datasets."""
     metadata, sizes = stored.metadata, Counter[str]()
-    for group in map(metadata.row_group, range(metadata.num_row_groups)):
-        for chunk in map(group.column, range(group.num_columns)):
-            if chunk.physical_type == "BYTE_ARRAY":
-                sizes[chunk.path_in_schema] += chunk.total_uncompressed_size
-    least = _FILE_BYTES * max(metadata.num_rows, metadata.num_row_groups, 1)
-    return [
-        leaf.path.removesuffix(".bytes")
+    paths = [
+        leaf.path
         for leaf in map(stored.schema.column, range(metadata.num_columns))
-        if leaf.logical_type.type == "NONE" and sizes[leaf.path] >= least and not leaf.max_repetition_level
+        if leaf.physical_type == "BYTE_ARRAY" and leaf.logical_type.type == "NONE" and not leaf.max_repetition_level
     ]
+    for chunk in column_chunks(metadata, paths):
+        sizes[chunk.path] += chunk.size
+    least = _FILE_BYTES * max(metadata.num_rows, metadata.num_row_groups, 1)
+    return [path.removesuffix(".bytes") for path in paths if sizes[path] >= least]
 
 
 def _parquet(file: IO[bytes], name: str) -> Iterator[Records]:

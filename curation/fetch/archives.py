@@ -22,6 +22,7 @@ from curation.fetch.failures import failure_of
 from curation.fetch.identity import source_id
 from curation.fetch.location import file_system
 from curation.fetch.member import Member
+from curation.fetch.parquet_footer import ColumnChunk, column_chunks
 
 MEMBER_BYTES = 64 << 30
 MEMBERS = 1_000_000
@@ -60,6 +61,7 @@ class Archive:
         self._stack = ExitStack()
         self._by_name: dict[str, Stored] | None = None
         self._rows: tuple[str, int, int, Iterator[pa.RecordBatch]] | None = None  # column, group, next row in it
+        self._chunks: dict[str, list[ColumnChunk]] = {}  # by column
         with self._reading(), ExitStack() as stack:
             self.file = stack.enter_context(_seekable(uri))
             self.size = self.file.seek(0, 2)
@@ -157,14 +159,15 @@ class Archive:
         return memoryview(value.as_buffer())
 
     def _batches(self, column: str, group: int) -> Iterator[pa.RecordBatch]:
-        stored = self.parquet.metadata.row_group(group)
-        for chunk in map(stored.column, range(stored.num_columns)):
-            if chunk.path_in_schema in (column, f"{column}.bytes"):
-                size = chunk.total_uncompressed_size
-                if size > ROW_GROUP_BYTES:
-                    said = f"a row group holds more than the limit of {ROW_GROUP_BYTES >> 30} GiB; write smaller ones"
-                    raise CannotDecode("too_large", f"{self.uri}: {said}")
-                self.check(Stored(f"row group {group}", size, chunk.total_compressed_size))
+        if column not in self._chunks:
+            self._chunks[column] = column_chunks(self.parquet.metadata, [column, f"{column}.bytes"])
+        for chunk in self._chunks[column]:
+            if chunk.row_group != group:
+                continue
+            if chunk.size > ROW_GROUP_BYTES:
+                said = f"a row group holds more than the limit of {ROW_GROUP_BYTES >> 30} GiB; write smaller ones"
+                raise CannotDecode("too_large", f"{self.uri}: {said}")
+            self.check(Stored(f"row group {group}", chunk.size, chunk.compressed_size))
         return iter(self.parquet.iter_batches(1, [group], [column], use_threads=False))
 
     def _in_zip(self) -> Iterator[Stored]:

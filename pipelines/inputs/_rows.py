@@ -16,6 +16,7 @@ from curation.dataset.list_layout import Layout, ListedClip, Video
 from curation.dataset.lists import ListError
 from curation.dataset.path_lines import MAY_BE_MORE, Line, split_line
 from curation.dataset.records import Records, file_columns, read_records
+from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.member import Member
 from curation.fetch.signature import VIDEO_SUFFIXES
@@ -187,7 +188,10 @@ def _embedded(uri: str, column: str, reading: Reading) -> Iterator[Found]:
 
 def video_column(archive: Archive, asked: str) -> str | None:
     """The column of a Parquet file in which videos are embedded. `asked`: the spec's `input.column`."""
-    files = file_columns(archive.parquet)
+    try:
+        files = file_columns(archive.parquet)
+    except (pa.ArrowException, OSError, ValueError) as error:
+        raise CannotDecode("damaged_archive", f"{archive.uri}: not a readable parquet file ({error})") from error
     if asked != "uri":
         return asked if asked in files else None
     return next((each for each in files if "video" in each.lower() or each.lower() in VIDEO_SUFFIXES), None)

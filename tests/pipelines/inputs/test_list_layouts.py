@@ -5,6 +5,7 @@ import gzip
 import io
 import json
 import zipfile
+from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -14,6 +15,8 @@ import pytest
 from hypothesis import given
 
 import pipelines.inputs.sources
+from curation.errors import CannotDecode
+from curation.fetch.archives import Archive
 from pipelines.errors import Refused
 from pipelines.inputs.found import Found
 from pipelines.inputs.sources import InputError
@@ -221,3 +224,27 @@ def test_a_damaged_input_is_read_or_refused_by_name(kind: str, damage: Damage, e
             described(path)
         except InputError as error:
             assert path.name in str(error)  # noqa: PT017  # most are read
+
+
+def contradict_footer(path, leaf):
+    """Mark an optional column as required. In the footer's schema, that mark comes just before the name."""
+    optional, required = b"\x25\x02", b"\x25\x00"
+    name = bytes([0x18, len(leaf)]) + leaf.encode()
+    path.write_bytes(path.read_bytes().replace(optional + name, required + name))
+
+
+def test_a_parquet_list_whose_footer_contradicts_itself_is_refused_by_name(tmp_path):
+    path = saved(tmp_path / "list.parquet", {"url": "a.mp4", "caption": "a dog"})
+    contradict_footer(path, "caption")
+    with pytest.raises(InputError, match=r"list\.parquet: not a readable parquet file"):
+        described(path)
+
+
+@pytest.mark.parametrize("leaf", ["video", "bytes"])
+def test_an_embedded_video_whose_footer_contradicts_itself_fails_by_name(tmp_path, leaf):
+    video = bytes(2000) if leaf == "video" else {"bytes": bytes(2000), "path": "a.mp4"}
+    path = saved(tmp_path / "list.parquet", {"video": video, "caption": "a dog"})
+    contradict_footer(path, leaf)
+    assert len(described(path)) == 1
+    with closing(Archive("parquet", str(path))) as archive, pytest.raises(CannotDecode, match=r"list\.parquet"):
+        archive.content_id("video/000000")
