@@ -198,6 +198,7 @@ def phone(one_browser: Browser) -> Iterator[Page]:
 def test_a_finger_drags_a_threshold_and_sees_the_clips_beside_it(phone: Page, server: str, root: Path) -> None:
     opened(phone, server)
     card = phone.get_by_label("motion.coarse", exact=True).locator("xpath=ancestor-or-self::section")
+    expect(card.locator(".edge .clip").first).to_be_visible()  # these load last, and move the handle down
     handle = card.locator(".q-slider__thumb").first
     handle.scroll_into_view_if_needed()
     box = handle.bounding_box()
