@@ -14,6 +14,7 @@ from functools import partial
 from itertools import count, pairwise
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from hypothesis import HealthCheck, Phase
 from hypothesis import strategies as st
@@ -435,9 +436,12 @@ class Sequences(RuleBasedStateMachine):
     @rule(data=st.data(), is_interleaved=st.booleans())
     def prune(self, data, is_interleaved):
         name = data.draw(st.sampled_from(["p", "q", "all"] if self.is_copied else ["p", "q"]))
+        if name == "all":  # the oracle has no pruned clips, so no part's choice may arrive afterwards and keep one
+            self.merge(None)
 
         def meanwhile():
-            dropped = [each for each in self.editable() if self.oracles[each[0]].value("choice", each[1]) == "drop"]
+            in_time = [(where, clip) for where, clip in self.editable() if name != "all" or where == "all"]
+            dropped = [(where, clip) for where, clip in in_time if self.oracles[where].value("choice", clip) == "drop"]
             if is_interleaved and dropped:
                 where, clip = data.draw(st.sampled_from(dropped))
                 clip_id = self.rows(where)[clip].clip_id
@@ -620,6 +624,29 @@ def test_a_confirmed_mark_reaches_later_clips_and_a_merge_where_it_can_be_dismis
         steps.merge(None)
         assert steps.oracles["all"].value("overlay", Frames(1, *SHORT)) is False
         steps.check("p")
+
+
+def test_a_clip_that_a_part_keeps_after_the_copy_was_pruned_is_reported_and_a_new_merge_has_it(videos, tmp_path):
+    with in_process():
+        steps = Sequences(videos, first_datasets(videos, tmp_path / "original"), tmp_path / "copy")
+        clip = Frames(1, 0, 20)
+        clip_id = steps.rows("p")[clip].clip_id
+        clipmill.open(steps.path("p")).where(f"clip_id={clip_id}").drop()
+        steps.oracles["p"].say("choice", clip, "drop")
+        steps.merge(None, copy=True)
+        assert clipmill.prune(steps.path("all"), ["default"]).clips == 1
+
+        clipmill.open(steps.path("p")).where(f"clip_id={clip_id}").keep()
+        steps.oracles["p"].say("choice", clip, "keep")
+        steps.merge(None)
+        assert export(str(steps.path("all")), "default")["errors"] == 1
+        files = steps.path("all").glob("shards/default/*/errors.parquet")
+        errors = [row for file in files for row in pq.read_table(file).to_pylist()]
+        assert [(row["clip_id"], row["reason"]) for row in errors] == [(clip_id, "media_missing")]
+
+        steps.folders["all"] = "new"
+        steps.merge(None)
+        steps.export_shards("all")
 
 
 @pytest.mark.long
