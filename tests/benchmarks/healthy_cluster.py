@@ -36,6 +36,13 @@ def start_node(host: Host, *options: str) -> None:
     wait_until(lambda: host.processes("raylet/raylet"), 300, lambda: command.output, _LOOK_S)
 
 
+def cluster_status(head: Host) -> str:
+    """Return what `ray status` prints, which is an error while the head is starting."""
+    command = head.start("ray", "status", "--address=head:6379", RAY_AUTH_MODE="token")
+    command.wait()
+    return command.output
+
+
 class Side:
     """A cluster of this checkout, or of a release."""
 
@@ -54,6 +61,8 @@ class Side:
         worker.file(TOKEN).parent.mkdir()
         shutil.copy(head.file(TOKEN), worker.file(TOKEN))
         start_node(worker, "--join=head:6379")
+        # A raylet runs before it has registered, and a job that sees only one of the two CPUs is refused.
+        wait_until(lambda: "/2.0 CPU" in cluster_status(head), 300, lambda: cluster_status(head), _LOOK_S)
 
     def curate(self, name: str, core: int) -> Cost:
         """Run a job with all of the cluster's processes, and those that they start, on this core."""
