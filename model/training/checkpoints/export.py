@@ -50,7 +50,8 @@ def export_stage(trainer: StageTrainer, destination: Folder) -> Folder:
             for name, p in trainer.model.unet.named_parameters()
             if _wanted(trainer, p)
         }
-    on_first_rank(partial(_write_result, trainer, weights, destination), trainer.ranks.control)
+        # The mask embedding and a learned c_in are copied while writing, and must be the averages too.
+        on_first_rank(partial(_write_result, trainer, weights, destination), trainer.ranks.control)
     return destination
 
 

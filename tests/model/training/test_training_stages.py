@@ -16,6 +16,7 @@ from model.tasks import ImageToVideo, Interpolation, Orbit, VideoModel
 from model.tasks.camera_lora import LoraAdapters
 from model.training import run as training_run
 from model.training.checkpoints.starting_point import starting_point
+from model.training.reports.validation import sample_like
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
 from model.training.stage import StageTrainer
@@ -75,6 +76,38 @@ def test_other_tasks_train_and_sample(tmp_path: Path, shards: Path, name: str, t
     if name == "interpolation":
         assert model.mask_embedding is not None
         assert model.mask_embedding.z_m.abs().max() > 0, "the mask was learned"
+
+
+@pytest.mark.parametrize(
+    "stage",
+    [
+        *(f"preset: {name}, learned_c_in: scale, {FEW}" for name in ("video-320", "multi-view")),
+        f"preset: image-to-video-320, learned_c_in: function, {FEW}",
+        f"preset: interpolation, {FEW}",
+        "preset: camera-horizontal",
+    ],
+    ids=["text", "orbit", "image", "interpolation", "lora"],
+)
+def test_the_exported_model_gives_the_video_that_was_validated(
+    tmp_path: Path, shards: Path, stage: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    validated = []
+
+    def sample_and_note(model: VideoModel, *asked: Any) -> torch.Tensor:
+        validated.append((asked, sample_like(model, *asked)))
+        return validated[-1][1]
+
+    monkeypatch.setattr("model.training.reports.validation.sample_like", sample_and_note)
+    stages = [f"{stage}, frames: 3, ema_decay: 0.9, learning_rate: 0.02"]
+    is_lora = "camera" in stage
+    if is_lora:
+        stages.insert(0, f"preset: image-to-video-320, name: base, frames: 3, steps: 1, {FEW}")
+    result = run(small_run(tmp_path, shards, *stages, validate=2))
+    exported = VideoModel.load(tmp_path / "01-base/model" if is_lora else result)
+    if is_lora:
+        LoraAdapters(exported.unet).load(result)
+    [(asked, video)] = validated
+    torch.testing.assert_close(sample_like(exported, *asked), video, atol=1e-4, rtol=0)
 
 
 def test_what_every_rank_holds_whole_trains_beside_sharded_weights(tmp_path: Path, shards: Path) -> None:
