@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from curation.dataset.shard_listing import VersionError
 from curation.fetch.store_errors import is_refusal
+from curation.stored_records import NewerFormat
 
 log = logging.getLogger("clipmill.train")
 _Result = TypeVar("_Result")
@@ -27,7 +28,7 @@ _PERMANENT_CODES = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS, errno.
 
 def is_passing(error: BaseException) -> bool:
     """Return whether the same read or write may work later, without anybody's help."""
-    if not isinstance(error, OSError) or isinstance(error, (*_PERMANENT_KINDS, VersionError)):
+    if not isinstance(error, OSError) or isinstance(error, (*_PERMANENT_KINDS, VersionError, NewerFormat)):
         return False
     return error.errno not in _PERMANENT_CODES and not is_refusal(error.__cause__)
 

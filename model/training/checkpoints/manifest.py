@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 from model.training._output import (
     Folder,
     create_file,
@@ -63,7 +64,11 @@ class PassingCheckpointProblem(CheckpointProblem, OSError):
 
 @dataclass(frozen=True)
 class Manifest:
-    """What a checkpoint says about itself."""
+    """What a checkpoint says about itself.
+
+    Version 0.9 deletes a checkpoint whose manifest has any other key, even `format`. New facts go into `notes` or
+    `settings`.
+    """
 
     step: int
     settings: dict[str, Any]  # what must be the same to go on from it
@@ -92,15 +97,25 @@ def write_manifest(folder: Folder, manifest: Manifest) -> None:
 
 
 def parse_manifest(folder: Folder, step: int) -> Manifest:
-    """Return the manifest of a checkpoint, without looking at its files. Raises DamagedCheckpoint."""
-    path = path_of(folder, step) / MANIFEST
+    """Return the manifest of a checkpoint, without looking at its files.
+
+    Raises:
+        DamagedCheckpoint: it is not what was written.
+        CheckpointProblem: a newer version has written it.
+    """
+    path, checksum = path_of(folder, step) / MANIFEST, None
     try:
-        fields = dict(json.loads(read_file(path)))
-        if fields.pop(_CHECKSUM, None) not in (None, _checksum(fields)):
-            raise ValueError("wrong checksum")
-        return Manifest(**fields)
-    except (ValueError, TypeError) as error:
-        raise DamagedCheckpoint(f"{path} is damaged ({error})") from error
+        fields = parse_record(dict, read_file(path), path)
+        checksum = fields.pop(_CHECKSUM, None)
+        if checksum not in (None, _checksum(fields)):
+            raise DamagedCheckpoint(f"{path} is damaged (wrong checksum)")
+        return parse_record(Manifest, fields, path)
+    except NewerFormat as error:
+        raise CheckpointProblem(str(error)) from None
+    except DamagedRecord as error:
+        if checksum is None:
+            raise DamagedCheckpoint(str(error)) from None
+        raise CheckpointProblem(f"{path} is intact, but needs a newer Clipmill; upgrade this one") from error
 
 
 def _checksum(fields: dict[str, Any]) -> int:

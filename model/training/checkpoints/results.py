@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
 from model.data.shards import DataError
 from model.tasks.camera_lora import CONFIG_FILE
@@ -195,11 +196,11 @@ def _flaw(result: Folder, sizes: dict[str, int], record: _Record | None) -> str:
 
 def _read_record(folder: Folder) -> _Record | None:
     try:
-        return _Record(**json.loads(read_file(folder / _RECORD)))
+        return parse_record(_Record, read_file(folder / _RECORD), folder / _RECORD)
     except FileNotFoundError:
         return None
-    except (ValueError, TypeError) as error:
-        raise CheckpointProblem(f"{folder / _RECORD} is damaged ({error}); restore it, or delete it") from error
+    except DamagedRecord as error:
+        raise CheckpointProblem(f"{error}; restore it, or delete it") from error
 
 
 def _crc32(path: Path) -> int:

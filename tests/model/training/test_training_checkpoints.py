@@ -2,10 +2,12 @@
 
 import errno
 import io
+import json
 import os
 import shutil
 import threading
 import time
+import zlib
 from dataclasses import replace
 from pathlib import Path
 
@@ -63,6 +65,33 @@ def flip_a_bit(path, at=0.5):
     data = bytearray(path.read_bytes())
     data[int(len(data) * at)] ^= 1
     path.write_bytes(data)
+
+
+def rewrite_manifest(folder, step, changes):
+    path = path_of(folder, step) / "manifest.json"
+    fields = json.loads(path.read_text()) | changes
+    del fields["crc32"]
+    path.write_text(json.dumps(fields | {"crc32": zlib.crc32(json.dumps(fields, sort_keys=True).encode())}))
+
+
+def test_a_checkpoint_with_an_unknown_key_is_resumed(folder):
+    rewrite_manifest(folder, 2, {"added_later": 1})
+    assert resumed(opened(folder)) == {2.0}
+
+
+@pytest.mark.parametrize("changes", [{"format": 2}, {"files": ["in another form"]}])
+def test_a_checkpoint_of_a_newer_version_is_refused_and_stays(folder, changes):
+    rewrite_manifest(folder, 2, changes)
+    before = sorted(folder.rglob("*"))
+    with pytest.raises(CheckpointProblem, match="newer Clipmill"):
+        resumed(opened(folder))
+    assert sorted(folder.rglob("*")) == before
+
+
+def test_a_manifest_has_no_key_for_which_version_0_9_would_delete_its_checkpoint(folder):
+    fields = json.loads((path_of(folder, 2) / "manifest.json").read_text())
+    assert fields.pop("crc32") == zlib.crc32(json.dumps(fields, sort_keys=True).encode())
+    assert set(fields) == {"step", "settings", "ema_updates", "files", "held_out", "metadata_crc32", "notes"}
 
 
 DAMAGE = {
