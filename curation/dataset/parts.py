@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path, local_uri
 from curation.fetch.store_urls import canonical
+from curation.stored_records import DamagedRecord, parse_record
 
 NAME = "parts.json"
 
@@ -66,11 +67,12 @@ def canonical_uri(storage: Storage) -> str:
 def read_parts(storage: Storage) -> Parts | None:
     """None for a dataset that is not merged. Raises OSError, also for a damaged file."""
     try:
-        data = json.loads(storage.read(NAME))
-        return Parts(tuple(Part(**each) for each in data["parts"]), data["copied"], tuple(data.get("left_out", ())))
+        fields = parse_record(dict, storage.read(NAME), storage.url(NAME))
+        required = {"parts": None, "copied": None}  # with their defaults, an emptied file would pass
+        return parse_record(Parts, required | fields, storage.url(NAME))
     except (FileNotFoundError, NotADirectoryError):
         return None
-    except (ValueError, KeyError, TypeError):
+    except DamagedRecord:
         raise OSError(f"{storage.url(NAME)} is damaged; restore it, or merge the parts into a new folder") from None
 
 

@@ -16,7 +16,7 @@ import json
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from typing import Literal
 
@@ -44,6 +44,7 @@ from curation.dataset.shard_listing import (
 )
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
+from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 FOLDER = "versions"
 HOLD_FILE = "hold.json"
@@ -104,14 +105,13 @@ class Versions:
         """Return the hold of this name, if there is one."""
         path = f"{self.folder(name)}/{HOLD_FILE}"
         try:
-            stored = json.loads(self.storage.read(path))
-            if stored.get("format", _HOLD_FORMAT) > _HOLD_FORMAT:
-                raise VersionError(f"{self.storage.url(path)} was written by a newer Clipmill; upgrade this one")
-            known = {field.name: stored[field.name] for field in fields(Hold) if field.name in stored}
-            return Hold(**known | {"name": name})
+            stored = parse_record(dict, self.storage.read(path), self.storage.url(path), newest=_HOLD_FORMAT)
+            return parse_record(Hold, stored | {"name": name}, path, newest=_HOLD_FORMAT)
         except FileNotFoundError:
             return None
-        except (ValueError, TypeError, AttributeError):
+        except NewerFormat as error:
+            raise VersionError(str(error)) from None
+        except DamagedRecord:
             raise VersionError(f"{self.storage.url(path)} is damaged; restore it, or delete its folder") from None
 
     def holds(self, *, caches: bool = False) -> list[Hold]:

@@ -10,11 +10,11 @@ video beside the same in coarse mosaic, and who prefers the mosaic is not counte
 
 from __future__ import annotations
 
-import json
 from collections import Counter, defaultdict
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
+from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 from model.evaluation.elo import Rating, ratings
 from model.evaluation.errors import EvaluationError
 
@@ -55,17 +55,16 @@ class Vote:
 
 def read_study(folder: Path) -> Study:
     """A study that was made. Raises EvaluationError."""
+    path = folder / "study.json"
     try:
-        said = json.loads((folder / "study.json").read_text(encoding="utf-8"))
-        tasks, checks = (
-            {each["id"]: Task(**each | {"files": tuple(each["files"]), "models": _pair(each["models"])})
-             for each in said[kind]}
-            for kind in ("tasks", "checks")
-        )  # fmt: skip
-        return Study(folder, tuple(said["models"]), said["questions"], said["votes"], tasks, checks)
+        said = parse_record(dict, path.read_bytes(), path)
+        by_id = {kind: {each["id"]: each for each in said[kind]} for kind in ("tasks", "checks")}
+        return parse_record(Study, said | by_id | {"folder": folder}, path)
     except FileNotFoundError as error:
         raise EvaluationError(f"{folder}: no study; make one with `clipmill evaluate study make`") from error
-    except (ValueError, KeyError, TypeError) as error:
+    except (DamagedRecord, NewerFormat) as error:
+        raise EvaluationError(str(error)) from error
+    except (KeyError, TypeError) as error:
         raise EvaluationError(f"{folder}/study.json: damaged ({error})") from error
 
 
@@ -86,10 +85,9 @@ def read_votes(study: Study) -> list[Vote]:
 def parse_vote(line: bytes) -> Vote | None:
     """The vote of a line, None if it is none."""
     try:
-        vote = Vote(**json.loads(line))
-    except (ValueError, TypeError):
+        return parse_record(Vote, line, "votes.jsonl")
+    except DamagedRecord:
         return None
-    return vote if all(isinstance(each, str) for each in asdict(vote).values()) else None
 
 
 @dataclass(frozen=True)
@@ -139,7 +137,3 @@ def score(study: Study, votes: list[Vote]) -> Score:
 def prefers_mosaic(study: Study, vote: Vote) -> bool:
     """Whether this answer shows that its rater does not look."""
     return vote.task in study.checks and vote.winner != study.checks[vote.task].files[0]
-
-
-def _pair(models: list[str] | None) -> tuple[str, str] | None:
-    return (models[0], models[1]) if models else None

@@ -25,6 +25,7 @@ import numpy as np
 import torch
 
 from curation.machine import cpu_count
+from curation.stored_records import parse_record
 from model.data.loader import load_batches
 from model.data.sample import TrainingSample
 from model.data.selection import select
@@ -124,7 +125,7 @@ def _write(path: Path, data: dict[str, Any]) -> None:
 
 
 def _read(folder: Path) -> Trial:
-    trial = Trial(**json.loads((folder / "trial.json").read_text()))
+    trial = parse_record(Trial, (folder / "trial.json").read_bytes(), folder / "trial.json")
     places: dict[str, Any] = {
         name: str(folder / getattr(trial, name)) for name in ("train", "only", "held_out", "videos")
     }

@@ -21,6 +21,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.decisions.rules import write_share
+from curation.stored_records import DamagedRecord, parse_record
 from pipelines.ablation.draws import Draw, DrawError, draw
 from pipelines.ablation.subsets import SHARES, ablate
 from pipelines.ablation.trials import Load, Progress, Start, TrialError, last_word, run_trials
@@ -160,14 +161,10 @@ def _opened(folder: Path) -> Study | None:
     if not path.exists():
         return None
     try:
-        said = json.loads(path.read_text())
-        del said["version"]
-        lists = {name: tuple(said["asked"][name]) for name in ("axes", "decisions")}
-        asked = Asked(**said.pop("asked") | lists)
-        comparisons = tuple(Comparison(**each) for each in said.pop("comparisons"))
-        return Study(folder=folder, asked=asked, comparisons=comparisons, load=Load(**said.pop("load")), **said)
-    except (ValueError, KeyError, TypeError) as error:
-        raise StudyError(f"{path}: damaged ({error}); remove {folder}, or choose another --output") from None
+        said = parse_record(dict, path.read_bytes(), path, key="version")
+        return parse_record(Study, said | {"folder": folder}, path)
+    except DamagedRecord as error:
+        raise StudyError(f"{error}; remove {folder}, or choose another --output") from None
 
 
 def _axis(dataset: Dataset, axis: str) -> Comparison:

@@ -30,6 +30,7 @@ from curation.dataset.large_columns import reordered
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.storage import Storage
+from curation.stored_records import parse_record
 from curation.url_secrets import PublicError
 from workers.tasks import each
 
@@ -170,7 +171,9 @@ class Dataset:
         """Return a JSON file of this kind. Raises FileNotFoundError, or DatasetError with the way out."""
         data = self.storage.read(name)
         with suppress(ValueError):
-            if isinstance(record := json.loads(data), kind):
+            if kind is not list:
+                return parse_record(kind, data, self.storage.url(name))
+            if isinstance(record := json.loads(data), list):
                 return record
         raise DatasetError(f"{self.storage.url(name)} is damaged; restore it, or {way_out}")
 

@@ -8,6 +8,7 @@ import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
+from curation.stored_records import parse_record
 from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows.journal import Change
@@ -55,7 +56,7 @@ def finish_writes(catalog: Catalog) -> None:
     except FileNotFoundError:
         return
     if "fields" in saved:
-        _carry_out(catalog, Writes(**saved))
+        _carry_out(catalog, parse_record(Writes, saved, storage.url(WRITES)))
     else:  # an earlier release has written the journal, and noted the clips that it split
         judge_corrected(catalog, parents=saved)
         storage.remove(WRITES)

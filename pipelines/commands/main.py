@@ -16,6 +16,7 @@ import click
 
 from curation import machine
 from curation.cluster.connection import KEPT, is_chosen
+from curation.stored_records import DamagedRecord, NewerFormat
 from curation.url_secrets import without_secrets
 from curation.version import __version__
 
@@ -115,6 +116,8 @@ class _LazyGroup(click.Group):
         except KeyboardInterrupt:
             click.echo(f"\nclipmill: interrupted; {KEPT}. Continue with: {again()}", err=True)
             sys.exit(130)
+        except (DamagedRecord, NewerFormat) as error:  # any command may meet a stored record
+            raise click.ClickException(str(error)) from None
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)

@@ -4,6 +4,7 @@ import json
 from typing import Any, NamedTuple
 
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 from pipelines.errors import Refused
 from pipelines.spec import Spec
 
@@ -30,10 +31,10 @@ def asked_filters(spec: Spec) -> dict[str, Any]:
 def read_job_filters(storage: Storage) -> JobFilters | None:
     """Raises Refused if the file is damaged."""
     try:
-        return JobFilters(**json.loads(storage.read(NAME)))
+        return parse_record(JobFilters, storage.read(NAME), storage.url(NAME))
     except FileNotFoundError:
         return None
-    except (ValueError, TypeError):
+    except DamagedRecord:
         raise Refused(f"{storage.url(NAME)} is damaged; delete it, and run the command again") from None
 
 

@@ -4,6 +4,7 @@ import json
 from typing import NamedTuple
 
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 from pipelines.errors import Refused
 
 NAME = ".short-shots.json"
@@ -19,10 +20,10 @@ class Lowered(NamedTuple):
 def read_lowered(storage: Storage) -> Lowered | None:
     """Raises Refused if the file is damaged."""
     try:
-        return Lowered(**json.loads(storage.read(NAME)))
+        return parse_record(Lowered, storage.read(NAME), storage.url(NAME))
     except FileNotFoundError:
         return None
-    except (ValueError, TypeError):
+    except DamagedRecord:
         raise Refused(f"{storage.url(NAME)} is damaged; delete it, and lower clips.min once more") from None
 
 

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any, Literal
 
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 NAME = "service.json"
 RUN_FILE = "run.yaml"
@@ -106,17 +107,13 @@ def write_record(storage: Storage, record: Record) -> None:
 def read_record(storage: Storage, name: str) -> Record | None:
     """The record of the dataset `name`; None when it is not the service's job. Raises BadRecord."""
     try:
-        data = json.loads(storage.read(NAME))
+        record = parse_record(Record, storage.read(NAME), storage.url(NAME), key="version")
     except (FileNotFoundError, NotADirectoryError):
         return None
-    except (OSError, ValueError) as error:
+    except (DamagedRecord, NewerFormat) as error:
+        raise BadRecord(str(error)) from None
+    except OSError as error:
         raise BadRecord(f"{storage.url(NAME)}: {error}") from None
-    try:
-        if data.pop("version") != 1:
-            raise BadRecord(f"{storage.url(NAME)}: written by another version of clipmill")
-        record = Record(**data)
-    except (AttributeError, KeyError, TypeError) as error:
-        raise BadRecord(f"{storage.url(NAME)}: not a job's record ({error})") from None
     return record.but(id=name)  # a folder that was moved is called by its new name
 
 

@@ -17,6 +17,8 @@ from typing import Any, Literal, get_args
 
 from itsdangerous import BadSignature, URLSafeTimedSerializer
 
+from curation.stored_records import NewerFormat, parse_record
+
 Role = Literal["read", "submit", "admin"]
 ROLES: tuple[Role, ...] = get_args(Role)
 """Each may do what those before it may: look; submit, and manage one's own jobs; manage everybody's."""
@@ -130,8 +132,10 @@ class TokenStore:
                 return {"key": "", "tokens": []}
             if (stamp := (found.st_mtime_ns, found.st_ino)) != self._read_at:
                 try:
-                    data = json.loads(self.path.read_text(encoding="utf-8"))
-                    [Token(**each) for each in data["tokens"]]
+                    data = parse_record(dict, self.path.read_bytes(), self.path)
+                    [Token(**each) for each in data["tokens"]]  # an unknown key may restrict a token: never ignore it
+                except NewerFormat as error:
+                    raise TokenError(str(error)) from None
                 except (OSError, ValueError, TypeError, KeyError) as error:
                     raise TokenError(f"{self.path}: not a file of tokens ({error})") from None
                 self._data, self._read_at = data, stamp

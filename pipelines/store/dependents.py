@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.parts import Part, Parts, canonical_uri, read_parts
 from curation.dataset.storage import Storage
+from curation.stored_records import NewerFormat, parse_record
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.identity import dataset_id
 from pipelines.errors import Refused
@@ -97,7 +98,7 @@ def was_part(storage: Storage, merged: Dataset, key: str) -> bool:
 def _entries(storage: Storage) -> Iterator[Dependent]:
     for name in (f"{_FOLDER}/{name}" for name in storage.list(_FOLDER)):
         try:
-            entry = json.loads(storage.read(name))
+            entry = parse_record(dict, storage.read(name), storage.url(name))
             place = Part("", entry["uri"], entry["relative"]).location(storage)
             yield Dependent(name, entry["id"], entry["key"], place, _is_there(place), entry["media"])
         except (ValueError, KeyError, TypeError):
@@ -107,6 +108,8 @@ def _entries(storage: Storage) -> Iterator[Dependent]:
 def _is_there(place: str) -> bool:
     try:
         return read_parts(Storage(place)) is not None
+    except NewerFormat:
+        return True
     except (OSError, ValueError, ImportError):
         return False
 

@@ -23,6 +23,7 @@ from typing import NamedTuple
 import pyarrow as pa
 
 from curation.errors import CannotDecode
+from curation.stored_records import NewerFormat, parse_record
 from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.tables.media import stored_media
@@ -125,12 +126,10 @@ def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Reco
     out, there = Destination(folder), None
     if (text := out.text(_RECORD)) is not None:
         try:
-            there = Record(**json.loads(text))
-            if there.version != 1:
-                raise ValueError
+            there = parse_record(Record, text, _RECORD, key="version")
             if there.sizing:
                 Sizing.parse(there.sizing)
-        except (ValueError, TypeError, AttributeError):
+        except (ValueError, NewerFormat):
             raise DatasetError(f"{folder}/{_RECORD} is damaged, or of a later version: use a new folder") from None
     if there is None:
         if other := out.entries():

@@ -7,7 +7,11 @@ from typing import NamedTuple
 
 import pytest
 
+from curation.dataset.parts import read_parts
+from curation.dataset.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
+from pipelines.job.job_filters import read_job_filters
+from pipelines.job.lowered_minimum import read_lowered
 
 
 @dataclass
@@ -37,3 +41,21 @@ def test_a_newer_format_is_refused_whatever_its_keys():
     with pytest.raises(NewerFormat, match=r"a\.json was written by a newer Clipmill"):
         parse_record(Inner, '{"format": 2}', "a.json")
     assert parse_record(Inner, '{"format": 2, "name": "a"}', "a.json", newest=2) == Inner("a")
+
+
+@pytest.mark.parametrize(
+    ("name", "read", "fields"),
+    [
+        ("parts.json", read_parts, {"parts": [{"key": "a", "uri": "b", "later": 1}], "copied": True}),
+        (".job-filters.json", read_job_filters, {"decision": "default", "asked": {}, "saved": None}),
+        (".short-shots.json", read_lowered, {"before_s": 2, "now_s": 1}),
+    ],
+)
+def test_the_records_of_a_dataset_follow_these_rules(tmp_path, name, read, fields):
+    def read_with(**more):
+        (tmp_path / name).write_text(json.dumps(fields | more))
+        return read(Storage(tmp_path))
+
+    assert read_with(later=1) == read_with() is not None
+    with pytest.raises(NewerFormat, match=name):
+        read_with(format=2)

@@ -14,9 +14,10 @@ import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, TypeVar
 
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
 from model.training.launch.failures import KeepsFailing
 from model.training.output_lock import Replaced, confirm_current
@@ -24,6 +25,7 @@ from model.training.output_lock import Replaced, confirm_current
 log = logging.getLogger("clipmill.train")
 ATTEMPTS, FAULT = "attempts.json", "fault.json"
 _FORMAT = 1
+_Kind = TypeVar("_Kind")
 _UNKNOWN = "it was killed, or its machine went down"
 FAULTS_OF_A_BAD_HOST = 3
 _FAULT_COUNTS_S = 24 * 3600.0
@@ -70,6 +72,12 @@ class Record:
     is_memory: bool = False  # a rank ran out of it
 
 
+@dataclass
+class _Stored:
+    attempts: list[Record]
+    kept_s: dict[str, float]
+
+
 class History:
     """The attempts of a run, as they were when it was read.
 
@@ -81,17 +89,18 @@ class History:
         """Read the file. One that is damaged is no reason to refuse a run, which then starts another.
 
         Raises:
-            OSError: the store does not answer.
+            OSError: the store does not answer, or a newer version has written the file.
         """
         self._storage = Storage(output)
         self.records: list[Record] = []
         self.kept_s: dict[str, float] = {}
         try:
-            if stored := retry(lambda: _read(self._storage, ATTEMPTS), f"reading {self._storage.url(ATTEMPTS)}"):
-                self.records = [Record(**_with_positions(each)) for each in stored["attempts"]]
-                self.kept_s = dict(stored["kept_s"])
-        except (ValueError, TypeError, KeyError) as error:
-            log.warning("%s is damaged (%s); earlier attempts are forgotten", self._storage.url(ATTEMPTS), error)
+            stored = retry(lambda: _read(_Stored, self._storage, ATTEMPTS), f"reading {self._storage.url(ATTEMPTS)}")
+            self.records, self.kept_s = stored.attempts, stored.kept_s
+        except FileNotFoundError:
+            pass  # a new run
+        except DamagedRecord as error:
+            log.warning("%s; earlier attempts are forgotten", error)
 
     def write(self) -> None:
         """Store it. A full disk does not end a run through its records. Raises Replaced."""
@@ -209,21 +218,13 @@ def leave_fault(output: str, fault: Fault) -> None:
 
 
 def _fault_of(storage: Storage, attempt: str) -> Fault | None:
-    with suppress(OSError, ValueError, TypeError):
-        fault = Fault(**_with_positions(_read(storage, FAULT)))
+    with suppress(OSError, DamagedRecord):
+        fault = _read(Fault, storage, FAULT)
         if fault.attempt == attempt:
             return fault
     return None
 
 
-def _with_positions(stored: dict[str, Any]) -> dict[str, Any]:
-    return stored | {key: Position(*stored[key]) for key in ("reached", "saved") if key in stored}
-
-
-def _read(storage: Storage, name: str) -> dict[str, Any]:
-    """Return a file's content, which is empty without the file."""
+def _read(kind: type[_Kind], storage: Storage, name: str) -> _Kind:
     storage.fs.invalidate_cache()  # other processes write it
-    try:
-        return dict(json.loads(storage.read(name)))
-    except FileNotFoundError:
-        return {}
+    return parse_record(kind, storage.read(name), storage.url(name), newest=_FORMAT)

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from curation.dataset.shard_listing import VersionError, inside
 from curation.dataset.versions import Hold
 from curation.fetch.input_policy import from_environment
+from curation.stored_records import parse_record
 from curation.url_secrets import without_secrets
 from model.data.faults import is_passing
 from model.data.retrying_storage import RetryingStorage
@@ -55,7 +56,7 @@ class RunData:
         self.pins: dict[DataSource, Pin] = {}
         self._earlier: list[str] = []
         try:
-            record = json.loads(self._output.read(FILE))
+            record = parse_record(dict, self._output.read(FILE), self._output.url(FILE))
             self._id, self.updates = record["id"], int(record["updates"])
             self._earlier = list(record.get("earlier_versions", []))
             for each in record["exports"]:

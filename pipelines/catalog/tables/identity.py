@@ -3,6 +3,7 @@
 import json
 import uuid
 
+from curation.stored_records import parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.tables.locks import exclusive
 
@@ -24,6 +25,6 @@ def dataset_id(dataset: Dataset) -> str:
         except OSError:
             return storage.url()
     try:
-        return str(json.loads(storage.read(ID_FILE))["id"])
+        return str(parse_record(dict, storage.read(ID_FILE), storage.url(ID_FILE))["id"])
     except (ValueError, KeyError, TypeError):
         raise DatasetError(f"{storage.url(ID_FILE)} is damaged; restore it, or delete it to get a new id") from None

@@ -1,9 +1,9 @@
 """The files that say that a change of a dataset has begun and not ended. `transaction` finishes these."""
 
-import json
 from typing import NamedTuple
 
 from curation.dataset import parts, versions
+from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError
 
 REMOVAL = versions.REMOVAL
@@ -27,10 +27,10 @@ class Held(NamedTuple):
 def read_held(dataset: Dataset) -> Held | None:
     """A damaged file is taken to say that all is still to do. Only a merge changes the clips of a merged dataset."""
     try:
-        held = Held(**json.loads(dataset.storage.read(HELD)))
+        held = parse_record(Held, dataset.storage.read(HELD), dataset.storage.url(HELD))
     except (FileNotFoundError, NotADirectoryError):
         return None
-    except (ValueError, TypeError):
+    except DamagedRecord:
         held = None
     if held is None or held.command not in (JOB, MERGE):
         return Held(MERGE if dataset.storage.exists(parts.NAME) else JOB)

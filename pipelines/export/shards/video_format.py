@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from curation.clips.delivery import AS_STORED, OutputFormat, Size
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import DatasetError
 
 CODECS = ("stored", "h264")
@@ -59,11 +60,13 @@ def _recorded(storage: Storage, path: str) -> OutputFormat:
     if not storage.exists(path):
         return AS_STORED
     try:
-        saved = json.loads(storage.read(path))
+        saved = parse_record(dict, storage.read(path), storage.url(path))
         size = saved["size"] and tuple(saved["size"])
         header_crop = saved.get("header_crop", False)
         video = OutputFormat(saved["codec"], size, saved["fps"], saved["even_motion"], header_crop)
         return _checked(replace(video, quality=saved.get("quality", video.quality)))
+    except DamagedRecord as error:
+        raise DatasetError(f"{error}; export with --codec to replace it") from None
     except (ValueError, TypeError, KeyError) as error:
         raise DatasetError(f"{path} is damaged ({error}); export with --codec to replace it") from None
 
