@@ -5,6 +5,7 @@ CUDA's autocast becomes the CPU's, which lowers the precision of nearly the same
 """
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 from unittest import mock
@@ -63,8 +64,14 @@ class _Device(TorchFunctionMode):
 @contextmanager
 def simulated_cuda(*, bf16: bool = True) -> Iterator[set[torch.dtype]]:
     """Yields the dtypes that have been on the device. `bf16`: whether it claims to support that."""
-    init = torch.autocast.__init__
+    init, submit = torch.autocast.__init__, ThreadPoolExecutor.submit
+
+    def with_device(work: Any, *args: Any, **kwargs: Any) -> Any:
+        with device:  # a mode belongs to one thread, and a real device to all
+            return work(*args, **kwargs)
+
     with (
+        mock.patch.object(ThreadPoolExecutor, "submit", lambda self, *a, **k: submit(self, with_device, *a, **k)),
         mock.patch.object(torch.autocast, "__init__", lambda self, device_type, *a, **k: init(self, "cpu", *a, **k)),
         mock.patch.object(torch.cuda, "is_bf16_supported", return_value=bf16),
         mock.patch.object(torch.cuda, "mem_get_info", return_value=(20 << 30, 24 << 30)),

@@ -15,8 +15,8 @@ one; PP-OCR's is within a third from 5 % of the height (tests/curation/scorers/t
 
 import functools
 import math
-import threading
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -187,15 +187,17 @@ def _craft_by_torch(state: Mapping[str, Any], device: str) -> Callable[[NDArray[
     network.eval().to(device, memory_format=torch.channels_last)
 
     mean, std = (torch.from_numpy(each).to(device) for each in (_CRAFT_MEAN, _CRAFT_STD))
-    turn = threading.Lock()  # several threads feed the device, whose memory holds one batch
+    # Several threads feed the device, whose memory holds one batch. The network stays on one that lasts, because torch
+    # keeps cuDNN's plans for each thread, and does not free them when the thread ends.
+    device_thread = ThreadPoolExecutor(1, "craft")
 
     def maps(images: NDArray[np.uint8]) -> NDArray[np.float32]:
-        with turn, torch.inference_mode(), torch.autocast(mean.device.type, torch.bfloat16):
+        with torch.inference_mode(), torch.autocast(mean.device.type, torch.bfloat16):
             there = ((torch.from_numpy(images).to(device) - mean) / std).permute(0, 3, 1, 2)  # channels last in memory
             found: NDArray[np.float32] = network(there)[0].float().cpu().numpy()
         return found
 
-    return maps
+    return lambda images: device_thread.submit(maps, images).result()
 
 
 class PPOCRTextArea:
