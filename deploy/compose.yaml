@@ -6,6 +6,7 @@
 #   FILMS=/path/to/films docker compose -f deploy/compose.yaml up -d
 #
 # Then http://127.0.0.1:8080 (log in with the token) and http://127.0.0.1:3000 (Grafana: admin, the password in deploy/secrets).
+# For GPUs, add compose.gpu.yaml.
 name: clipmill
 
 x-clipmill: &clipmill

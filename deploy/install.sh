@@ -15,7 +15,7 @@ python3 -m venv "$target"
 set -- --quiet --compile-bytecode --python "$target/bin/python" --override "$here/overrides.txt"
 [ -n "${FIND_LINKS:-}" ] && set -- "$@" --find-links "$FIND_LINKS"
 [ -n "${TORCH_BACKEND:-}" ] && set -- "$@" --torch-backend "$TORCH_BACKEND"
-"$target/bin/uv" pip install "$@" --constraint "$here/constraints-cpu.txt" "$here/..[s3,azure,gcs,serve,web]"
+"$target/bin/uv" pip install "$@" --constraint "$here/constraints-cpu.txt" "$here/..[s3,azure,gcs,serve,web,wandb]"
 if [ "$kind" = gpu ] && ! "$target/bin/python" -c 'import sys, torch; sys.exit(not torch.version.cuda)'; then
     echo "install.sh: the installed torch has no CUDA; check TORCH_BACKEND and FIND_LINKS, and use a new folder" >&2
     exit 1

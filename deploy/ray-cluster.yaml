@@ -5,7 +5,7 @@
 #
 # Every machine needs: ssh for `ssh_user`, /opt/clipmill from `deploy/install.sh /opt/clipmill`, the same shared folder for
 # inputs and datasets (or object storage), and ~/.ray/auth_token (0600), the same file everywhere.
-# A firewall must allow 6379 and 10002-19999 between the machines.
+# A firewall must allow 6379 and 10002-19999 between the machines, and for training also 32768-60999.
 cluster_name: clipmill
 provider:
   type: local

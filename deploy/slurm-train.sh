@@ -7,10 +7,12 @@
 # with 143, and the job is queued again. Pre-emption leaves them the partition's GraceTime: it must cover one checkpoint.
 # After a passing failure, the tasks start again in the same allocation. Slurm itself requeues a job that loses a node.
 # There is no torchrun, which would kill them sooner. `clipmill` must be on the PATH, and `output` shared by all nodes.
+# --mem=0 asks for all of a node's memory, since every rank builds the whole network there before it is sharded.
 #SBATCH --job-name=clipmill-train
 #SBATCH --ntasks-per-node=8
 #SBATCH --gpus-per-node=8
 #SBATCH --cpus-per-task=8
+#SBATCH --mem=0
 #SBATCH --time=24:00:00
 #SBATCH --signal=USR1@600
 #SBATCH --requeue

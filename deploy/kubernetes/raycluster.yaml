@@ -157,6 +157,7 @@ spec:
                   valueFrom: { secretKeyRef: { name: ray-token, key: auth_token } }
                 - { name: HF_HOME, value: /data/cache/huggingface }
                 - { name: CLIPMILL_WEIGHTS, value: /data/cache/weights }
+                - { name: TORCHINDUCTOR_CACHE_DIR, value: /data/cache/inductor } # a new pod need not compile again
               envFrom: [{ secretRef: { name: clipmill-storage, optional: true } }]
               ports: [{ name: metrics, containerPort: 8090 }]
               resources:

@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from collections import Counter
 from collections.abc import Iterator
 from fnmatch import fnmatch
@@ -77,6 +78,24 @@ def test_the_gpu_image_and_the_training_pods_have_what_nccl_needs_for_rdma() -> 
     limits = group["template"]["spec"]["containers"][0]["resources"]["limits"]
     assert limits["nvidia.com/gpu"] == "8"
     assert any(name.startswith("rdma/") for name in limits)
+
+
+@pytest.mark.parametrize("unit", ["ray", "worker"])
+def test_the_units_that_start_ranks_may_lock_memory_for_rdma(unit: str) -> None:
+    assert "LimitMEMLOCK=infinity" in (DEPLOY / "systemd" / f"clipmill-{unit}.service").read_text().splitlines()
+
+
+def test_the_images_have_every_extra_that_users_need() -> None:
+    extras = tomllib.loads((DEPLOY.parent / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    [installed] = re.findall(r"\.\.\[(.+)\]", (DEPLOY / "install.sh").read_text())
+    assert set(installed.split(",")) == {name for name in extras if extras[name]} - {"dev"}
+
+
+def test_compose_for_gpus_needs_no_cpu_image_and_gives_ray_the_cards() -> None:
+    plain, gpu = (yaml.safe_load((DEPLOY / f"compose{kind}.yaml").read_text())["services"] for kind in ("", ".gpu"))
+    assert set(gpu) == {name for name, service in plain.items() if "clipmill:cpu" in service["image"]}
+    [device] = gpu["ray"]["deploy"]["resources"]["reservations"]["devices"]
+    assert device["capabilities"] == ["gpu"]
 
 
 def test_cpu_and_gpu_images_can_join_one_cluster() -> None:
