@@ -5,7 +5,8 @@ from __future__ import annotations
 import gc
 import logging
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -25,7 +26,7 @@ from model.training.checkpoints.manifest import (
     Manifest,
     newest_manifest,
 )
-from model.training.checkpoints.results import UNFINISHED, is_finished, load_result, origin_settings
+from model.training.checkpoints.results import UNFINISHED, is_finished, keep_model, load_result, origin_settings
 from model.training.checkpoints.starting_point import learned_c_in, starting_point, token_width
 from model.training.launch.attempt import Attempt, launch_id
 from model.training.launch.history import Position
@@ -46,7 +47,7 @@ from model.training.stage_data.samples import StageData, motion_map, stage_data
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
 from model.training.step.cost import MemoryEstimate
 from model.training.step.hardware import Hardware
-from model.training.step.layout import Layout, choose_layout
+from model.training.step.layout import Footprint, Layout, choose_layout
 from model.training.step.rehearsal import rehearse
 from model.training.step.workload import Workload, is_trained
 
@@ -86,8 +87,8 @@ def run(
             own_output(config.output, ranks.control, "choose another `output`"),
             stop_on_signal(stop),
             attempt.running(launch, retries),
+            _holding_data(config, ranks, attempt),
         ):
-            _hold_data(config, ranks)
             return _train_stages(config, ranks, attempt)
 
 
@@ -134,13 +135,19 @@ def _has_begun(config: TrainConfig) -> bool:
     return is_there(output_folder(config.output) / "config.yaml") or is_there(stage_folder(config, 1))
 
 
-def _hold_data(config: TrainConfig, ranks: Ranks) -> None:
-    """Let the first rank hold the run's versions. Raises DataError, or a passing OSError, on every rank."""
+@contextmanager
+def _holding_data(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> Iterator[None]:
+    """Let the first rank hold the run's versions, and undo that if the attempt is refused.
+
+    Raises DataError, or a transient OSError, on every rank.
+    """
+    data: RunData | None = None
 
     def hold() -> None:
+        nonlocal data
         try:
             data = RunData(config.output)
-            if not _has_begun(config):  # an attempt that was refused binds the run to nothing
+            if not _has_begun(config):  # an attempt that ended while starting binds the run to nothing
                 data.release()
             data.hold(config)
         except OSError as error:
@@ -148,7 +155,14 @@ def _hold_data(config: TrainConfig, ranks: Ranks) -> None:
                 raise
             raise DataError(str(error)) from error
 
-    on_first_rank(hold, ranks.control)
+    try:
+        on_first_rank(hold, ranks.control)
+        yield
+    except Exception as error:
+        if data is not None and attempt.is_refused_by(error):
+            with suppress(OSError):  # the refusal is what the user needs to know
+                data.undo_hold()
+        raise
 
 
 def _pinned_data(config: TrainConfig, stage: StageConfig) -> tuple[DataConfig, list[str]]:
@@ -175,16 +189,21 @@ def _train_stage(
     free = _memory_budget(ranks)
     run_data = RunData(config.output)
     watch = DataWatch(run_data, config) if run_data.pins else None
-    shrinks = attempt.memory_faults(number)
-    trainer = prepare(config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked, shrinks=shrinks)
+    failed = attempt.failed_layout(number)
+    trainer = prepare(config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked, below=failed)
     if first:
         _check_later(config, number, trainer.model, ranks, free)
-    if ranks.first:
-        write_file(folder / UNFINISHED, b"This stage has not written its result yet.\n")
+    assert trainer.layout is not None
+    footprint = trainer.layout.footprint
+
+    def on_accepted(step: int) -> None:
+        attempt.note_layout(footprint)
+        on_first_rank(partial(_begin_files, config, number, step), ranks.control)
+
     has_result = True
     try:
         validation = Validation(trainer) if config.saving.validate_every else None
-        trainer.run(validation, _held_out_loss(trainer), watch, attempt)
+        trainer.run(validation, _held_out_loss(trainer), watch, attempt, on_accepted)
     except ClipsRemoved:
         log.warning("%s: `clipmill remove` has changed its data; reopening it at step %d", stage.name, trainer.step)
         has_result = False
@@ -199,6 +218,15 @@ def _train_stage(
         gc.collect()
     torch.cuda.empty_cache()  # does nothing without CUDA
     return has_result
+
+
+def _begin_files(config: TrainConfig, number: int, step: int) -> None:
+    """Make the first changes to the output for a stage that resumes from `step`."""
+    folder = stage_folder(config, number)
+    if step < config.stages[number - 1].steps:
+        keep_model(folder, step)
+    write_file(folder.parent / "config.yaml", render(config).encode())
+    write_file(folder / UNFINISHED, b"This stage has not written its result yet.\n")
 
 
 def _held_out_loss(trainer: StageTrainer) -> HeldOutLoss | None:
@@ -252,13 +280,15 @@ def prepare(
     reading: bool = False,
     layout: Layout | None = None,
     shrinks: int = 0,
+    below: Footprint | None = None,
 ) -> StageTrainer:
-    """Everything a stage needs, checked before the first step.
+    """Everything a stage needs, checked before the first step. It writes nothing.
 
     Args:
         reading: a run may be going on in the same folder. No layout is chosen then.
         layout: in place of the one that suits the hardware best.
-        shrinks: how often to take the next smaller layout, because real steps have run out of memory.
+        shrinks: how often to take the next smaller layout.
+        below: a layout with which a real step has run out of memory.
 
     Raises:
         ConfigError: sizes, ranks or memory do not fit.
@@ -279,14 +309,12 @@ def prepare(
         config = replace(config, compute=compute_of(config.compute, stage))
         return StageTrainer(config, stage, folder, model, data, ranks, stop_asked=stop_asked, reading=True)
     layout = layout or checked_layout(config, stage, model, _hardware(config, ranks, free))
+    if below is not None:
+        layout = layout.below(below)
     for _ in range(shrinks):
         layout = layout.smaller() or layout
-    log.log(logging.WARNING if shrinks else logging.INFO, "%s: layout: %s", stage.name, layout)
+    log.log(logging.WARNING if below or shrinks else logging.INFO, "%s: layout: %s", stage.name, layout)
     log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, layout.memory, free / 2**30, ranks.device)
-    if ranks.first:
-        write_file(folder.parent / "config.yaml", render(config).encode())
-        folder.mkdir(parents=True, exist_ok=True)
-    dist.barrier(ranks.control)
     trainer = StageTrainer(layout.applied_to(config), stage, folder, model, data, ranks, stop_asked=stop_asked)
     if (instead := rehearse(trainer.passes, layout, ranks)) is None:
         trainer.layout = layout

@@ -31,6 +31,7 @@ from model.training.checkpoints.checkpoint import (
     losses_by_step,
 )
 from model.training.checkpoints.manifest import TIMED
+from model.training.checkpoints.model_files import WEIGHTS
 from model.training.checkpoints.results import origin_settings
 from model.training.checkpoints.schedule import SaveSchedule
 from model.training.launch.attempt import Attempt
@@ -138,7 +139,8 @@ class StageTrainer:
         )
         self._places = np.concatenate(places)
         self.step = 0
-        self.versions = RunData(config.output).settings()  # those that the weights were last trained on
+        self._versions_now = on_first_rank(lambda: RunData(config.output).settings_of(config, stage), ranks.control)
+        self.versions = self._versions_now  # those that the weights were last trained on
         self._lockstep = Lockstep(ranks, stop_asked, per_step=len(places), finish_within_s=FINISH_WITHIN_S)
         self.layout: Layout | None = None  # if one was chosen; `config` has its values
         self._data_wait = DataWait(stage)
@@ -157,8 +159,12 @@ class StageTrainer:
         held_out: HeldOutLoss | None = None,
         watch: DataWatch | None = None,
         attempt: Attempt | None = None,
+        on_accepted: Callable[[int], None] = lambda step: None,
     ) -> None:
         """Train from the newest checkpoint, or the beginning, to the last step.
+
+        Args:
+            on_accepted: called with the step that it resumes from, once no checkpoint can refuse the stage any more.
 
         Raises:
             NonFiniteLoss, TooManyBadUpdates: before the update, without saving weights that may be the cause.
@@ -169,8 +175,9 @@ class StageTrainer:
         self._attempt = attempt or self._attempt
         self._lockstep.stalls, self._lockstep.data_watch = self._attempt.watch, watch
         self.resume()
+        on_accepted(self.step)
         if self.step < stage.steps:
-            self.versions = RunData(self.config.output).settings()
+            self.versions = self._versions_now
         self._attempt.begin_stage(stage.name, self.step, self._kept_s)
         if self.step:
             log.info("%s resumes from step %d", stage.name, self.step)
@@ -334,8 +341,9 @@ class StageTrainer:
             )
         if self._bad_updates.in_a_row > recovery.most_skipped:
             raise TooManyBadUpdates(
-                f"{what}, and the {recovery.most_skipped} updates before it were skipped. Their samples are in {path} "
-                "and the files beside it. Look at these clips, lower learning_rate, or raise recovery.most_skipped"
+                f"{what}, and the last {recovery.most_skipped} updates, or the last of its shape, were skipped. Their "
+                f"samples are in {path} and the files beside it. Look at these clips, lower learning_rate, or raise "
+                "recovery.spike_factor or recovery.most_skipped"
             )
         log.warning("%s. The update is skipped; see %s", what, path)
 
@@ -390,6 +398,8 @@ class StageTrainer:
         with torch.no_grad():
             self.checkpoints.load(step, {name: value.detach() for name, value in state.items()})
         self.step = step
+        if WEIGHTS in manifest.settings:  # the starting model may have been trained further since
+            self._origin[WEIGHTS] = manifest.settings[WEIGHTS]
         self._kept_s = manifest.notes.get("kept_s", 0.0)
         self._bad_updates.restore(manifest.notes)
         self.versions = {key: manifest.settings[key] for key in self.versions if key in manifest.settings}

@@ -26,7 +26,7 @@ from model.training._output import (
     remove_files,
     write_file,
 )
-from model.training.checkpoints.model_files import by_content
+from model.training.checkpoints.model_files import by_content, kept_start
 
 log = logging.getLogger("clipmill.train")
 MANIFEST = "manifest.json"
@@ -167,7 +167,8 @@ def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) 
         CheckpointProblem: names what differs, beyond what may be tuned on the way (RETUNED).
     """
     then = _BEFORE_THEY_WERE_SETTINGS | manifest.settings
-    now = by_content(then, json.loads(json.dumps(now)))
+    follows_a_stage = then.get(STARTED_FROM, "model.start") != "model.start"
+    now = by_content(then, json.loads(json.dumps(now)), follows_a_stage=follows_a_stage)
     differ = [k for k in sorted(then.keys() & now.keys()) if then[k] != now[k]]
     listed = "; ".join(f"{k}: {_short(then[k])} then, {_short(now[k])} now" for k in differ)
     if set(differ) <= RETUNED:
@@ -177,6 +178,11 @@ def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) 
         raise CheckpointProblem(
             f"{where} started from {then[STARTED_FROM]}, but the run now has {now[STARTED_FROM]}. "
             "Remove this stage's folder to train it again, or choose another `output`"
+        )
+    elif "model.start" in differ and (kept := kept_start(then)):
+        raise CheckpointProblem(
+            f"{where} started from {then['model.start']}, which has been trained further since. "
+            f"Set `model.start: {kept}`, which has the model as it was"
         )
     else:
         is_data = "data" in differ or "data.captions" in differ

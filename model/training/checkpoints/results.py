@@ -18,6 +18,7 @@ from model.data.shards import DataError
 from model.tasks.camera_lora import CONFIG_FILE
 from model.tasks.video_model import VideoModel
 from model.training._output import Folder, file_sizes, is_there, local_copy, node_copy, read_file, write_file
+from model.training.checkpoints._publish import publish
 from model.training.checkpoints.manifest import (
     RETUNED,
     STARTED_FROM,
@@ -26,7 +27,7 @@ from model.training.checkpoints.manifest import (
     compare_settings,
     newest_manifest,
 )
-from model.training.checkpoints.model_files import weight_settings
+from model.training.checkpoints.model_files import KEPT_MODEL, weight_settings
 from model.training.run_file.config import StageConfig, TrainConfig
 
 log = logging.getLogger("clipmill.train")
@@ -58,6 +59,18 @@ def record_result(folder: Folder, manifest: Manifest, files: Path) -> None:
     crc32s = {name: _crc32(files / name) for name in sizes if name.endswith(".safetensors")}
     record = _Record(manifest.step, manifest.settings, sizes, crc32s)
     write_file(folder / _RECORD, (json.dumps(asdict(record), indent=1) + "\n").encode())
+
+
+def keep_model(folder: Folder, step: int) -> None:
+    """Keep a stage's model before it is trained beyond `step`. Other runs and their LoRAs may need those weights."""
+    if not isinstance(folder, Path):  # no run can start from a store
+        return
+    record = _read_record(folder)
+    step = record.step if record else step  # the checkpoint of that step may be damaged
+    model, kept, last = folder / MODEL, folder / f"{KEPT_MODEL}{step:08d}", LOADED_FIRST[MODEL]
+    if is_there(model / last) and not is_there(folder / UNFINISHED):
+        publish(model, kept, last=last)
+        log.info("%s keeps the model so far; delete it unless another run or a LoRA began from it", kept)
 
 
 def load_result(result: Folder, group: Any = None) -> VideoModel:

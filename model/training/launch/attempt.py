@@ -26,6 +26,7 @@ from model.training.launch.signals import StopRequest
 from model.training.launch.stalls import Stall, StallWatch
 from model.training.output_lock import RUN_ID, check_current
 from model.training.run_file.config import TrainConfig
+from model.training.step.layout import Footprint
 
 log = logging.getLogger("clipmill.train")
 _LAST_WORDS_S = 15.0  # a rank that ends does not wait longer for a store
@@ -128,6 +129,30 @@ class Attempt:
         """Return how often earlier attempts ran out of memory in a stage's steps. A collective operation."""
         return on_first_rank(lambda: self.history.memory_faults(stage) if self.history else 0, self._ranks.control)
 
+    def note_layout(self, layout: Footprint) -> None:
+        """Note the layout of the stage that is about to begin."""
+        if self.history is not None:
+            self.history.layouts[self._id] = layout
+
+    def failed_layout(self, stage: int) -> Footprint | None:
+        """Return the layout that last ran out of memory in a stage's steps. A collective operation."""
+        return on_first_rank(lambda: self.history.failed_layout(stage) if self.history else None, self._ranks.control)
+
+    def is_refused_by(self, error: Exception) -> bool:
+        """Return whether a person must fix this error, and no stage has begun in this attempt."""
+        return not self._reached.stage and failures.is_permanent(error)
+
+    def _withdraw_resume(self) -> bool:
+        """Remove the record of this attempt if a new launch resumed the run with it. Returns whether it did."""
+        if self.history is None:
+            return False
+        *earlier, own = self.history.records
+        if not earlier or earlier[-1].launch == own.launch:
+            return False
+        self.history.records.pop()
+        self.history.write()
+        return True
+
     def _store(self) -> None:
         assert self.history is not None
         self.history.records[-1].ended = time.time()
@@ -174,6 +199,9 @@ class Attempt:
             )  # fmt: skip
 
     def _note_own_error(self, error: Exception) -> None:
+        if self.is_refused_by(error) and self._withdraw_resume():
+            _briefly(self.watch.leave)
+            return
         is_of_host = self._ranks.world > 1 and not failures.is_permanent(error)
         cause = failures.describe(error)
         stall = Stall(f"{_who()} failed: {cause}", socket.gethostname()) if is_of_host else Stall(cause)

@@ -21,6 +21,7 @@ from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
 from model.training.launch.failures import KeepsFailing
 from model.training.output_lock import Replaced, confirm_current
+from model.training.step.layout import Footprint
 
 log = logging.getLogger("clipmill.train")
 ATTEMPTS, FAULT = "attempts.json", "fault.json"
@@ -76,6 +77,7 @@ class Record:
 class _Stored:
     attempts: list[Record]
     kept_s: dict[str, float]
+    layouts: dict[str, Footprint] = field(default_factory=dict)  # not in `Record`, where 0.9 allows no other key
 
 
 class History:
@@ -83,6 +85,7 @@ class History:
 
     Attributes:
         kept_s: by stage, the time of the steps that the run has kept.
+        layouts: by the id of an attempt, the layout of the stage that it has reached.
     """
 
     def __init__(self, output: str) -> None:
@@ -94,9 +97,10 @@ class History:
         self._storage = Storage(output)
         self.records: list[Record] = []
         self.kept_s: dict[str, float] = {}
+        self.layouts: dict[str, Footprint] = {}
         try:
             stored = retry(lambda: _read(_Stored, self._storage, ATTEMPTS), f"reading {self._storage.url(ATTEMPTS)}")
-            self.records, self.kept_s = stored.attempts, stored.kept_s
+            self.records, self.kept_s, self.layouts = stored.attempts, stored.kept_s, stored.layouts
         except FileNotFoundError:
             pass  # a new run
         except DamagedRecord as error:
@@ -104,7 +108,7 @@ class History:
 
     def write(self) -> None:
         """Store it. A full disk does not end a run through its records. Raises Replaced."""
-        stored = {"format": _FORMAT, "attempts": [asdict(each) for each in self.records], "kept_s": self.kept_s}
+        stored = {"format": _FORMAT} | asdict(_Stored(self.records, self.kept_s, self.layouts))
         try:
             confirm_current()
             self._storage.write(ATTEMPTS, json.dumps(stored, indent=1).encode())
@@ -172,8 +176,16 @@ class History:
 
     def memory_faults(self, stage: int) -> int:
         """Count how often the newest launch has run out of memory in the steps of a stage."""
-        launch = self.records[-1].launch
-        return sum(each.is_memory for each in self.records if (each.launch, each.reached.stage) == (launch, stage))
+        return len(self._out_of_memory(stage))
+
+    def failed_layout(self, stage: int) -> Footprint | None:
+        """Return the layout with which the newest launch last ran out of memory in the steps of a stage."""
+        failed = self._out_of_memory(stage)
+        return self.layouts.get(failed[-1].id) if failed else None
+
+    def _out_of_memory(self, stage: int) -> list[Record]:
+        here = (self.records[-1].launch, stage)
+        return [each for each in self.records if each.is_memory and (each.launch, each.reached.stage) == here]
 
     def faults_by_host(self) -> Counter[str]:
         """Count the failures of the last day that each host was blamed for."""

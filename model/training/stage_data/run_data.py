@@ -8,13 +8,15 @@ import logging
 import shlex
 import time
 import uuid
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 from typing import Any, NamedTuple
 
 from curation.dataset.shard_listing import VersionError, inside
-from curation.dataset.versions import Hold
+from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import from_environment
 from curation.stored_records import parse_record
 from curation.url_secrets import without_secrets
@@ -23,7 +25,7 @@ from model.data.retrying_storage import RetryingStorage
 from model.data.shards import DataError
 from model.training._output import Folder
 from model.training.output_lock import guarded
-from model.training.run_file.config import TrainConfig
+from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.run_file.data_sources import DataSource, redirected, sources_of
 
 log = logging.getLogger("clipmill.train")
@@ -55,8 +57,11 @@ class RunData:
         self._id, self.updates = uuid.uuid4().hex, 0
         self.pins: dict[DataSource, Pin] = {}
         self._earlier: list[str] = []
+        self._as_read: bytes | None = None
+        self._new_holds: list[tuple[Versions, str]] = []
         try:
-            record = parse_record(dict, self._output.read(FILE), self._output.url(FILE))
+            self._as_read = self._output.read(FILE)
+            record = parse_record(dict, self._as_read, self._output.url(FILE))
             self._id, self.updates = record["id"], int(record["updates"])
             self._earlier = list(record.get("earlier_versions", []))
             for each in record["exports"]:
@@ -88,13 +93,22 @@ class RunData:
                 self._hold_current(source)
         self._save()
 
+    def undo_hold(self) -> None:
+        """Put the record back as it was before `hold`, and end the holds which that has added."""
+        if self._as_read is None:
+            guarded(partial(self._output.remove, FILE), f"deleting {FILE}")
+        else:
+            guarded(partial(self._output.write, FILE, self._as_read), f"writing {FILE}")
+        for versions, name in self._new_holds:
+            _drop_hold(versions, name)
+
     def update(self, config: TrainConfig) -> list[str]:
         """Move the run to the newest versions, and release the others. Returns a line for each export."""
         trained = sources_of(_without_validation(config))
         for source in trained:
             self._check_update(source)
         sources, before, lines = sources_of(config), dict(self.pins), []
-        read_so_far = self._earlier + self._version_names()
+        read_so_far = self._earlier + self._version_names(self.pins)
         for source in sources:
             old, found = self._pin_of(source), self.find(source)
             if old and found is not None and source not in trained:  # a newer one may lack some of these videos
@@ -104,7 +118,7 @@ class RunData:
             if source in self.pins:
                 lines.append(f"{source}: version {old.version if old else 'unknown'} -> {self.pins[source].version}")
         self.pins = {source: pin for source, pin in self.pins.items() if source in sources}
-        current = self._version_names()
+        current = self._version_names(self.pins)
         self._earlier = [name for name in dict.fromkeys(read_so_far) if name not in current]
         self.updates += 1
         self._save()
@@ -114,20 +128,30 @@ class RunData:
     def release(self) -> None:
         """Forget the run's versions, and end its holds."""
         before, self.pins = list(self.pins), {}
+        self._as_read = None
         self._release_others(before)
         guarded(partial(self._output.remove, FILE), f"deleting {FILE}")
 
     def settings(self) -> dict[str, Any]:
         """Return what a checkpoint and a model record. Models get published, so it has no paths."""
-        return {UPDATES: self.updates, VERSIONS: self._version_names(), EARLIER_VERSIONS: self._earlier}
+        return {UPDATES: self.updates, VERSIONS: self._version_names(self.pins), EARLIER_VERSIONS: self._earlier}
+
+    def settings_of(self, config: TrainConfig, stage: StageConfig) -> dict[str, Any]:
+        """Return `settings` with only the versions that the weights of a stage learn from.
+
+        A dataset that is gone cannot be matched with the run file. It stays, as a finished stage may have read it.
+        """
+        read = _sources_trained_on(config, stage) if self.pins else []
+        sources = [source for source in self.pins if source in read or _is_gone(source)]
+        return self.settings() | {VERSIONS: self._version_names(sources)}
 
     def find(self, source: DataSource) -> str | None:
         """Return the hold that has the run's version, "" if only the newest export does, and None if nothing does."""
         pin = self._pin_of(source)
         return None if pin is None else self._find_version(source, pin.version)
 
-    def _version_names(self) -> list[str]:
-        return sorted({f"{source.export}@{pin.version}" for source, pin in self.pins.items()})
+    def _version_names(self, sources: Iterable[DataSource]) -> list[str]:
+        return sorted({f"{source.export}@{self.pins[source].version}" for source in sources})
 
     def _find_version(self, source: DataSource, version: str) -> str | None:
         versions = source.versions
@@ -169,6 +193,7 @@ class RunData:
         def take() -> None:
             if not versions.hold(name):
                 versions.take(hold, origin)
+                self._new_holds.append((versions, name))
 
         try:
             guarded(take, f"holding {source}")
@@ -206,8 +231,7 @@ class RunData:
         for versions in (source.versions for source in sources):
             for name in set(versions.hold_names()) - needed:
                 if name.startswith(self._hold_name("")):
-                    guarded(partial(versions.drop, name), f"releasing {name}")
-                    versions.collect()
+                    _drop_hold(versions, name)
 
     def _save(self) -> None:
         if self.pins or self.updates:
@@ -255,6 +279,31 @@ class DataWatch:
                         "%s has a newer version, %s; the run stays on %s. %s", source, newest, pin.version, _UPDATE
                     )
                     del self._pins[source]
+
+
+def _drop_hold(versions: Versions, name: str) -> None:
+    guarded(partial(versions.drop, name), f"releasing {name}")
+    versions.collect()
+
+
+def _sources_trained_on(config: TrainConfig, stage: StageConfig) -> list[DataSource]:
+    """Return the exports that a stage trains on, and those of the stages that it builds on."""
+    before = takewhile(lambda each: each.name != stage.name, config.stages)
+    stages = (*(each for each in before if each.lora is None), stage)
+    sources = []
+    for each in stages:
+        data = replace(data_of(config.data, each), validation=())
+        sources += sources_of(replace(config, data=data, stages=(replace(each, data=None),)))
+    return sources
+
+
+def _is_gone(source: DataSource) -> bool:
+    try:
+        return not source.versions.storage.exists("decisions")
+    except OSError as error:
+        if is_passing(error):
+            raise
+        return True
 
 
 def _validation_fraction(source: DataSource, hold: str) -> float:

@@ -26,12 +26,14 @@ class BadUpdates:
     """Every rank has one, and gives it the same numbers. A checkpoint holds its state, so a resumed run chooses alike.
 
     Attributes:
-        in_a_row: how many of the last updates were bad.
+        in_a_row: how many of the last updates were bad: of all, or of the last one's bucket if those are more.
     """
 
     def __init__(self, recovery: RecoveryConfig) -> None:
         self._spike_factor = recovery.spike_factor if recovery.bad_update == "skip" else math.inf
         self._norms: dict[str, list[float]] = {}  # by bucket: images and videos have gradients of other sizes
+        self._skipped = 0
+        self._skipped_by_bucket: dict[str, int] = {}
         self.in_a_row = 0
 
     def judge(self, *, is_loss_finite: bool, norm: float, bucket: int = 0) -> str | None:
@@ -47,16 +49,25 @@ class BadUpdates:
                 flaw = f"the gradient's norm is {norm:.3g}, {norm / usual:.0f} times the recent median"
         if flaw is None:
             self._norms[str(bucket)] = [*recent, norm][-_RECENT:]
-        self.in_a_row = 0 if flaw is None else self.in_a_row + 1
+            self._skipped = self._skipped_by_bucket[str(bucket)] = 0
+        else:
+            self._skipped += 1
+            self._skipped_by_bucket[str(bucket)] = self._skipped_by_bucket.get(str(bucket), 0) + 1
+        self.in_a_row = max(self._skipped, self._skipped_by_bucket[str(bucket)])
         return flaw
 
     def state(self) -> dict[str, Any]:
-        return {"gradient_norms": dict(self._norms), "skipped_in_a_row": self.in_a_row}
+        return {
+            "gradient_norms": dict(self._norms),
+            "skipped_in_a_row": self._skipped,
+            "skipped_by_bucket": dict(self._skipped_by_bucket),
+        }
 
     def restore(self, state: dict[str, Any]) -> None:
         """Continue from a checkpoint's notes. Those of earlier releases have none."""
         self._norms = dict(state.get("gradient_norms", {}))
-        self.in_a_row = state.get("skipped_in_a_row", 0)
+        self._skipped_by_bucket = dict(state.get("skipped_by_bucket", {}))
+        self.in_a_row = self._skipped = state.get("skipped_in_a_row", 0)
 
 
 def suspect_samples(

@@ -38,6 +38,14 @@ _BATCHES_AHEAD = 8  # of all decoding processes of a rank together; each has at 
 
 
 @dataclass(frozen=True)
+class Footprint:
+    """The size of a layout on one rank, by which it compares with those for another number of ranks too."""
+
+    estimated_bytes: int
+    encode_chunk: int
+
+
+@dataclass(frozen=True)
 class Layout:
     """A stage's values of all keys that can be `auto`."""
 
@@ -50,6 +58,10 @@ class Layout:
     def memory(self) -> MemoryEstimate:
         """What one rank needs."""
         return self.planner.memory(self.compute)
+
+    @property
+    def footprint(self) -> Footprint:
+        return Footprint(int(self.memory.total), self.compute.encode_chunk)
 
     @property
     def micro_steps(self) -> int:
@@ -80,10 +92,16 @@ class Layout:
 
     def smaller(self) -> Layout | None:
         """Return the layout to try if this one runs out of memory, or None if there is none."""
-        found = self.planner.best(_SHRINK * self.memory.total, most_chunk=self.compute.encode_chunk // 2)
-        compute = replace(found.compute, compile=self.compute.compile)
-        is_smaller = found.memory.total < self.memory.total or compute.encode_chunk < self.compute.encode_chunk
-        return replace(self, compute=compute) if is_smaller else None
+        found = self.below(self.footprint)
+        is_smaller = found.memory.total < self.memory.total or found.compute.encode_chunk < self.compute.encode_chunk
+        return found if is_smaller else None
+
+    def below(self, too_large: Footprint) -> Layout:
+        """Return the best layout that is clearly smaller than one that ran out of memory, or else the smallest."""
+        budget = min(_SHRINK * too_large.estimated_bytes, self.memory.total)
+        most_chunk = min(too_large.encode_chunk // 2, self.compute.encode_chunk)
+        found = self.planner.best(budget, most_chunk=most_chunk)
+        return replace(self, compute=replace(found.compute, compile=self.compute.compile))
 
     def __str__(self) -> str:
         compute, blocks = self.compute, self.planner.workload.blocks

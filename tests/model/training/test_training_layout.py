@@ -19,6 +19,7 @@ from model.training.stage import StageTrainer
 from model.training.step.cost import Shape
 from model.training.step.hardware import Hardware
 from model.training.step.layout import choose_layout
+from model.training.step.update import Passes
 from model.training.step.workload import Workload
 from tests.benchmarks.gpu_memory import svd_xt
 from tests.model.training.training_configs import FEW, small_run, written
@@ -119,7 +120,13 @@ def test_a_layout_that_runs_out_of_memory_gives_way_to_a_smaller_one(tmp_path, s
 
 
 def test_the_attempt_after_a_step_without_memory_takes_a_smaller_layout(tmp_path, shards, monkeypatch, caplog):
-    update = StageTrainer.update
+    """The rehearsal has already taken a smaller one than the estimate."""
+    update, run_passes = StageTrainer.update, Passes.run
+
+    def up_to_two_samples(self, batches):
+        if len(self.places[0]) > 2:
+            raise torch.OutOfMemoryError("CUDA out of memory")
+        return run_passes(self, batches)
 
     def on_a_small_card(self, loader):
         if self.config.compute.micro_batch > 1:
@@ -127,12 +134,14 @@ def test_the_attempt_after_a_step_without_memory_takes_a_smaller_layout(tmp_path
         return update(self, loader)
 
     monkeypatch.setattr(StageTrainer, "update", on_a_small_card)
+    monkeypatch.setattr(Passes, "run", up_to_two_samples)
     monkeypatch.setenv("CLIPMILL_RUN_ID", "one launch")
-    config = inexact(small_run(tmp_path, shards, f"preset: image-to-video-320, {FEW}"))
+    config = inexact(small_run(tmp_path, shards, f"preset: image-to-video-320, global_batch: 4, steps: 1, {FEW}"))
     with pytest.raises(torch.OutOfMemoryError):
         run(config)
+    assert "so all ranks take a smaller layout" in caplog.text
     assert run(config).exists()
-    assert "layout: micro_batch 1 x 2" in caplog.text
+    assert "layout: micro_batch 1 x 4" in caplog.text
 
 
 def test_a_failed_compilation_falls_back_with_a_warning(tmp_path, shards, monkeypatch, caplog):

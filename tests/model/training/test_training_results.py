@@ -11,6 +11,7 @@ import pytest
 
 from model.training.checkpoints.checkpoint import CheckpointProblem
 from model.training.checkpoints.model_files import by_content, weight_settings
+from model.training.checkpoints.on_demand import export_checkpoint
 from model.training.checkpoints.results import load_result
 from model.training.run import is_done, run
 from tests.model.training.training_configs import FEW, small_run
@@ -83,6 +84,30 @@ def test_other_weights_at_the_same_path_are_another_start():
     overwrite_the_end(f"base/{UNET}")
     with pytest.raises(CheckpointProblem, match=r"model\.start: .* then, \"other weights in unet/"):
         is_done(chain("a"), 1)
+
+
+def test_training_a_run_further_strands_no_run_that_began_from_it():
+    def follower(output, start="run/02-b/model", **stage):
+        return chain("c", output=output, start=start, **{"steps": 1} | stage)
+
+    run(follower("whole", trainable=".*"))
+    run(follower("part"))
+    first = chain("a", "b")
+    run(replace(first, stages=(first.stages[0], replace(first.stages[1], steps=3))))
+    exported = export_checkpoint(follower("whole", trainable=".*"), None, None, Path("exported"))
+    assert (exported / UNET).read_bytes() == Path(f"whole/01-c/model/{UNET}").read_bytes()
+    with pytest.raises(CheckpointProblem, match=r"model\.start"):
+        is_done(follower("whole", "base", trainable=".*"), 1)
+
+    kept = "run/02-b/model-step-00000002"
+    with pytest.raises(CheckpointProblem, match=f"Set `model.start: .*{kept}`"):
+        run(follower("part", steps=2))
+    assert run(follower("part", kept, steps=2)).exists()
+
+    description = Path("run/02-b/model/clipmill.json")
+    description.write_text(json.dumps(json.loads(description.read_text()) | {"motion": None}))
+    with pytest.raises(CheckpointProblem, match=kept):
+        is_done(follower("whole", trainable=".*"), 1)
 
 
 def test_a_start_whose_network_is_in_another_file_is_another_start():

@@ -253,6 +253,18 @@ def test_a_spike_is_applied_unless_the_run_file_says_to_skip():
         assert not judge.judge(is_loss_finite=True, norm=11.0, bucket=1), "another shape has its own recent norms"
 
 
+def test_skipped_updates_of_one_shape_add_up_across_other_shapes_and_restarts():
+    state, counts = {}, []
+    for norm in [1.0] * 20 + [12.0] * 3 + [1.0]:
+        judge = BadUpdates(RecoveryConfig(bad_update="skip"))
+        judge.restore(state)
+        judge.judge(is_loss_finite=True, norm=1.0, bucket=0)
+        judge.judge(is_loss_finite=True, norm=norm, bucket=1)
+        state = judge.state()
+        counts.append(judge.in_a_row)
+    assert counts[-5:] == [0, 1, 2, 3, 0]
+
+
 def train_with_faults(config, environment, log):
     """The name of the log says which fault an attempt meets."""
     patch, (folder, name) = pytest.MonkeyPatch(), os.path.split(log)

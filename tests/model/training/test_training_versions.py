@@ -17,10 +17,13 @@ from curation.dataset.versions import Versions
 from model.commands.train import train
 from model.data.shards import DataError
 from model.data.table import SampleTable
+from model.training.checkpoints.manifest import CheckpointProblem
+from model.training.launch.failures import Interrupted
+from model.training.launch.signals import StopRequest
 from model.training.reports import validate as validate_module
 from model.training.run import run, update_data
-from model.training.run_file.config import DataConfig
-from model.training.run_file.config_file import parse_config
+from model.training.run_file.config import DataConfig, StageDataConfig
+from model.training.run_file.config_file import ConfigError, parse_config
 from model.training.run_file.data_sources import redirected_data
 from model.training.run_file.recipe import recipe
 from model.training.stage import StageTrainer
@@ -95,6 +98,35 @@ def test_a_run_stays_on_its_version_also_in_a_moved_dataset_until_it_is_updated(
     exported(root, "10%")
     with pytest.raises(DataError, match=f"{new} was released or deleted. `clipmill train update"):
         run(config_of(root, output, 5))
+
+
+def test_a_refused_resume_changes_nothing(root, tmp_path):
+    other, output, stop = shutil.copytree(root, tmp_path / "other"), tmp_path / "run", StopRequest()
+    exported(other, "60%")
+    config = config_of(root, output, 4)
+    with pytest.raises(Interrupted):
+        run(config, stop=stop, on_progress=lambda _: stop.ask("a pause"))
+
+    def files():
+        return {path: path.read_bytes() for path in tmp_path.rglob("[!.]*") if path.is_file()}  # all but the locks
+
+    before = files()
+    trains_nothing = replace(config.stages[0], name="b", trainable="nothing")
+    for wrong in (config_of(other, output, 4), replace(config, stages=(*config.stages, trains_nothing))):
+        with pytest.raises((CheckpointProblem, ConfigError), match=r"another configuration|no parameter"):
+            run(wrong)
+        assert files() == before
+
+
+def test_a_stage_names_no_data_that_only_a_later_stage_reads(root, tmp_path):
+    later, config = exported(root, "60%", "best")["version"], config_of(root, tmp_path / "run")
+    second = replace(config.stages[0], name="b", data=StageDataConfig(shards=(f"{root}/shards/best",)))
+    config = replace(config, stages=(*config.stages, second))
+    data = RunData(config.output)
+    data.hold(config)
+    own = f"default@{holds(root)[0]}"
+    named = [data.settings_of(config, stage)["data.versions"] for stage in config.stages]
+    assert named == [[own], [f"best@{later}", own]]
 
 
 def test_an_update_that_would_train_on_held_out_videos_is_refused(root, tmp_path):
