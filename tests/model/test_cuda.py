@@ -26,7 +26,7 @@ from model.network import attention
 from model.network._device import default_device
 from model.tasks import VideoModel
 from model.tasks.random_model import tiny_random_model
-from model.training.checkpoints.checkpoint import _on_cpu, _own_copies
+from model.training.checkpoints.checkpoint import _own_copies
 from model.training.launch import ranks as launch
 from model.training.launch.on_ray import _enough_gpus
 from model.training.reports.metrics import peak_memory, peak_tflops
@@ -125,7 +125,6 @@ def test_a_shard_on_a_gpu_mesh_is_checkpointed_on_a_cpu_mesh():
         mesh = SimpleNamespace(device_type="cuda", shape=(1,), mesh_dim_names=("shard",))
         with mock.patch.object(DTensor, "device_mesh", mesh):
             copied = _own_copies({"weight": weight})["weight"]
-        _on_cpu.cache_clear()
         assert (copied.device_mesh.device_type, copied.device_mesh.mesh_dim_names) == ("cpu", ("shard",))
         assert copied.to_local().tolist() == [0, 1, 2, 3]
 

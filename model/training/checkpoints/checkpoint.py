@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,11 +22,11 @@ import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
 from torch import Tensor
 from torch.distributed.checkpoint.api import CheckpointException
-from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.tensor import DTensor
 
 from model.data.faults import is_passing
 from model.training._first_rank import on_any_rank, on_first_rank
+from model.training._groups import checkpoint_group, shared_mesh
 from model.training._output import Folder
 from model.training.checkpoints._tensor_files import TensorReader, TensorWriter
 from model.training.checkpoints.manifest import MANIFEST as MANIFEST
@@ -75,8 +75,7 @@ class Checkpointer:
         self.saved_step: int | None = None
         self.save_s: float | None = None
         self._is_reading, self._control = reading, control
-        # A process group of its own, so that writing in the background does not meet the training's messages.
-        self._group = dist.new_group(backend="gloo")
+        self._group = checkpoint_group()
         self._running: _Save | None = None
         self._readers: dict[int, TensorReader] = {}
 
@@ -275,19 +274,13 @@ def _own_copies(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
             continue
         mesh = tensor.device_mesh
         if mesh.device_type != "cpu":
-            mesh = _on_cpu(tuple(mesh.shape), mesh.mesh_dim_names)
+            mesh = shared_mesh("cpu", tuple(mesh.shape), mesh.mesh_dim_names)
         if mesh.ndim == 1 or zlib.crc32(name.encode()) % mesh.size(0) == mesh.get_local_rank("replicate"):
             kept = local(tensor).to("cpu", copy=True)
             copies[name] = DTensor.from_local(
                 kept, mesh, tensor.placements, run_check=False, shape=tensor.shape, stride=tensor.stride()
             )
     return copies
-
-
-@lru_cache
-def _on_cpu(shape: tuple[int, ...], names: tuple[str, ...] | None) -> DeviceMesh:
-    """The same ranks with CPU tensors; made once, because making it is a collective operation."""
-    return init_device_mesh("cpu", shape, mesh_dim_names=names)
 
 
 def _cause_among_ranks(error: BaseException) -> BaseException:

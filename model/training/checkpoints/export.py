@@ -45,11 +45,12 @@ def export_stage(trainer: StageTrainer, destination: Folder) -> Folder:
     """
     averaged = trainer.ema.swapped_in() if trainer.ema is not None else nullcontext()
     with averaged, torch.no_grad():
-        weights = {
-            name: whole(p).to("cpu", copy=True)
-            for name, p in trainer.model.unet.named_parameters()
-            if _wanted(trainer, p)
-        }
+        weights = {}
+        for name, parameter in trainer.model.unet.named_parameters():
+            if _wanted(trainer, parameter):
+                gathered = whole(parameter)
+                if trainer.ranks.first:  # the others only help to gather, which spares their hosts' memory
+                    weights[name] = gathered.to("cpu", copy=True)
         # The mask embedding and a learned c_in are copied while writing, and must be the averages too.
         on_first_rank(partial(_write_result, trainer, weights, destination), trainer.ranks.control)
     return destination

@@ -13,13 +13,14 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
+from torch.distributed.device_mesh import DeviceMesh
 from torch.distributed.fsdp import FSDPModule, MixedPrecisionPolicy, fully_shard
 from torch.utils.checkpoint import CheckpointPolicy, checkpoint, create_selective_checkpoint_contexts
 
 from model.network.attention import Attention, VideoTransformer
 from model.network.key_layouts import is_temporal
 from model.network.unet import VideoUNet
+from model.training._groups import shared_mesh
 from model.training.run_file.config import ComputeConfig
 from model.training.step.ordered_reduce import OrderedReduceScatter
 
@@ -80,9 +81,9 @@ def device_mesh(compute: ComputeConfig, world: int, device: torch.device) -> Dev
     if world % compute.replicate:
         raise ValueError(f"compute.replicate: {compute.replicate} copies of the model do not divide {world} ranks")
     if compute.replicate == 1:
-        return init_device_mesh(device.type, (world,), mesh_dim_names=("shard",))
+        return shared_mesh(device.type, (world,), ("shard",))
     shape = (compute.replicate, world // compute.replicate)
-    return init_device_mesh(device.type, shape, mesh_dim_names=("replicate", "shard"))
+    return shared_mesh(device.type, shape, ("replicate", "shard"))
 
 
 def _suit_cpus(network: VideoUNet) -> None:
