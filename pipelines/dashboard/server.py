@@ -24,6 +24,7 @@ from pipelines.dashboard._job_notice import JobNotice, read_job
 from pipelines.dashboard._marks_page import MarksPage
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._page_work import query
+from pipelines.dashboard.body_limit import BodyLimit
 from pipelines.dashboard.clip_page import read_clip, show_clip, show_places
 from pipelines.dashboard.compare_page import ComparePage
 from pipelines.dashboard.datasets import OpenDataset
@@ -110,6 +111,7 @@ def serve(
                 on_listening()
 
     app = FastAPI(title="Clipmill", docs_url=None, redoc_url=None, openapi_url=None)
+    app.add_middleware(BodyLimit)
     if host in ("127.0.0.1", "localhost", "::1"):
         app.add_middleware(TrustedHostMiddleware, allowed_hosts=_LOCAL)
     given = set(map(real_place, roots))

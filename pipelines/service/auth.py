@@ -3,7 +3,7 @@
 A request brings a bearer token or the cookie of a session, and has that token's role. On a loopback address it may
 bring neither, unless tokens are required there too, and may then do everything. A browser's request must come from the
 service's own pages (Origin, Sec-Fetch-Site): a page from elsewhere that makes the user's browser send something is
-refused, WebSockets included.
+refused, WebSockets included. So is a body that is too large.
 """
 
 import time
@@ -17,6 +17,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from pipelines.dashboard.body_limit import BodyLimit, Limit
 from pipelines.service.tokens import Principal, TokenStore
 
 COOKIE = "clipmill_session"
@@ -24,6 +25,12 @@ LOCAL = Principal("local", "admin")
 _PUBLIC = ("/api/health", "/login")
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 _FAILURES, _WINDOW_S = 10, 60.0
+BODY_BYTES = 1 << 20
+_BODY_LIMITS = {
+    "/login": Limit(1000, "that is too long for a token"),
+    "/api/runs": Limit(2 * BODY_BYTES, "name the shards' folder instead of them all"),  # JSON escapes the run file
+    "/api": Limit(BODY_BYTES, "name a list of inputs instead of them all"),
+}
 _HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "SAMEORIGIN",
@@ -58,7 +65,7 @@ class Gate:
     ) -> None:
         """`tokens` is None where none are checked. Without `require_token`, a request that has none is `LOCAL`."""
         self._require_token = require_token
-        self._app, self._tokens, self._failures = app, tokens, failures
+        self._app, self._tokens, self._failures = BodyLimit(app, _BODY_LIMITS), tokens, failures
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] not in ("http", "websocket"):

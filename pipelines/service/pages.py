@@ -12,7 +12,7 @@ from fastapi import APIRouter, Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from pipelines.report import figures
-from pipelines.service.auth import COOKIE, LOCAL, Failures, principal_of, refusal
+from pipelines.service.auth import COOKIE, LOCAL, Failures, principal_of
 from pipelines.service.form import folders, sections
 from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
@@ -22,7 +22,6 @@ _POLICY = {
     "img-src 'self' data:; frame-ancestors 'none'; object-src 'none'; base-uri 'self'; form-action 'self'",
     "Cache-Control": "no-store",
 }
-_TOKEN_BYTES = 1000
 _SCRIPTS = Path(__file__).with_name("static")
 
 
@@ -70,11 +69,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
 
     @router.post("/login")
     async def login(request: Request) -> Response:
-        body = b""
-        async for chunk in request.stream():
-            body += chunk
-            if len(body) > _TOKEN_BYTES:
-                return refusal(413, "that is too long for a token")
+        body = await request.body()
         form = parse_qs(body.decode("utf-8", "replace"))
         where = _local(form.get("next", [""])[0])
         cookie = tokens.session(form.get("token", [""])[0].strip()) if tokens is not None else ""

@@ -12,6 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from curation.data_files import read_json, read_yaml
 from curation.url_secrets import public
 from curation.version import __version__
+from pipelines.service.auth import BODY_BYTES as BODY_BYTES
 from pipelines.service.auth import SAFE_METHODS, principal_of
 from pipelines.service.cluster import Cluster, ClusterView
 from pipelines.service.exports import Export, Exports
@@ -27,7 +28,6 @@ from pipelines.spec.changes import Scoring, job_models
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.run import Order
 
-BODY_BYTES = 1 << 20
 _YAML = ("application/yaml", "application/x-yaml", "text/yaml")
 
 
@@ -232,7 +232,7 @@ def fault_responses(*statuses: int) -> dict[int | str, dict[str, Any]]:
     said = {"application/json": {"schema": {"$ref": "#/components/schemas/Fault"}}}
     return {
         status: {"description": HTTPStatus(status).phrase, "content": said}
-        for status in (400, 401, 403, 422, 429, *statuses)
+        for status in (400, 401, 403, 413, 422, 429, *statuses)
     }
 
 
@@ -290,11 +290,11 @@ def api(jobs: Jobs) -> APIRouter:
         return Spec.model_json_schema()
 
     @router.post(
-        "/jobs", status_code=201, responses=fault_responses(409, 413, 415, 503, 507), tags=["jobs"], openapi_extra=_BODY
+        "/jobs", status_code=201, responses=fault_responses(409, 415, 503, 507), tags=["jobs"], openapi_extra=_BODY
     )
     async def submit(request: Request, response: Response, principal: Submitter) -> JobOut:
         """Submit a job spec (JSON or YAML). It is checked now; the job runs when its turn comes."""
-        data = _parse(await _body(request), request.headers.get("content-type", ""))
+        data = _parse(await request.body(), request.headers.get("content-type", ""))
         if isinstance(data, dict) and "stages" in data:
             raise JobError(422, "this is the run file of a training run; send it to /api/runs, as `run_file`")
         job = await asyncio.to_thread(jobs.submit, data, principal.name)
@@ -394,18 +394,6 @@ def api(jobs: Jobs) -> APIRouter:
         jobs.delete(job, despite, principal.name)
 
     return router
-
-
-async def _body(request: Request) -> bytes:
-    """The body, if it is not too large. Raises JobError(413)."""
-    body = bytearray()
-    async for chunk in request.stream():
-        body += chunk
-        if len(body) > BODY_BYTES:
-            raise JobError(
-                413, f"the body is larger than {BODY_BYTES} bytes; name a list of inputs instead of them all"
-            )
-    return bytes(body)
 
 
 def _parse(body: bytes, kind: str) -> Any:
