@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from curation.cluster.nodes import Finding
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
+from curation.fetch.input_policy import check_allowed
 from curation.fetch.location import file_system
 from curation.fetch.member import member_of
 
@@ -102,6 +103,7 @@ def input_problem(uri: str) -> str | None:
     """Return why this process cannot read an input."""
     uri = container_of(uri)
     try:
+        check_allowed(uri)
         fs, path = file_system(uri)
         fs.invalidate_cache()
         if fs.info(path)["type"] == "file":

@@ -20,7 +20,8 @@ from fsspec.implementations.local import LocalFileSystem
 from curation.errors import CannotDecode
 from curation.fetch.failures import failure_of
 from curation.fetch.identity import source_id
-from curation.fetch.location import file_system
+from curation.fetch.input_policy import check_allowed
+from curation.fetch.location import file_system, is_web
 from curation.fetch.member import Member
 from curation.fetch.parquet_footer import ColumnChunk, column_chunks
 
@@ -52,9 +53,11 @@ class Stored(NamedTuple):
 
 
 class Archive:
-    """An open zip, tar or Parquet file. Its methods raise CannotDecode."""
+    """An open zip, tar or Parquet file. Its methods raise CannotDecode, and opening it also Forbidden."""
 
     def __init__(self, kind: str, uri: str) -> None:
+        if not is_web(uri):  # a `Guard` checks each connection
+            check_allowed(uri)
         self.kind, self.uri = kind, uri
         self.skipped = 0
         """Members that `members` has passed over: links, devices, sparse files."""

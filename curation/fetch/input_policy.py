@@ -116,6 +116,12 @@ def from_environment() -> InputPolicy | None:
     return InputPolicy(tuple(data["roots"]), bool(data["web"]), bool(data.get("pages")))
 
 
+def check_allowed(uri: str) -> None:
+    """Raise Forbidden unless this process's policy allows the file. Call it where the file is opened."""
+    if (policy := from_environment()) is not None:
+        policy.check(uri)
+
+
 def enforce() -> InputPolicy | None:
     """The policy of this process; where there is one, from now on fsspec's http connects to public addresses only,
     wherever a redirect or a name server points."""

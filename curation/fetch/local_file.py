@@ -17,6 +17,7 @@ from curation.fetch._dead_links import check_redirect
 from curation.fetch.archives import Archives
 from curation.fetch.failures import failure_of
 from curation.fetch.frame_folder import write_video
+from curation.fetch.input_policy import check_allowed
 from curation.fetch.location import file_system, is_unicode, is_web, without_query
 from curation.fetch.member import member_of
 from curation.fetch.opt_out import SKIP, OptOuts
@@ -38,6 +39,8 @@ class Fetched:
 @contextmanager
 def fetched(uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace | None = None) -> Iterator[Fetched]:
     """The source itself, or a copy on this node's disk while the block runs. Raises CannotDecode, Forbidden."""
+    if not is_web(uri):  # a `Guard` checks each connection
+        check_allowed(uri)
     member = member_of(uri)
     if member is None:
         fs, path = file_system(uri)

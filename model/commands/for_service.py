@@ -7,13 +7,14 @@ import json
 import math
 import os
 import sys
-from contextlib import redirect_stdout, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stdout, suppress
 from typing import Any
 
 from curation.cluster.nodes import RayNode
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
-from curation.fetch.input_policy import Forbidden, InputPolicy
+from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy
 from model.data.shards import DataError
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError, check, check_ranks, parse_config, render
@@ -36,7 +37,11 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
     except NotAllowed as error:
         return {"error": f"{_SOURCE}: {error}", "is_forbidden": True}
     except (ConfigError, DataError, OSError) as error:
-        return {"error": str(error), "is_forbidden": False}
+        return {"error": str(error), "is_forbidden": _is_forbidden(error)}
+
+
+def _is_forbidden(error: BaseException | None) -> bool:
+    return error is not None and (isinstance(error, Forbidden) or _is_forbidden(error.__cause__))
 
 
 def _check_run(
@@ -65,11 +70,22 @@ def _check_run(
             raise ConfigError(f"{_SOURCE}: model.{key}: {path} {why}")
     for stage in config.stages:
         check_ranks(config, stage, ranks)
-    notes = _describe_data(config)
+    with _reading_under(policy):
+        notes = _describe_data(config)
     from model.training.launch.on_ray import cores_of_a_rank
 
     cores = cores_of_a_rank(config, [RayNode("", "", resources) for resources in nodes], ranks, gpus=gpus)
     return {"text": render(config), "places": places, "notes": notes, "cores": cores}
+
+
+@contextmanager
+def _reading_under(policy: InputPolicy) -> Iterator[None]:
+    """Open files in the block as the run's own processes will."""
+    os.environ[VARIABLE] = policy.dumps()
+    try:
+        yield
+    finally:
+        del os.environ[VARIABLE]
 
 
 def _is_in(folder: str, path: str, policy: InputPolicy) -> bool:

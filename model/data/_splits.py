@@ -2,10 +2,11 @@
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 
 from model.data.held import list_held
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 from model.data.shards import listing
 
 
@@ -15,13 +16,13 @@ def held_out_folders(shards: Iterable[str]) -> list[str]:
     for url in shards:
         export = re.sub(r"(/train/[^/]*\.tar|/\*\.tar|/train)?/*$", "", url, count=1)
         folder = f"{export}/validation"
-        with listing(url):
-            if list_held(folder) or _has_tars(RetryingStorage(folder)):
+        with listing(url), suppress(FileNotFoundError):
+            if list_held(folder) or _has_tars(InputStorage(folder)):
                 found.append(f"{folder}/*.tar")
     return found
 
 
-def _has_tars(folder: RetryingStorage) -> bool:
+def _has_tars(folder: InputStorage) -> bool:
     if folder.is_local and folder.exists():  # a glob takes a folder that cannot be read for an empty one
         return any(name.endswith(".tar") for name in folder.names(""))
     return bool(folder.request(partial(folder.fs.glob, folder.path("*.tar"))))

@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from curation.dataset.shard_listing import FILE, TAR, VersionError, chosen_rows, inside
 from curation.dataset.versions import FOLDER, Versions
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 
 _HOLD = re.compile(rf"(.+)/{FOLDER}/([^/]+)/([^/]+?)(?:/(train|validation))?/*")
 
@@ -30,7 +30,7 @@ class HeldShard(NamedTuple):
     @property
     def versions(self) -> Versions:
         """Opened anew each time, as a decoding process cannot use its parent's connection to a store."""
-        return Versions(RetryingStorage(self.dataset), self.export)
+        return Versions(InputStorage(self.dataset), self.export)
 
     def tars(self) -> list[str]:
         """Return the URLs at which it can be."""
@@ -53,7 +53,7 @@ def list_held(folder: str) -> dict[str, HeldShard]:
     if match is None:
         return {}
     dataset, export, hold, split = match.groups()
-    versions = Versions(RetryingStorage(dataset), export)
+    versions = Versions(InputStorage(dataset), export)
     try:
         data = versions.storage.read(inside(versions.folder(hold), split, FILE)) if versions.hold(hold) else b""
     except (FileNotFoundError, NotADirectoryError):

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from curation.dataset.copies import LATENTS_NOTE
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 from model.data.shards import DataError, folder_of
 
 _EXPORT = re.compile(r"(.+)/(?:shards|versions/[^/]+)/[^/]+(/train|/validation)?")
@@ -17,7 +17,7 @@ _EXPORT = re.compile(r"(.+)/(?:shards|versions/[^/]+)/[^/]+(/train|/validation)?
 
 def latents_note(folder: str) -> dict[str, Any]:
     """What `precompute` noted in a folder of latents; empty for any other folder. Raises DataError."""
-    storage = RetryingStorage(folder)
+    storage = InputStorage(folder)
     try:
         return dict(json.loads(storage.read(LATENTS_NOTE)))
     except FileNotFoundError:
@@ -31,7 +31,7 @@ def datasets_of(urls: Iterable[str]) -> list[str]:
     found = set[str]()
     for folder in set(map(folder_of, urls)):
         export = _EXPORT.fullmatch(folder)
-        if export and RetryingStorage(export[1]).exists("decisions"):
+        if export and InputStorage(export[1]).exists("decisions"):
             found.add(export[1])
         else:
             found.update(latents_note(folder).get("datasets", ()))
@@ -49,6 +49,6 @@ def removed_clips(urls: Iterable[str]) -> set[str]:
     found = set[str]()
     for dataset in datasets_of(urls):
         with suppress(FileNotFoundError, ValueError):  # a damaged list explains no loss, which is then refused
-            for line in filter(bytes.strip, RetryingStorage(dataset).read("removed.jsonl").splitlines()):
+            for line in filter(bytes.strip, InputStorage(dataset).read("removed.jsonl").splitlines()):
                 found.update(json.loads(line).get("clip_ids", ()))
     return found

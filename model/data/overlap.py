@@ -16,8 +16,8 @@ import numpy as np
 import pyarrow as pa
 
 from curation.clips.mask import MASK
+from model.data.input_storage import InputStorage
 from model.data.origins import datasets_behind
-from model.data.retrying_storage import RetryingStorage
 from model.data.selection import Selection
 from model.data.shards import folder_of, member_of, video_in
 from model.data.table import SampleTable
@@ -97,7 +97,7 @@ def on_validation_side(table: SampleTable, held_out: Sequence[str]) -> np.ndarra
 def _fraction_of(folder: str) -> float:
     """The fraction of videos that an exported split holds out; 0 for other folders and for earlier exports."""
     try:
-        return float(json.loads(RetryingStorage(folder).read("index.json"))["validation_fraction"])
+        return float(json.loads(InputStorage(folder).read("index.json"))["validation_fraction"])
     except (FileNotFoundError, KeyError, TypeError, ValueError):
         return 0.0
 

@@ -42,7 +42,8 @@ from curation.fetch.braces import expand_braces
 from model.data.decode import measured_facts
 from model.data.faults import is_passing, retry
 from model.data.held import held_shard, list_held
-from model.data.retrying_storage import RetryingFile, RetryingStorage
+from model.data.input_storage import InputStorage, check_input
+from model.data.retrying_storage import RetryingFile
 from model.data.strict_tar import strict_tar
 
 MEDIA = {
@@ -104,7 +105,7 @@ def find_shards(urls: Iterable[str]) -> list[str]:
     found: list[str] = []
     for url in (each for given in urls for each in expand_braces(given)):
         with listing(url):
-            urls_found = _find(RetryingStorage(url))
+            urls_found = _find(InputStorage(url))
         if not urls_found:
             raise ShardError(
                 f"{url}: no shard there. Name a .tar, a folder of .tar files or a glob: what `clipmill export` writes"
@@ -124,7 +125,7 @@ def listing(url: str) -> Iterator[None]:
         raise ShardError(f"{url}: cannot be listed: {type(error).__name__}: {error}") from error
 
 
-def _find(storage: RetryingStorage) -> list[str]:
+def _find(storage: InputStorage) -> list[str]:
     fs = storage.fs
     path = os.path.abspath(storage.base) if storage.is_local else storage.base
     if held := _find_held(path if storage.is_local else storage.url()):
@@ -190,7 +191,7 @@ def open_shard(url: str) -> Shard:
     size = _size(url)
     for suffix, known in ((FULL_INDEX, _full_index), (EXPORT_INDEX, _export_index)):
         index = url.removesuffix(".tar") + suffix
-        storage = RetryingStorage(index)
+        storage = InputStorage(index)
         if not storage.exists():
             continue
         data = storage.read("")
@@ -275,7 +276,7 @@ def scan_tar(url: str) -> pa.Table:
     """
     samples: dict[str, dict[str, Any]] = {}
     try:
-        with io.BufferedReader(RetryingFile(RetryingStorage(url)), _SCANNED_BYTES) as file, strict_tar(file) as tar:
+        with io.BufferedReader(RetryingFile(InputStorage(url)), _SCANNED_BYTES) as file, strict_tar(file) as tar:
             for member in tar:
                 if not member.isfile():
                     continue
@@ -432,7 +433,7 @@ def _read_checked(url: str, name: str, offset: int, size: int, crc32: int | None
 
 def _size(url: str) -> int:
     try:
-        return RetryingStorage(url).size("")
+        return InputStorage(url).size("")
     except FileNotFoundError as error:
         raise ShardError(f"{url}: the shard is missing") from error
 
@@ -443,7 +444,7 @@ def _read_patiently(url: str, start: int, length: int) -> bytes:
 
 def _read(url: str, start: int, length: int) -> bytes:
     if "://" in url:
-        return RetryingStorage(url).read_range("", start, length)
+        return InputStorage(url).read_range("", start, length)
     try:
         file = _opened(url, os.getpid())
         return os.pread(file.fileno(), length, start)
@@ -455,4 +456,5 @@ def _read(url: str, start: int, length: int) -> bytes:
 @lru_cache(maxsize=64)
 def _opened(url: str, process: int) -> io.FileIO:
     """Few files stay open; each process opens its own (closed by the garbage collector when pushed out)."""
+    check_input(url)
     return io.FileIO(url)

@@ -16,7 +16,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property, lru_cache, partial
 from itertools import groupby
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -26,10 +25,11 @@ import pyarrow.parquet as pq
 from curation.dataset import shard_summary
 from curation.dataset.shard_summary import BLOCK_SHARDS, FROM_SHARDS, Block, Quantiles
 from curation.dataset.storage import Storage
-from model.data.faults import is_passing, retry
+from model.data.faults import is_passing
 from model.data.held import list_held
+from model.data.input_storage import InputStorage
 from model.data.origins import removed_clips
-from model.data.retrying_storage import RetryingFile, RetryingStorage
+from model.data.retrying_storage import RetryingFile
 from model.data.shards import DataError, ShardError, find_shards, folder_of, open_shard
 
 log = logging.getLogger("clipmill.train")
@@ -206,7 +206,7 @@ class SampleTable:
             DataError: it cannot be read, or lists a key that no shard has and that was not removed.
         """
         try:
-            keys = set(retry(Path(path).read_bytes, f"reading {path}").decode().split())
+            keys = set(InputStorage(path).read("").decode().split())
         except (OSError, UnicodeDecodeError) as error:
             if is_passing(error):
                 raise
@@ -269,7 +269,7 @@ def write_summaries(urls: Sequence[str]) -> Iterator[tuple[str, int]]:
 def _open_summary(folder: str, numbers: Mapping[str, int]) -> _Summary | None:
     """`numbers`: of the folder's shards that are used, by name. One whose size has changed is left to its index."""
     url = f"{folder}/{shard_summary.NAME}"
-    storage = RetryingStorage(folder)
+    storage = InputStorage(folder)
     if not storage.exists(shard_summary.NAME):
         return None
     with _summary_file(url) as file:
@@ -291,7 +291,7 @@ def _summary_file(url: str) -> Iterator[pq.ParquetFile]:
     """Raises ShardError, also for damage that is found while it is read; and OSError if reading keeps failing."""
     file = None
     try:
-        file = RetryingFile(RetryingStorage(url))
+        file = RetryingFile(InputStorage(url))
         yield pq.ParquetFile(file)
     except (OSError, ValueError, KeyError) as error:
         if is_passing(error) and (file is None or file.has_failed):  # Arrow reports damage as an OSError too

@@ -137,7 +137,7 @@ def member_ids(uris: Iterable[str]) -> dict[str, str]:
     asked = sorted((each.kind, each.archive, each.name) for each in filter(None, map(member_of, uris)))
     for (kind, uri), same in groupby(asked, lambda each: each[:2]):
         if kind not in ("frames", "segments") and local_path(uri) is not None:
-            with suppress(CannotDecode), closing(Archive(kind, uri)) as archive:
+            with suppress(CannotDecode, Forbidden), closing(Archive(kind, uri)) as archive:
                 for *_, name in same:
                     found[Member(kind, name, uri).uri] = archive.content_id(name)
     return found

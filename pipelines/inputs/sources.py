@@ -29,7 +29,7 @@ from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.braces import expand_braces
 from curation.fetch.identity import source_id
-from curation.fetch.input_policy import Forbidden, enforce, from_environment
+from curation.fetch.input_policy import Forbidden, check_allowed, enforce
 from curation.fetch.location import (
     file_system,
     local_path,
@@ -159,6 +159,7 @@ def _read_id(source: SourceFile) -> str | None:
     try:
         if member_of(source.uri):
             return None
+        check_allowed(source.uri)
         fs, path = file_system(source.uri)
         with fs.open(path, "rb") as file:
             return source_id(file, source.size or 0)
@@ -189,8 +190,7 @@ def _is_there(uri: str) -> bool:
     if is_web(whole):
         return True
     try:
-        if (policy := from_environment()) is not None:
-            policy.check(whole)
+        check_allowed(whole)
         fs, path = file_system(whole)
         return bool(fs.exists(path) or (any(character in path for character in "*?[") and fs.glob(path)))
     except Exception:  # object stores have their own kinds

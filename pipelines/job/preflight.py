@@ -1,11 +1,15 @@
 """What must be right before work starts. Everything that is not, is one line and exit code 2."""
 
+import os
+
+from curation.fetch.allowed_weights import check_weight_files
+from curation.fetch.input_policy import Forbidden, InputPolicy, from_environment
 from curation.moved import former
 from curation.weights.fetch import fetch_missing, fetched
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.published import TRANSNETV2
 from curation.weights.registry import check
-from curation.weights.remote import HubWeights, UrlWeights
+from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
 from pipelines.errors import Refused
 from pipelines.job.output import check_space, locked, open_output, traceless
 from pipelines.job.resources.demands import STAGES, Pool, Pools
@@ -25,6 +29,17 @@ __all__ = [
 __getattr__ = former(__name__, "pipelines._released.pools")
 
 
+def check_weights_allowed(spec: Spec, policy: InputPolicy) -> None:
+    """Refuse a job of the service that names weights outside the allowed inputs."""
+    for role, choice in spec.choices().items():
+        for weights in choice.weights:
+            if isinstance(weights, LocalWeights):
+                try:
+                    check_weight_files(os.path.expanduser(weights.at), policy)
+                except Forbidden as error:
+                    raise Refused(f"models.roles.{role}: {error}; the operator can add it with --input") from None
+
+
 def check_weights(spec: Spec, fetch: bool = False, *, may_lack_downloads: bool = False) -> None:
     """Refuse a job whose models have no weights here, naming each role, its file, and the command that gets it.
 
@@ -32,6 +47,8 @@ def check_weights(spec: Spec, fetch: bool = False, *, may_lack_downloads: bool =
         fetch: download what is missing first.
         may_lack_downloads: accept what is missing if the job can download it when it starts.
     """
+    if policy := from_environment():
+        check_weights_allowed(spec, policy)
     if fetch and (unavailable := fetch_missing(spec.choices())):
         raise Refused("; ".join(unavailable))
     problems = []

@@ -10,7 +10,7 @@ from curation.fetch.input_policy import Forbidden, InputPolicy
 from curation.fetch.location import local_path
 from curation.scoring.custom import installed
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
-from pipelines.job.preflight import Refused, check_weights
+from pipelines.job.preflight import Refused, check_weights, check_weights_allowed
 from pipelines.job.resources.admission import admit, least_cpus
 from pipelines.job.resources.demands import demands_of, gpus_placed_by_ray, scoring_pools, with_footprints
 from pipelines.job.resources.nodes import nodes_of
@@ -40,7 +40,11 @@ def job_name(output: str, root: Storage, source: str = "spec") -> str:
     return name
 
 
-def check_chat(spec: Spec, policy: InputPolicy) -> None:
+def check_models(spec: Spec, policy: InputPolicy) -> None:
+    try:
+        check_weights_allowed(spec, policy)
+    except Refused as error:
+        raise JobError(403, f"spec: {error}", {"models.roles": str(error)}) from None
     if spec.models.chat is not None:  # it is sent pictures and a key of this cluster: only whom the operator named
         try:
             for url in spec.models.chat.urls:

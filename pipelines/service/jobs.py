@@ -27,7 +27,7 @@ from pipelines.inputs.sources import is_there
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
 from pipelines.job.status.live import LiveJob, read_live
-from pipelines.service._admission import Needs, check_chat, check_inputs, check_scorers, job_name, least_needs_of
+from pipelines.service._admission import Needs, check_inputs, check_models, check_scorers, job_name, least_needs_of
 from pipelines.service._logs import LOG, headline, log_so_far
 from pipelines.service._scheduler import Scheduler
 from pipelines.service._store import JobError, JobStore
@@ -142,7 +142,7 @@ class Jobs:
         except SpecError as error:
             raise JobError(422, str(error), error.faults) from None
         self._check_free(name)
-        check_chat(spec, self.policy)
+        check_models(spec, self.policy)
         check_scorers(spec.scorers, self._scorers)
         check_inputs(spec, self.policy)
         needs = least_needs_of(spec, self._ray)
@@ -296,7 +296,7 @@ class Jobs:
                 read_decision(Dataset(self.storage(job).root), scoring.decision)
         except (SpecError, DatasetError) as error:
             raise JobError(422, str(error), getattr(error, "faults", None)) from None
-        check_chat(spec, self.policy)
+        check_models(spec, self.policy)
         check_scorers(named_scorers(scoring.changes), self._scorers)
         needs = least_needs_of(spec, self._ray)
         with self._store.lock:

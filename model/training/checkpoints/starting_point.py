@@ -31,6 +31,7 @@ from model.tasks.random_model import _image_encoder, _text_encoder
 from model.tasks.video_model import VideoModel
 from model.training.run_file.config import ModelConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
+from model.training.run_file.untrusted import check_model_files
 
 SCALARS = {"orbit": 4}
 HAAR_LEVELS = {"haar": 2, "haar-1": 1, "haar-1x4": 1, "haar-1x4-strong": 1}
@@ -48,6 +49,7 @@ def starting_point(config: TrainConfig, stage: StageConfig, previous: VideoModel
     Raises:
         ConfigError: weights, autoencoder or encoder cannot be found or do not fit.
     """
+    check_model_files(config)
     model = config.model
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(config.seed)

@@ -13,7 +13,7 @@ from curation.dataset.versions import FOLDER, Versions
 from curation.fetch.braces import expand_braces
 from curation.fetch.location import local_path
 from model.data.faults import is_passing
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 from model.data.shards import DataError
 from model.data.subset import DECISION_FILE, subset_index, subset_version
 from model.training.run_file.config import DataConfig, ShardSet, StageDataConfig, TrainConfig, data_of
@@ -38,7 +38,7 @@ class DataSource(NamedTuple):
 
     @property
     def versions(self) -> Versions:
-        return Versions(RetryingStorage(self.dataset), self.export)
+        return Versions(InputStorage(self.dataset), self.export)
 
     def url(self, hold: str) -> str:
         """Return the folder of a hold on this export, or for "" that of the newest export."""
@@ -119,7 +119,7 @@ def _parsed(pattern: str) -> tuple[DataSource | None, str]:
     path = local_path(pattern)
     match = _PATTERN.fullmatch(pattern if path is None else os.path.abspath(path)) or _PATTERN.fullmatch(_real(pattern))
     try:
-        if match is None or not RetryingStorage(match["dataset"]).exists("decisions"):
+        if match is None or not InputStorage(match["dataset"]).exists("decisions"):
             return None, ""
     except (OSError, ImportError, ValueError) as error:
         if is_passing(error):  # else the run would read the newest export in place of its version

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, fields, is_dataclass, replace
 from itertools import islice
-from pathlib import Path
 from typing import Any, Literal
 
+from curation.fetch.allowed_weights import check_weight_files
 from curation.fetch.braces import expand_braces
-from curation.fetch.input_policy import Forbidden, InputPolicy
+from curation.fetch.input_policy import Forbidden, InputPolicy, from_environment
 from curation.fetch.location import is_web, local_path, with_lower_scheme
 from model.data.shards import ShardError, find_shards
 from model.training.run_file.config import TrainConfig
@@ -60,6 +60,12 @@ def confined(config: TrainConfig, policy: InputPolicy, locate: Callable[[str], s
     return checked
 
 
+def check_model_files(config: TrainConfig) -> None:
+    """Check the model's paths just before they are opened, which may be days after the start. Raises NotAllowed."""
+    if policy := from_environment():
+        _Paths(policy, str).check_section(config.model, "model.")
+
+
 @dataclass(frozen=True)
 class _Paths:
     policy: InputPolicy
@@ -97,11 +103,12 @@ class _Paths:
                 self._check_place(name)
             if local_path(place):
                 with suppress(ShardError):  # a run that holds its version needs no export
-                    self._check_links(find_shards([place]))
+                    for shard in find_shards([place]):
+                        self.policy.check(shard)
         elif kind == "weights" and local_path(place):
             if os.path.isfile(place) and not place.endswith(".safetensors"):
                 raise Forbidden(f"{place} may be a pickle, which can run code; use `clipmill sample convert` first")
-            self._check_links([str(path) for pattern in ("*", "*/*") for path in Path(place).glob(pattern)])
+            check_weight_files(place, self.policy)
         return place
 
     def _check_place(self, place: str) -> None:
@@ -110,10 +117,6 @@ class _Paths:
         if ".." in place.split("/") or "::" in place:
             raise Forbidden(f"{place}: '..' and '::' are not accepted")
         self.policy.check(place)
-
-    def _check_links(self, paths: list[str]) -> None:
-        for path in paths:
-            self.policy.check(path)
 
     def _check_wandb(self) -> None:
         server = os.environ.get("WANDB_BASE_URL", _WANDB)

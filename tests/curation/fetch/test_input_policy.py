@@ -11,7 +11,9 @@ import fsspec
 import pytest
 from fsspec.config import conf
 
+from curation.fetch.archives import Archive, Archives
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy, _guarded_client, enforce, from_environment
+from curation.fetch.local_file import fetched
 
 
 @pytest.fixture
@@ -110,3 +112,13 @@ def test_a_job_opens_no_connection_that_the_policy_forbids(server: str, monkeypa
         for scheme, kept in before.items():
             conf[scheme] = kept
     asyncio.set_event_loop(None)
+
+
+def test_a_file_is_checked_where_it_is_opened(films: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(VARIABLE, InputPolicy.of([str(films)]).dumps())
+    with fetched(str(films / "a.mp4"), {}, Archives()) as source:
+        assert source.in_place
+    with pytest.raises(Forbidden), fetched(str(films / "way-out.mp4"), {}, Archives()):
+        pass
+    with pytest.raises(Forbidden):
+        Archive("tar", str(films / "way-out.mp4"))

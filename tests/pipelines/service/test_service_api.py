@@ -1,15 +1,20 @@
 """Requests to the service, and what can be wrong with them."""
 
+import asyncio
 import json
 import threading
 import time
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import httpx
 import pytest
 
 from curation.fetch.input_policy import InputPolicy
 from pipelines.catalog.decisions.files import decide
-from tests.pipelines.service.stepped_service import Service, refused
+from tests.pipelines.service.stepped_service import LOCAL, Service, refused
+from tests.released.list_names import routes_of
 from tests.synthetic import make_dataset
 
 
@@ -164,3 +169,35 @@ def test_an_export_that_cannot_be_met_says_why(service: Service) -> None:
     refused(service.http.post("/api/jobs/films-1/exports", json={"trainer": "kohya"}), 422, "trainer")
     elsewhere = {"trainer": "ltx", "decision": "../../../films"}
     refused(service.http.post("/api/jobs/films-1/exports", json=elsewhere), 409, "cannot name a decision")
+
+
+def test_no_route_reads_a_body_beyond_its_limit(service: Service) -> None:
+    async def megabytes_read(method: str, path: str) -> int:
+        sent = []
+
+        async def body() -> AsyncIterator[bytes]:
+            for number in range(50):
+                sent.append(number)
+                yield bytes(1 << 20)
+
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(service.http.app), base_url=LOCAL) as client:
+            refused(await client.request(method, path, content=body()), 413, "larger than")
+        return len(sent)
+
+    with ThreadPoolExecutor(1) as thread:  # after a browser's test, this thread has an event loop already
+        for route in [*routes_of(service.http.app), "POST /d/films/browse/edit"]:
+            read = thread.submit(asyncio.run, megabytes_read(*route.split())).result()
+            assert read <= (3 if " /api" in route else 9), route
+
+
+@pytest.mark.parametrize("weights", ["outside", "films/linked", "films/indexed"])
+def test_a_jobs_weights_must_be_among_the_inputs(service: Service, weights: str) -> None:
+    folder = service.folder
+    (folder / weights).mkdir()
+    if weights == "films/linked":
+        (folder / weights / "model.safetensors").symlink_to(folder / "outside.safetensors")
+    if weights == "films/indexed":
+        index = {"weight_map": {"bias": "../../outside.safetensors"}}
+        (folder / weights / "model.safetensors.index.json").write_text(json.dumps(index))
+    models = {"roles": {"caption_short": "transformers"}, "captioner": {"model": str(folder / weights)}}
+    refused(service.submit("captions", models=models), 403, "not below any of the inputs")

@@ -10,7 +10,7 @@ import yaml
 from click.testing import CliRunner
 
 from curation.dataset.storage import Storage
-from curation.dataset.versions import Versions
+from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from pipelines.commands.main import main
 from pipelines.job.cluster.ray_jobs import Reservation
@@ -125,6 +125,47 @@ def test_a_bad_run_is_refused_and_leaves_nothing(service: Service, order: dict, 
     (service.folder / "data/foreign/01-images").mkdir(parents=True)
     refused(submit(service, **order), status, words)
     assert {path.name for path in (service.folder / "data").iterdir()} == {"corpus", "foreign"}
+
+
+def link_to_outside(path: Path, service: Service) -> None:
+    path.symlink_to(path.rename(service.folder / "outside"))
+
+
+@pytest.mark.parametrize(
+    ("shards", "link"),
+    [
+        ("split", "split/validation"),
+        ("split/train", "split/validation/000000.tar"),
+        ("split", "split/train/000000.index.parquet"),
+        ("corpus/versions/default/march", "corpus/shards/default"),
+    ],
+)
+def test_a_file_that_is_found_from_the_shards_is_checked_too(service: Service, shards: str, link: str) -> None:
+    data = service.folder / "data"
+    for split in ("train", "validation"):
+        shutil.copytree(data / "corpus/shards/default", data / "split" / split)
+    versions = Versions(Storage(data / "corpus"), "default")
+    versions.take(Hold("march", versions.newest(), "run"))
+    link_to_outside(data / link, service)
+    refused(submit(service, changes=[f"data.shards=[{shards}]"]), 403, "not below any of the inputs")
+
+
+def test_a_run_does_not_follow_a_link_that_is_made_after_its_start(service: Service, monkeypatch) -> None:
+    from model.data.shards import member_of, open_shard
+
+    monkeypatch.setenv(VARIABLE, InputPolicy.of([str(service.folder / "data")]).dumps())
+    tar = service.folder / "data/corpus/shards/default/000000.tar"
+    row = open_shard(str(tar)).table.to_pylist()[0]
+    link_to_outside(tar, service)
+    with pytest.raises(PermissionError, match=r"000000\.tar: not below"):
+        member_of(str(tar), row, "media")
+
+
+@pytest.mark.parametrize("allowed", ["shards/default", "shards/default/000000.tar"])
+def test_it_is_enough_that_the_shards_are_allowed(service: Service, corpus: Path, allowed: str) -> None:
+    service.jobs.policy = InputPolicy.of([str(corpus / allowed)])
+    answer = submit(service, changes=[f"data.shards=[{corpus / allowed}]"])
+    assert answer.status_code == 201, answer.text
 
 
 def test_a_relative_path_may_be_one_of_the_submitter(service: Service, corpus: Path) -> None:
