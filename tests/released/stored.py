@@ -11,7 +11,7 @@ PLACE = Path("/tmp/clipmill-released")
 """The same folder on every machine."""
 ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
 """One for each release, called by its commit; `tests.released.make_stored` makes them."""
-NEWEST = Path(__file__).with_name("8a73374.tar.xz")
+NEWEST = Path(__file__).with_name("0e0d16a.tar.xz")
 
 SAMPLE = ["image-to-video", "--model", f"{PLACE}/model", "--image", f"{PLACE}/picture.png"]
 SAMPLE += ["--seed", "5", "--steps", "2", "--size", "48x32"]
