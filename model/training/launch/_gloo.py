@@ -58,6 +58,18 @@ def listen_at(address: str) -> None:
     )
 
 
+def listening_address() -> tuple[socket.AddressFamily, str]:
+    """Return the address that gloo will offer the other ranks. Raises OSError if there is none."""
+    interface = os.environ.get(_INTERFACE, "").partition(",")[0]
+    if not interface:
+        family, *_, address = socket.getaddrinfo(socket.gethostname(), None, type=socket.SOCK_STREAM)[0]
+        return family, str(address[0])
+    for each in psutil.net_if_addrs().get(interface, []):
+        if each.family in (socket.AF_INET, socket.AF_INET6):
+            return each.family, each.address
+    raise OSError(f"{_INTERFACE}: {interface} has no address")
+
+
 def _needs_interface() -> bool:
     if os.environ.get(_INTERFACE):
         return False

@@ -30,12 +30,15 @@ from curation.fetch.location import file_system
 from model.data.faults import is_passing
 from model.training._output import output_folder
 from model.training.launch import failures
+from model.training.launch._ports import HostUnreachable
 from model.training.launch._ray_backend import NodeAddressConfig
+from model.training.launch._ray_environment import forwarded_variables
 from model.training.launch._ray_mailbox import Arrival, Line, Link, Mailbox, Stopped
 from model.training.launch._ray_nodes import Placement, Room
 from model.training.launch._ray_rank import PermanentError, RankOrder, run_rank
 from model.training.launch.failures import Interrupted
 from model.training.launch.history import FAULTS_OF_A_BAD_HOST, Fault, History, Position
+from model.training.launch.ranks import backend_for
 from model.training.launch.signals import StopRequest
 from model.training.output_lock import RUN_ID
 from model.training.run_file.config import TrainConfig
@@ -50,6 +53,7 @@ _PATIENCE_FOR_LEAST_S = 24 * 3600
 _START_TIMEOUT = "RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S"
 _SAY_WAITING_S = 60.0
 _PATIENCE_FOR_LOSS_S = 120.0
+_RANK_OUTPUT = "/tmp/ray/session_latest/logs/worker-*-PID.out and .err"
 
 
 @dataclass
@@ -108,6 +112,11 @@ class Driver:
             KeepsFailing: it has used up its restarts.
             Exception: a permanent one, as `run` raises it.
         """
+        variables = forwarded_variables()
+        if variables:
+            log.info("the ranks get %s from this command", ", ".join(sorted(variables)))
+        if variables or "GPU" in self._each:
+            log.info("what NCCL and torch print is on each rank's node, by default in %s", _RANK_OUTPUT)
         number = 0
         while not self._stop.is_asked():
             number += 1
@@ -176,7 +185,7 @@ class Driver:
         order = RankOrder(render(self._config), not has_gpus, self._launch, self._retries, link, self._measures)
         return TorchTrainer(
             lambda: run_rank(order),
-            torch_config=NodeAddressConfig(),
+            torch_config=NodeAddressConfig(backend=backend_for(has_gpus=has_gpus)),
             scaling_config=ScalingConfig(
                 num_workers=attempt.placement.workers,
                 use_gpu=has_gpus,
@@ -188,6 +197,7 @@ class Driver:
                 storage_path=path,
                 storage_filesystem=store,
                 failure_config=FailureConfig(controller_failure_limit=0),
+                worker_runtime_env={"env_vars": forwarded_variables()},
             ),
         )
 
@@ -282,6 +292,8 @@ class Driver:
 
     def _fault(self, attempt: _RayAttempt, errors: Mapping[int, BaseException], cause: BaseException) -> Fault:
         """Say what Ray has seen. The errors of ranks that only lost another one come last."""
+        if isinstance(cause, HostUnreachable):
+            return Fault("", str(cause), cause.host)
         if not errors:
             return Fault("", f"Ray could not start the ranks: {failures.describe(cause)}")
         for rank, each in sorted(attempt.ranks.items()):  # Ray may have only the errors of those that survived
@@ -290,7 +302,7 @@ class Driver:
         rank = min(errors, key=lambda each: failures.is_from_another_rank(errors[each]))
         error, arrival = errors[rank], attempt.ranks.get(rank)
         if failures.is_from_another_rank(error):
-            return Fault("", str(error) or "a rank has gone")
+            return Fault("", max(map(str, errors.values()), key=len) or "a rank has gone")  # most leave it to another
         if arrival is None:
             return Fault("", f"rank {rank} failed while it started: {failures.describe(error)}")
         who = f"rank {rank} ({arrival.host}, pid {arrival.pid})"

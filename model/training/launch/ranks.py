@@ -14,7 +14,10 @@ import torch
 import torch.distributed as dist
 
 from model.network._device import default_device
+from model.training._groups import forget_groups
 from model.training.launch._gloo import allow_many_sockets, listen_for_ranks
+from model.training.launch._ports import check_ports
+from model.training.launch._rdma import allow_locked_memory
 from model.training.launch.torchrun import fresh_prefix, is_under_torchrun
 
 _TIMEOUT = timedelta(minutes=30)
@@ -55,12 +58,14 @@ def process_group(*, threads: int, cpu: bool = False) -> Iterator[Ranks]:
         torch.cuda.set_device(device)
     made = not dist.is_initialized()
     if made:
-        backend = "cpu:gloo,cuda:nccl" if cuda else "gloo"
+        backend = backend_for(has_gpus=cuda)
         if int(os.environ.get("WORLD_SIZE", "1")) > 1:
             _join(backend)
         else:
             dist.init_process_group(backend, store=dist.HashStore(), rank=0, world_size=1)
     world = dist.get_world_size()
+    if cuda and world > 1:
+        allow_locked_memory()
     try:
         yield Ranks(
             rank=dist.get_rank(),
@@ -74,7 +79,13 @@ def process_group(*, threads: int, cpu: bool = False) -> Iterator[Ranks]:
         raise
     finally:
         if made:
+            forget_groups()
             dist.destroy_process_group()
+
+
+def backend_for(*, has_gpus: bool) -> str:
+    """Return the backend of every launcher. Under plain `nccl`, later groups would time out after 10 minutes."""
+    return "cpu:gloo,cuda:nccl" if has_gpus else "gloo"
 
 
 def _join(backend: str) -> None:
@@ -86,4 +97,5 @@ def _join(backend: str) -> None:
         store = dist.PrefixStore(fresh_prefix(store, rank, world), store)
     if int(os.environ.get("LOCAL_WORLD_SIZE", "1")) < world:
         listen_for_ranks(store, rank, world, os.environ["MASTER_ADDR"])
+        check_ports(store, rank, world)
     dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=_TIMEOUT)

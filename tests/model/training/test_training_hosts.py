@@ -1,4 +1,4 @@
-"""Training on two machines, each of which finds its own name at 127.0.1.1."""
+"""Training on two machines behind the manual's firewall, each of which finds its own name at 127.0.1.1."""
 
 import json
 import re
@@ -10,15 +10,18 @@ import pytest
 
 from model.training.run_file.config import StageComputeConfig
 from tests.model.training.training_configs import FEW, small_run, written
+from tests.pipelines.firewall import close_other_ports
 from tests.pipelines.hosts import Hosts, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.xdist_group("hosts")]
 
 
 @pytest.mark.parametrize("launcher", ["environment", "ray"])
-def test_ranks_meet_where_host_names_are_on_loopback(tmp_path, shards, launcher):
+def test_ranks_name_a_closed_port_and_train_behind_the_documented_firewall(tmp_path, shards, launcher):
     with Hosts(tmp_path) as hosts:
         head, worker = hosts.add("head"), hosts.add("worker")
+        close_other_ports(head, trains=True)
+        close_other_ports(worker)
         if launcher == "ray":  # on a network without a gateway, Ray needs the names to find its nodes' addresses
             head.start_head(cpus=1)
             worker.join(head, cpus=1)
@@ -29,13 +32,25 @@ def test_ranks_meet_where_host_names_are_on_loopback(tmp_path, shards, launcher)
         data = shutil.copytree(shards, hosts.shared / "shards")
         config = small_run(hosts.shared / "run", data, f"preset: image-to-video-320, {FEW}")
         train = ["clipmill", "train", written(hosts.shared, config)]
-        if launcher == "ray":
-            head.run(*train, "--ray", "--address", "auto", "--workers", 2, "--retries", 0, RAY_AUTH_MODE="token")
-        else:
+
+        def launch():
+            if launcher == "ray":
+                options = ["--ray", "--address", "auto", "--workers", 2, "--retries", 0]
+                return [head.start(*train, *options, RAY_AUTH_MODE="token", TORCHINDUCTOR_CACHE_DIR="/srv/kernels")]
             group = {"WORLD_SIZE": "2", "MASTER_ADDR": "head", "MASTER_PORT": "29500"}
-            first = head.start(*train, RANK="0", **group)
-            worker.run(*train, RANK="1", **group)
-            assert first.wait() == 0, first.output
+            return [head.start(*train, RANK="0", **group), worker.start(*train, RANK="1", **group)]
+
+        blocked = launch()
+        assert 0 not in [each.wait() for each in blocked]
+        print(blocked[0].output)
+        assert re.search(rf"head cannot reach worker \({worker.address}\) on TCP port \d+", blocked[0].output)
+        assert "Traceback" not in blocked[0].output
+        close_other_ports(worker, trains=True)
+        for command in launch():
+            assert command.wait() == 0, command.output
+        if launcher == "ray":
+            assert worker.file("/srv/kernels").is_dir(), "torch makes it on a rank that has the command's variable"
+            assert list(worker.file("/tmp/ray").glob("session_2*/logs/worker-*.out"))
         assert list(hosts.shared.glob("run/*/checkpoints/step-00000002/__1_*.distcp"))
 
 

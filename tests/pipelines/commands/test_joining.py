@@ -1,7 +1,5 @@
 """`clipmill cluster --join` on separate hosts, behind a firewall that opens only the documented ports."""
 
-import re
-import shutil
 import signal
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -10,22 +8,12 @@ import pytest
 import yaml
 
 from pipelines.catalog.dataset import Dataset
-from tests.pipelines.hosts import HOME, PROJECT, TOKEN, Command, Host, Hosts
+from tests.pipelines.firewall import close_other_ports, dropped_packets
+from tests.pipelines.hosts import HOME, TOKEN, Command, Host, Hosts
 from tests.pipelines.service.service_films import write_films
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.xdist_group("hosts")]
 
-_FIREWALL = """
-table inet firewall {{
-    chain input {{
-        type filter hook input priority 0; policy drop
-        iif lo accept
-        ct state established,related accept
-        tcp dport {{ {ports} }} accept
-        meta l4proto tcp counter
-    }}
-}}
-"""
 _SCORER = """
 import clipmill
 
@@ -59,19 +47,6 @@ _UNTIL_DRAINING = """
     time.sleep(3)
     print("draining, and still on", ray.get(actor.large.remote(b""))[0])
 """
-
-
-def close_other_ports(host: Host) -> None:
-    """Drop all that arrives, except on the ports that the manual lists."""
-    assert shutil.which("nft"), "no nft: apt-get install nftables (deploy/system-packages.sh does it)"
-    manual = (PROJECT / "docs/reference/clusters.md").read_text()
-    ports = re.findall(r"(?m)^\| (\d+(?:-\d+)?) \|.*\| other nodes \|$", manual)
-    host.file("/srv/firewall").write_text(_FIREWALL.format(ports=", ".join(ports)))
-    host.run("nft", "-f", "/srv/firewall")
-
-
-def dropped_packets(host: Host) -> int:
-    return int(re.search(r"counter packets (\d+)", host.run("nft", "list", "ruleset"))[1])
 
 
 @dataclass
