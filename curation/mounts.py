@@ -6,6 +6,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 PROCESS = Path("/proc/self")
+BUCKETS = {"fuse.s3fs", "fuse.gcsfuse", "fuse.rclone"}
+"""The kinds of mounts that show an object store as a folder."""
 
 
 class Mount(NamedTuple):

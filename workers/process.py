@@ -6,6 +6,7 @@ from typing import Any, Literal, NamedTuple
 
 import pyarrow as pa
 
+from curation.dataset import attempts
 from workers import watchdog
 from workers.child import main as main
 from workers.wire import Kind, _blocks, messages, size_of
@@ -51,6 +52,7 @@ class StageChain:
         name: str = "",
         gathering: Gathering | None = None,
         is_metered: bool = False,
+        attempt: attempts.Attempt | None = None,
     ) -> None:
         """Create the stages.
 
@@ -58,7 +60,10 @@ class StageChain:
             limits, name: of a watchdog for this process.
             gathering: lets batches span blocks.
             is_metered: it also yields `Entered`.
+            attempt: what this process writes counts only until that is revoked.
         """
+        if attempt is not None:
+            attempts.begin(attempt)
         self._first, *self._others = [actor(*arguments) for actor, arguments in stages]
         self._gathering, self._is_metered = gathering, is_metered
         self._kept: list[pa.Table] = []

@@ -21,7 +21,7 @@ from itertools import chain, islice
 from statistics import median
 from typing import Any, NamedTuple, TypeVar
 
-from curation.dataset.attempts import TASKS, Attempt, Revoked, Run, writing_as
+from curation.dataset.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
 from curation.dataset.storage import Storage
 from curation.machine import cpu_count
 from workers.node_check import NotShared, marked, unseen
@@ -121,7 +121,7 @@ def in_threads(function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], nu
     running: deque[Future[_T]] = deque()
     try:
         for call in calls:
-            running.append(pool.submit(function, *call))
+            running.append(pool.submit(with_claims(function), *call))
             if len(running) >= 4 * number:
                 yield running.popleft().result()
         while running:

@@ -1,52 +1,59 @@
-"""The writer's side of `curation.dataset.attempts`. `Storage` sends a worker's changes through its attempt's folder."""
+"""The writer's side of `curation.dataset.attempts`. `Storage` sends each change through the writer's own folder."""
 
 import errno
 import os
 import shutil
 import threading
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from pathlib import Path
 from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.fetch.location import file_system
+from curation.mounts import BUCKETS, mount_of
 
 OPEN, REVOKED = "open", ".revoked"
 _COPIES_ATOMICALLY = {"s3", "gs"}  # Azure copies in the background, and the new blob is empty meanwhile
 
 
 class Revoked(OSError):
-    """The driver has given this attempt up, so its change was not made."""
+    """This writer was given up or replaced, so its change was not made."""
 
 
 class Fence:
-    """The folder of one attempt in one dataset. Paths are those of the file system."""
+    """The folder of a worker's attempt or, without a name, of an owner's claim. Paths are those of the file system."""
 
-    def __init__(self, run_url: str, name: str) -> None:
+    def __init__(self, run_url: str, name: str = "", root: str = "") -> None:
         self._fs, self._run = file_system(run_url)
-        self._folder, self._root = f"{self._run}/{name}", os.path.dirname(self._run)
+        self.run_url, self.name, self.home = run_url, name, os.path.dirname(self._run)
+        self._folder, self.root = os.path.normpath(f"{self._run}/{name}"), root or self.home
         self._is_local = isinstance(self._fs, LocalFileSystem)
+        self._can_move = not _COPIES_ATOMICALLY.isdisjoint(self._fs.protocol)
+        if self._is_local:
+            mount = None if name else mount_of(Path(self.root))
+            self._can_move = mount is None or mount.kind not in BUCKETS  # a rename would copy every checkpoint
         self._may_begin: bool | None = None
         self._beginning = threading.Lock()
-        self.is_used = False
+        self.is_used = self.is_released = False
 
     def covers(self, fs: Any, path: str) -> bool:
-        """Return whether a file can get to this path from the attempt's folder in one step."""
-        if self._is_local:
-            return isinstance(fs, LocalFileSystem) and _device(os.path.dirname(path)) == _device(self._root)
-        is_inside = type(fs) is type(self._fs) and path.startswith(f"{self._root}/")
-        return is_inside and not _COPIES_ATOMICALLY.isdisjoint(fs.protocol)
+        """Return whether a file can get to this path from the fence's folder in one step."""
+        if self._is_local and isinstance(fs, LocalFileSystem):
+            return self._can_move and _device(os.path.dirname(path)) == _device(self.root)
+        return self._can_move and self.nearness(fs, path) > 0
 
-    def nearness(self, path: str) -> int:
+    def nearness(self, fs: Any, path: str) -> int:
         """Rank the fences of one disk. A later command revokes only that of the folder which the path is in."""
-        return len(self._root) if path.startswith(f"{self._root}/") else 0
+        return len(self.home) if type(fs) is type(self._fs) and path.startswith(f"{self.root}/") else 0
 
     def check(self) -> None:
-        """Raise Revoked unless the attempt is current."""
+        """Raise Revoked unless the attempt or claim is current."""
         self.is_used = True
-        if self._is_local:
+        if self._is_local and self.name:
             with self._beginning:
                 if self._may_begin is None:  # only once, so that a revoked folder never comes back
                     with suppress(FileNotFoundError, FileExistsError):
@@ -56,11 +63,16 @@ class Fence:
         else:
             is_current = self._is_granted()
         if not is_current:
-            raise Revoked(f"{self._root}: this worker's attempt was given up, so it may not write")
+            reason = "this worker's attempt was given up" if self.name else "another clipmill has taken over"
+            raise Revoked(f"{self.root}: {reason}, so this process may not write")
 
     def _is_granted(self) -> bool:
         self._fs.invalidate_cache()
-        return bool(self._fs.exists(f"{self._run}/{OPEN}") and not self._fs.exists(self._folder + REVOKED))
+        try:
+            self._fs.info(f"{self._run}/{OPEN}")  # `exists` would take an outage for a revocation
+        except FileNotFoundError:
+            return False
+        return not (self.name and self._fs.exists(self._folder + REVOKED))
 
     @contextmanager
     def staging(self) -> Iterator[str]:
@@ -104,22 +116,36 @@ class Fence:
 
 
 held: list[Fence] = []
-"""Those of this process. A worker has one attempt at a time, whichever of its threads writes."""
+"""Those of this process. A worker or rank has one attempt at a time, whichever of its threads writes."""
+_of_block: ContextVar[Sequence[Fence] | None] = ContextVar("fences", default=None)
 
 
-def fence_for(fs: Any, path: str) -> Fence | None:
-    """Return the fence through which this path must be changed. Where none covers it, the attempt is only checked."""
-    for fence in sorted(held, key=lambda each: each.nearness(path), reverse=True):
-        if fence.covers(fs, path):
-            return fence
-    check_all()
-    return None
+@contextmanager
+def using(fences: Sequence[Fence]) -> Iterator[None]:
+    """Use these in this block and in copies of its context. Other threads of a server have their own claims."""
+    before = _of_block.get()
+    _of_block.set(fences)
+    try:
+        yield
+    finally:
+        _of_block.set(before)
 
 
-def check_all() -> None:
-    """Raise Revoked if this process has an attempt that is not current."""
-    for fence in held:
-        fence.check()
+def active() -> list[Fence]:
+    """Return the caller's fences."""
+    fences = _of_block.get()
+    return [fence for fence in (held if fences is None else fences) if not fence.is_released]
+
+
+def fence_for(fs: Any, path: str, *, can_stage: bool = True) -> Fence | None:
+    """Return the fence through which this path must be changed, if one covers it, and check the others."""
+    fences = [fence for fence in active() if fence.name or fence.nearness(fs, path)]
+    covering = [fence for fence in fences if can_stage and fence.covers(fs, path)]
+    nearest = max(covering, key=lambda fence: fence.nearness(fs, path), default=None)
+    for fence in fences:
+        if fence is not nearest:
+            fence.check()
+    return nearest
 
 
 def _device(path: str) -> int:

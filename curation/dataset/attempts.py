@@ -1,22 +1,23 @@
-"""Keeps a worker that was given up from changing a dataset, however late it wakes.
+"""Keeps a driver, worker or rank that was replaced from changing a dataset or a run, however late it wakes.
 
+    FOLDER/.attempts-owner-ID/open            the claim of a lock's holder, which writes its files beside this one
     DATASET/.attempts-KIND-ID/open            the driver's run is going on
     DATASET/.attempts-KIND-ID/NAME/           where one attempt of an actor or a task writes its files
     DATASET/.attempts-KIND-ID/NAME.revoked    the driver has given that attempt up
 
-A check before each write would not do, because a machine can freeze between the two. So a worker writes a file into its
-attempt's folder, checks that the attempt is current, and then moves the file to its name: by a rename on a disk, and
-by a copy inside S3 or GCS. The driver revokes an attempt by marking it and then deleting its folder. A late worker
-either sees the mark, or finds nothing to move. On a disk, a deletion is a rename into the folder, and fails likewise.
+A check before each write would not do, because a machine can freeze between the two. So a writer puts a file into its
+own folder, checks that it is current, and then moves the file to its name: by a rename on a disk, and by a copy inside
+S3 or GCS. To revoke it, its driver or successor marks it and then deletes its folder. A late writer either sees the
+mark, or finds nothing to move. On a disk, a deletion is a rename into the folder, and fails likewise.
 
 An object store cannot tie a deletion to another object, so tasks delete nothing there whose name is soon used again.
 """
 
 import errno
 import uuid
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from typing import NamedTuple
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import NamedTuple, TypeVar
 
 from curation.dataset import _fence
 from curation.dataset._fence import OPEN, REVOKED, Fence
@@ -25,8 +26,9 @@ from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
 
 PREFIX = ".attempts-"
-ACTORS, TASKS = "actors", "tasks"
+ACTORS, TASKS, OWNER = "actors", "tasks", "owner"
 """The kinds of runs. One of actors holds the lock on the tables, while tasks can run beside a job."""
+_T = TypeVar("_T")
 _DELETIONS = 20  # tries to delete a folder to which a worker is still adding files
 
 
@@ -41,7 +43,7 @@ class Run:
     """The driver's side: it grants attempts and revokes them. All methods raise OSError.
 
     Args:
-        markers: a file at the top of each folder that the workers write to. Without any, nothing is fenced.
+        markers: a file at the top of each folder that the workers write to. Without any, they share the claim.
         kind: how the run's name begins.
     """
 
@@ -53,6 +55,8 @@ class Run:
 
     def attempt(self, name: str = "") -> Attempt:
         """Grant an attempt. That costs no request."""
+        if not self._storages:
+            return shared_claim()
         return Attempt(tuple(storage.url(self._folder) for storage in self._storages), name or uuid.uuid4().hex)
 
     def is_open(self) -> bool:
@@ -72,10 +76,43 @@ class Run:
             _close(self._storages.pop(), self._folder)
 
 
+@contextmanager
+def claimed(storage: Storage, folder: str, confirm_lock: Callable[[], object] = lambda: None) -> Iterator[None]:
+    """Revoke the earlier claims in this folder, and send the block's changes to the tree through a new one.
+
+    It is opened before the others are listed, so of two that begin at once at most one stays current.
+    """
+    home, name = Storage(storage.url(folder)), f"{PREFIX}{OWNER}-{uuid.uuid4().hex}"
+    claim = Fence(home.url(name), root=storage.base)
+    try:
+        with _fence.using([]):
+            home.write(f"{name}/{OPEN}", b"")
+        confirm_lock()
+        with _fence.using([*(fence for fence in _fence.active() if fence.home != claim.home), claim]):
+            with afresh():
+                revoke_runs(home, OWNER)
+            yield
+    finally:
+        claim.is_released = True
+        with _fence.using([]), suppress(OSError):  # else the next owner deletes it
+            _close(home, name)
+
+
+def shared_claim() -> Attempt:
+    """Return the attempt by which other processes write for as long as the caller owns its tables or output."""
+    return Attempt(tuple(each.run_url for each in _fence.active() if not each.name and each.home == each.root))
+
+
+def with_claims(function: Callable[..., _T]) -> Callable[..., _T]:
+    """Return a function that writes through the caller's claims in another thread."""
+    return _fence.using(_fence.active())(function)
+
+
 def revoke_runs(storage: Storage, kind: str = "") -> None:
     """Revoke all runs whose name begins like this. Their drivers may be dead; a living one repeats its tasks."""
+    own = {fence.run_url for fence in _fence.active()}
     for name in storage.names(""):
-        if name.startswith(PREFIX + kind):
+        if name.startswith(PREFIX + kind) and storage.url(name) not in own:
             _close(storage, name)
 
 
@@ -87,7 +124,7 @@ def _close(storage: Storage, folder: str) -> None:
 
 def _delete(storage: Storage, folder: str) -> None:
     """It is not renamed first: over NFS, a worker would still reach it by its handle."""
-    with afresh():
+    with afresh(), _fence.using([]):
         for _ in range(_DELETIONS):
             try:
                 storage.remove_tree(folder)

@@ -8,20 +8,20 @@ import errno
 import fcntl
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import IO
+from weakref import WeakSet
 
 from curation.dataset.storage import Storage
-from curation.mounts import mount_of
+from curation.mounts import BUCKETS, mount_of
 
-_LOCAL_LOCKS = {
-    "nolock",
-    "local_lock=all",
-    "local_lock=flock",
-    "nobrl",
-}
-"""Mount options of NFS and SMB."""
-_REMOTE_WITH_LOCAL_LOCKS = {"gpfs", "beegfs", "fuse.sshfs", "fuse.s3fs", "fuse.gcsfuse", "fuse.rclone"}
+_LOCAL_LOCKS = {"nolock", "local_lock=all", "local_lock=flock", "nobrl"}  # mount options of NFS and SMB
+_REMOTE_WITH_LOCAL_LOCKS = {"gpfs", "beegfs", "fuse.sshfs", *BUCKETS}
+_REMOTE = ("nfs", "cifs", "smb", "lustre", "ceph", "weka", "fuse.juicefs", "fuse.glusterfs", "fuse.ceph")
+
+_files: WeakSet[IO[bytes]] = WeakSet()  # a fork closes them, or it would keep the locks of a parent that was killed
+os.register_at_fork(after_in_child=lambda: [file.close() for file in _files])
 
 
 def shares_locks(storage: Storage) -> bool:
@@ -34,6 +34,12 @@ def shares_locks(storage: Storage) -> bool:
     return mount is None or not (mount.options & _LOCAL_LOCKS or mount.kind in _REMOTE_WITH_LOCAL_LOCKS)
 
 
+def can_lose_locks(storage: Storage) -> bool:
+    """Return whether a file server keeps the locks of a local folder. It frees those of a machine that is cut off."""
+    mount = mount_of(storage.local())
+    return mount is not None and mount.kind.startswith(_REMOTE)
+
+
 @contextmanager
 def file_locked(path: Path, *, wait: bool) -> Iterator[None]:
     """Hold the lock while the block runs. Without `wait`, raises BlockingIOError if somebody else has it.
@@ -41,13 +47,16 @@ def file_locked(path: Path, *, wait: bool) -> Iterator[None]:
     The file exists only while it is locked, so a waiter may get the lock of one that has been deleted.
     """
     while True:
-        with path.open("a") as file:
+        with path.open("ab", buffering=0) as file:
+            _files.add(file)
             if _lock(file.fileno(), path, wait):
                 try:
                     yield
                 finally:
-                    path.unlink(missing_ok=True)
-                    fcntl.flock(file, fcntl.LOCK_UN)  # closing is not enough if a fork has the file open too
+                    with suppress(OSError):
+                        if _lock(file.fileno(), path, wait=False):  # else the file is a successor's
+                            path.unlink()
+                        fcntl.flock(file, fcntl.LOCK_UN)  # a new fork may not have closed it yet
                 return
 
 

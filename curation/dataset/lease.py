@@ -1,11 +1,8 @@
 """A lock on an object store, which has none: a small object says who writes below it, and is renewed while they do.
 
-    with leased(storage): ...
-
 Who finds the object waits to see whether it changes: if it does, its owner lives, and `Held` is raised. One whose owner
 has died (at once, if that was a process of this container; else after `SILENT_S` without a renewal) is replaced. No
-clocks are compared. A process that finds that it was replaced, because it was cut off from the store for so long, ends
-itself on the spot: what it would write from then on is another's to write.
+clocks are compared. The holder writes through a claim (`attempts`), also to renew and to release the lease.
 """
 
 import json
@@ -20,13 +17,19 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from curation.dataset import _fence
+from curation.dataset.attempts import Revoked, claimed, with_claims
 from curation.dataset.storage import Storage
+from curation.dataset.store_cache import afresh
+from curation.stored_records import DamagedRecord, parse_record
 
 NAME = ".lease.json"
 RENEW_S = 10.0
 SILENT_S = 60.0
 _SETTLE_S = 3.0  # two who replace an object at the same moment see after this whose was last
+_POLL_S = 0.05
 _LOST = 75  # exit code: EX_TEMPFAIL
+_DAMAGED = {"id": None}
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 log = logging.getLogger("clipmill.lease")
 
@@ -36,108 +39,92 @@ class Held(Exception):
 
 
 @contextmanager
-def leased(storage: Storage, *, run: str = "", is_current: Callable[[], bool] | None = None) -> Iterator[None]:
-    """Hold the lease of a folder on an object store while the block runs.
+def leased(
+    storage: Storage,
+    *,
+    run: str = "",
+    is_current: Callable[[], bool] | None = None,
+    folder: str = "",
+    wait: bool = False,
+) -> Iterator[None]:
+    """Hold the lease of a tree while the block runs. See `owner.owned` for the arguments. Raises Held, or OSError.
 
-    Args:
-        run: names a run whose attempts follow each other. A holder of the same run is replaced at once.
-        is_current: for a holder that guards its own writes. The lease is renewed while this is true, also over the late
-            renewal of a replaced holder, and losing it does not end the process.
-
-    Raises:
-        Held: somebody else holds it.
-        OSError: the store does not answer.
+    A renewal that finds a successor ends the process, unless the holder has `is_current` and so stops by itself.
     """
-    mine = _acquire(storage, run)
-    over = threading.Event()
-    thread = threading.Thread(target=_renew, args=(storage, mine, over, is_current), daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        over.set()
-        thread.join()
+    home, over = Storage(storage.url(folder)), threading.Event()
+    with _fence.using([]), afresh():
+        mine = _acquire(home, run, wait)
+
+    def confirm() -> None:
+        """Raise Held unless the lease is this holder's. A predecessor of 0.9, or on Azure, can renew it late."""
+        found = _read(home)
+        if found and found.get("id") not in (mine["id"], mine["replaces"]):
+            raise Held(_said_of(found))
+
+    def update(change: Callable[[], None]) -> bool:
+        """Renew or release the lease, and return False if it is lost."""
         try:
-            # A late renewal may have put this holder's name back on the lease of its successor.
-            is_replaced = is_current is not None and not is_current()
-            if not is_replaced and _read(storage).get("id") == mine["id"]:
-                storage.remove(NAME)
-        except OSError as error:  # it must not hide how the block has ended
-            log.warning("%s: the lease could not be released (%s); it ends in %g s", storage.root, error, SILENT_S)
-
-
-def _acquire(storage: Storage, run: str) -> dict[str, Any]:
-    mine = {"id": secrets.token_hex(8), "host": socket.gethostname(), "pid": os.getpid(), "renewed": 0}
-    mine |= {"born": _born(os.getpid()), "namespace": _namespace(), "run": run}
-    found = _read(storage)  # a store that knows no condition would replace it
-    if run and found.get("run") == run:
-        storage.write(NAME, _bytes(mine))
-        return mine
-    if not found:
-        with suppress(FileExistsError):
-            storage.create(NAME, _bytes(mine))
-            return mine if _is_exclusive(storage, mine) else _settled(storage, mine)
-        found = _read(storage)
-    if found == mine:  # created by the first of two tries, of which the store said that it failed
-        return mine
-    if found and not _is_dead(found):
-        _watch(storage, found)
-    storage.write(NAME, _bytes(mine))
-    return _settled(storage, mine)
-
-
-def _is_exclusive(storage: Storage, mine: dict[str, Any]) -> bool:
-    """Whether the store keeps to `create`: some that speak S3 ignore `If-None-Match`, and replace what is there."""
-    try:
-        storage.create(NAME, _bytes(mine))
-    except FileExistsError:
+            if is_current is None:
+                confirm()
+            elif not is_current():
+                return False
+            change()
+        except (Held, Revoked):
+            return False
+        except OSError as error:
+            log.warning("%s: the lease could not be updated (%s); it ends after %g s", home.root, error, SILENT_S)
         return True
-    log.warning(
-        "%s: this store ignores If-None-Match, so two runs could begin at once; waiting %g s to rule that out",
-        storage.root,
-        _SETTLE_S,
-    )
-    return False
+
+    def renew() -> None:
+        while not over.wait(RENEW_S):
+            mine["renewed"] += 1
+            if not update(lambda: home.write(NAME, _bytes(mine))) and is_current is None:
+                log.critical("%s: another clipmill has taken over", home.root)
+                os._exit(_LOST)
+
+    with claimed(storage, folder, confirm):
+        thread = threading.Thread(target=with_claims(renew), daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            over.set()
+            thread.join()
+            update(lambda: home.remove(NAME))
 
 
-def _settled(storage: Storage, mine: dict[str, Any]) -> dict[str, Any]:
-    """What was written, when it is still there after a while. Raises Held when somebody else wrote later."""
-    time.sleep(_SETTLE_S)
-    if (found := _read(storage)) != mine:
-        raise Held(_said_of(found))
+def _acquire(storage: Storage, run: str, wait: bool) -> dict[str, Any]:
+    mine = {"id": secrets.token_hex(8), "host": socket.gethostname(), "pid": os.getpid(), "renewed": 0}
+    mine |= {"born": _born(os.getpid()), "namespace": _namespace(), "run": run, "replaces": None}
+    while (found := _read(storage)) != mine:  # a store may keep what it has reported as failed
+        if not found:
+            with suppress(FileExistsError):
+                storage.create(NAME, _bytes(mine))
+                storage.create(NAME, _bytes(mine))  # only a store that ignores the condition accepts this
+                log.warning("%s: this store ignores If-None-Match; waiting to rule out a second run", storage.root)
+                time.sleep(_SETTLE_S)
+            continue
+        mine["replaces"] = found.get("id")
+        if run and found.get("run") == run:
+            storage.write(NAME, _bytes(mine))
+        elif found is _DAMAGED or _is_dead(found) or _stays_silent(storage, found, wait):
+            storage.write(NAME, _bytes(mine))
+            time.sleep(_SETTLE_S)
     return mine
 
 
-def _watch(storage: Storage, owner: dict[str, Any]) -> None:
-    """Wait until the owner has been silent for so long that it must be dead. Raises Held when it is not."""
-    log.warning(
-        "%s: %s; waiting up to %g s to see whether it is still running", storage.root, _said_of(owner), SILENT_S
-    )
+def _stays_silent(storage: Storage, owner: dict[str, Any], wait: bool) -> bool:
+    """Return whether the lease stays as it is for `SILENT_S`. Without `wait`, a renewal raises Held."""
+    message = f"{storage.root}: {_said_of(owner)}; waiting up to {SILENT_S:g} s to see whether it is still running"
+    log.log(logging.DEBUG if wait else logging.WARNING, "%s", message)
     began = time.monotonic()
-    while time.monotonic() - began < SILENT_S:
-        time.sleep(min(RENEW_S / 2, SILENT_S))
-        found = _read(storage)
-        if not found:
-            return
-        if found != owner:
-            raise Held(_said_of(found))
-
-
-def _renew(
-    storage: Storage, mine: dict[str, Any], over: threading.Event, is_current: Callable[[], bool] | None
-) -> None:
-    while not over.wait(RENEW_S):
-        try:
-            if is_current is not None:
-                if not is_current():
-                    return
-            elif (found := _read(storage)).get("id") != mine["id"]:
-                log.critical("%s: process %s on %s has taken over", storage.root, found.get("pid"), found.get("host"))
-                os._exit(_LOST)
-            mine["renewed"] += 1
-            storage.write(NAME, _bytes(mine))
-        except OSError as error:
-            log.warning("%s: the lease could not be renewed (%s); trying again", storage.root, error)
+    while (waited_s := time.monotonic() - began) < SILENT_S:
+        time.sleep(max(_POLL_S, waited_s / 10))
+        if (found := _read(storage)) != owner:
+            if found and not wait:
+                raise Held(_said_of(found))
+            return False
+    return True
 
 
 def _is_dead(owner: dict[str, Any]) -> bool:
@@ -171,9 +158,11 @@ def _read(storage: Storage) -> dict[str, Any]:
     """What the object says; empty without one."""
     storage.fs.invalidate_cache()
     try:
-        return dict(json.loads(storage.read(NAME)))
-    except (FileNotFoundError, ValueError, TypeError):
+        return parse_record(dict, storage.read(NAME), storage.url(NAME)) or _DAMAGED
+    except FileNotFoundError:
         return {}
+    except DamagedRecord:
+        return _DAMAGED
 
 
 def _bytes(content: dict[str, Any]) -> bytes:

@@ -6,7 +6,7 @@ cleaned up after it. What is streamed is made on this machine first, because clo
 the half. Nothing here appends or rewrites in place.
 
 A local change is on the disk when its call returns, so a power cut leaves what a killed process would.
-A Ray worker's changes are made only while its attempt is current (`curation.dataset.attempts`).
+The changes of a driver, worker or rank are made only while it is current (`curation.dataset.attempts`).
 """
 
 import errno
@@ -29,7 +29,7 @@ import pyarrow as pa
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset import store_cache
-from curation.dataset._fence import check_all, fence_for
+from curation.dataset._fence import Fence, fence_for
 from curation.dataset._sync import make_folder, sync, sync_folder
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment_copies import keep_copy, read_copy
@@ -242,6 +242,7 @@ class Storage:
     @contextmanager
     def streaming(self, name: str, mode: str = "wb") -> Iterator[IO[bytes]]:
         """Write a file in place, without a local copy. A failure may leave half of it, so commit it by another file."""
+        self._confirm(name)
         self.make_folder(os.path.dirname(name))
         with self._changing(name):
             with open(self.path(name), mode) if self.is_local else self.fs.open(self.path(name), mode) as file:
@@ -273,7 +274,7 @@ class Storage:
         self.make_folder(os.path.dirname(name))
         sync(str(source))
         try:
-            os.link(source, self.path(name))
+            _link(str(source), self.path(name), os.link, fence_for(self.fs, self.path(name)))
             self.sync(os.path.dirname(name))
         except OSError as error:
             if error.errno not in _CANNOT_LINK:
@@ -283,6 +284,7 @@ class Storage:
 
     @contextmanager
     def _creating(self, name: str) -> Iterator[None]:
+        self._confirm(name)
         with self._changing(name):
             try:
                 yield
@@ -370,13 +372,20 @@ class Storage:
             self.download(old, file.name)
 
     def rename(self, old: str, new: str) -> None:
-        """Move a file, replacing what is there. Killed on an object store, it may leave both names.
-
-        No task may do this, since only a check keeps a revoked attempt from it.
-        """
-        check_all()
+        """Move a file, replacing what is there. Killed on an object store or under a claim, it may leave both names."""
+        source, target = self.path(old), self.path(new)
+        if self.is_local and (fence := fence_for(self.fs, target)):
+            try:
+                _link(source, target, os.replace, fence)  # moved into the fence's folder, it would be lost with that
+            except OSError as error:
+                if error.errno not in _CANNOT_LINK:
+                    raise
+            else:
+                self.sync(os.path.dirname(new))
+                self.remove(old)
+                return
         with self._changing(old):
-            self._move(self.path(old), self.path(new))
+            self._move(source, target)
 
     def _move(self, old: str, new: str) -> None:
         """An object goes by way of this machine: Azure copies in the background, and `new` is empty meanwhile."""
@@ -389,7 +398,7 @@ class Storage:
         with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
             self.fs.get_file(old, file.name)
             self._upload(file.name, new)
-        self.fs.rm_file(old)
+        self._delete(old, self.fs.rm_file)
 
     def _upload(self, file: str, path: str) -> None:
         """Azure's file system, and no other, replaces an object only when it is told to."""
@@ -399,7 +408,7 @@ class Storage:
 
     @contextmanager
     def _putting(self, path: str) -> Iterator[str]:
-        """Give the path to upload an object to. That of a worker is in its attempt's folder, and is then copied."""
+        """Give the path to upload an object to. Under a fence it is in the writer's folder, and is then copied."""
         if (fence := fence_for(self.fs, path)) is None:
             yield path
             return
@@ -409,12 +418,20 @@ class Storage:
             self.fs.cp_file(staged, path)
 
     def _delete(self, path: str, delete: Callable[[str], object]) -> None:
-        if self.is_local and (fence := fence_for(self.fs, path)):
-            with fence.staging() as staged:
-                fence.move(path, staged)
-        else:
-            check_all()
-            delete(path)
+        if fence := fence_for(self.fs, path, can_stage=self.is_local):
+            try:
+                with fence.staging() as staged:
+                    fence.move(path, staged)
+                return
+            except OSError as error:
+                if error.errno not in (*_CANNOT_RENAME, errno.ENOSPC, errno.EDQUOT):
+                    raise
+        delete(path)
+
+    def _confirm(self, name: str) -> None:
+        """Raise Revoked unless the caller may change this file now. This is for changes that cannot be staged."""
+        with self._faults(name):
+            fence_for(self.fs, self.path(name), can_stage=False)
 
     def make_folder(self, folder: str = "") -> None:
         """Create a local folder, by default the root, if it is missing."""
@@ -450,7 +467,7 @@ class Storage:
         """s3fs's own `rm` does not report the objects that the store has refused to delete."""
         if not hasattr(self.fs, "call_s3"):
             return False
-        check_all()
+        self._confirm(names[0])
         bucket = self.fs.split_path(self.base)[0]
         objects = [{"Key": self.fs.split_path(self.path(name))[1]} for name in names]
         with suppress(OSError), self._faults(names[0]):  # not every store has this request
@@ -503,6 +520,14 @@ class Storage:
             raise
         except Exception as error:
             raise OSError(f"{self.url(name)}: {describe_failure(error)}") from error
+
+
+def _link(source: str, target: str, place: Callable[[str, str], None], fence: Fence | None) -> None:
+    """Call `place` on a local file, or on a hard link to it in the fence's folder."""
+    with fence.staging() if fence else nullcontext(source) as staged:
+        if fence:
+            os.link(source, staged)
+        place(staged, target)
 
 
 def _by_folder(objects: dict[str, Entry]) -> dict[str, dict[str, Entry]]:

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
+from curation.dataset.attempts import Revoked
 from curation.dataset.shard_listing import VersionError
 from curation.fetch.store_errors import is_refusal
 from curation.stored_records import NewerFormat
@@ -52,6 +53,8 @@ def retry(work: Callable[[], _Result], what: str) -> _Result:
     for attempt, pause_s in enumerate(pauses()):
         try:
             return work()
+        except Revoked:  # only another attempt can do it
+            raise
         except OSError as error:
             if not is_passing(error) or time.monotonic() - began > PATIENCE_S:  # a client may have its own retries
                 raise

@@ -22,7 +22,7 @@ from ray.exceptions import RayError, RayTaskError
 
 from curation.cluster.health_record import HealthRecord, Scope, Verdict
 from curation.cluster.view import live_nodes, pinned_to, this_node
-from curation.dataset.attempts import ACTORS, revoke_runs
+from curation.dataset.attempts import ACTORS, Attempt, begin, revoke_runs, shared_claim
 from curation.dataset.schema import SOURCES
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset
@@ -64,7 +64,8 @@ class _Answer(NamedTuple):
 class Coordinator:
     """The actor. A thread runs the executor, and `exchange` feeds it."""
 
-    def __init__(self, start: StartExecutor, resources: Resources, output: str) -> None:
+    def __init__(self, start: StartExecutor, resources: Resources, output: str, attempt: Attempt) -> None:
+        begin(attempt)
         self._changed = threading.Condition()
         self._backlog: deque[Pending] = deque()
         self._rows: list[Row] = []
@@ -199,7 +200,7 @@ class Coordinators:
     def _start(self, share: _Share) -> None:
         share.node, share.run_kind = self._node_for(share), f"{ACTORS}-{uuid4().hex[:8]}"
         actor = self._actor.options(**pinned_to(share.node))
-        share.handle, share.has_last = actor.remote(share.start, self._resources, self._output), False
+        share.handle, share.has_last = actor.remote(share.start, self._resources, self._output, shared_claim()), False
         self._ask(share, _LEAST_BACKLOG)
 
     def _node_for(self, share: _Share) -> str:

@@ -171,8 +171,7 @@ def shared_pace(pace: Pace, dataset: Dataset) -> Iterator[None]:
 
     def forget() -> None:
         with suppress(OSError):
-            if dataset.storage.exists(NOTES):
-                dataset.storage.fs.rm(dataset.storage.path(NOTES), recursive=True)
+            dataset.storage.remove_tree(NOTES)
 
     forget()
     pace.share(dataset.storage)

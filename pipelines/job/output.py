@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from curation.data_files import read_yaml
+from curation.dataset import attempts, lease
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import DESKTOP_FILES, Storage
@@ -31,7 +32,7 @@ from pipelines.spec.former_models import with_text_detector
 
 _T = TypeVar("_T")
 _SPARE_BYTES = 64 * 2**20
-_IGNORED = (TABLES_LOCK, *DESKTOP_FILES)
+_IGNORED = (TABLES_LOCK, lease.NAME, attempts.PREFIX, *DESKTOP_FILES)
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
 _FREE_KEYS = (

@@ -1,23 +1,24 @@
 """A dataset's two locks, on its choices and on its tables, across threads, processes and machines."""
 
+import errno
 import fcntl
 import logging
 import os
 import threading
-import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 
-from curation.dataset import lease
-from curation.dataset.file_lock import file_locked, shares_locks
+from curation.dataset.attempts import PREFIX
+from curation.dataset.file_lock import shares_locks
+from curation.dataset.lease import Held
+from curation.dataset.owner import owned
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
 from pipelines.catalog.dataset import DatasetError
 
 TABLES_LOCK = ".lease.lock"
-_FILE = ".decisions.lock"
-_POLL_S = 0.05
-_POLLS = 100  # then the holder may be dead, which takes the lease longer to find out
+_FILE, _FOLDER = ".decisions.lock", "decisions"
+_UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno.EPERM)  # `prune` must work on a full disk
 
 _threads: dict[str, threading.RLock] = {}  # by dataset
 _held: set[str] = set()
@@ -35,7 +36,7 @@ def exclusive(storage: Storage) -> Iterator[None]:
         if storage.uri in _held:
             yield
             return
-        with afresh(), _across_processes(storage):
+        with afresh(), owned(storage, _FILE, folder=_FOLDER, wait=True):
             _held.add(storage.uri)
             try:
                 yield
@@ -43,70 +44,29 @@ def exclusive(storage: Storage) -> Iterator[None]:
                 _held.remove(storage.uri)
 
 
-def _across_processes(storage: Storage) -> AbstractContextManager[None]:
-    if shares_locks(storage):
-        return file_locked(storage.local(_FILE), wait=True)
-    if storage.is_local:
-        storage.make_folder("decisions")
-    return _lease(Storage(storage.url("decisions")))
-
-
-@contextmanager
-def _lease(folder: Storage) -> Iterator[None]:
-    """A job refuses to run beside another one; a save waits for its turn."""
-    with ExitStack() as stack:
-        while True:
-            for _ in range(_POLLS):
-                if not folder.exists(lease.NAME):
-                    break
-                time.sleep(_POLL_S)
-            with suppress(lease.Held):
-                stack.enter_context(lease.leased(folder))
-                break
-        yield
-
-
 @contextmanager
 def tables_locked(storage: Storage) -> Iterator[None]:
-    """Keep other runs from changing the tables while the block runs. The lock dies with the process.
-
-    Raises:
-        Busy: another run holds it.
-    """
+    """Keep other runs from changing the tables while the block runs. Raises Busy if one holds the lock."""
     with ExitStack() as held:
+        if storage.is_local:
+            directory = os.open(storage.path(), os.O_RDONLY)
+            held.callback(os.close, directory)
         try:
-            if storage.is_local:
-                held.enter_context(_directory_locked(storage))
-            if shares_locks(storage):
-                _lock_file(held, storage)
-            else:
-                held.enter_context(lease.leased(storage))
+            if storage.is_local:  # this lock is not shared between machines, but early releases take it too
+                fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            held.enter_context(owned(storage, TABLES_LOCK))
         except BlockingIOError:
             raise Busy(f"{storage.root}: another clipmill is writing to it now") from None
-        except lease.Held as error:
+        except Held as error:
             raise Busy(f"{storage.root}: {error}") from None
+        except OSError as error:
+            if error.errno not in _UNWRITABLE or not shares_locks(storage):
+                raise
+            log.warning("%s: cannot be locked (%s); runs on other machines are not kept out", storage.root, error)
+        if any(name.startswith(PREFIX) for name in storage.names(_FOLDER)):
+            with exclusive(storage):  # a predecessor that had both locks writes through this claim
+                pass
         yield
-
-
-@contextmanager
-def _directory_locked(storage: Storage) -> Iterator[None]:
-    """This keeps out the runs of this machine only, but also those of earlier releases."""
-    handle = os.open(storage.path(), os.O_RDONLY)
-    try:
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        yield
-    finally:
-        os.close(handle)
-
-
-def _lock_file(held: ExitStack, storage: Storage) -> None:
-    """Keep out the runs of other machines, as far as that is possible: `prune` must work on a full disk."""
-    try:
-        held.enter_context(file_locked(storage.local(TABLES_LOCK), wait=False))
-    except BlockingIOError:
-        raise
-    except OSError as error:
-        log.warning("%s: cannot be locked (%s); runs on other machines are not kept out", storage.root, error.strerror)
 
 
 def _after_fork() -> None:

@@ -7,13 +7,13 @@ steps can be repeated, so a merge can be killed at any time and is finished by t
 """
 
 import os
-import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import product
 
+from curation.dataset import attempts
 from curation.dataset.entries import CAPTION
 from curation.dataset.parts import NAME, Parts, read_parts, write_parts
 from curation.dataset.storage import DESKTOP_FILES, TEMPORARY_PREFIX, Storage
@@ -178,7 +178,7 @@ def _claimed(dataset: Dataset) -> Iterator[Parts]:
                 if before is None and not storage.exists("job.yaml"):
                     storage.each(storage.remove, [*(f"clips/{name}" for name in storage.list("clips")), REMOVED, NAME])
                     for table in ("clips", "sources") if storage.is_local else ():
-                        shutil.rmtree(storage.path(table), ignore_errors=True)
+                        storage.remove_tree(table)
                 raise
     except Refused:
         if is_new and storage.is_local:
@@ -189,7 +189,8 @@ def _claimed(dataset: Dataset) -> Iterator[Parts]:
 
 def _has_files(storage: Storage) -> bool:
     paths = storage.fs.ls(storage.path(), detail=False) if storage.exists() else []
-    return any(not os.path.basename(path).startswith((TEMPORARY_PREFIX, ".lease", *DESKTOP_FILES)) for path in paths)
+    ignored = (TEMPORARY_PREFIX, ".lease", attempts.PREFIX, *DESKTOP_FILES)
+    return any(not os.path.basename(path).startswith(ignored) for path in paths)
 
 
 def _spec(run: _Run) -> Spec:

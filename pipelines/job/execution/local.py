@@ -12,6 +12,7 @@ from uuid import uuid4
 
 import pyarrow as pa
 
+from curation.dataset.attempts import shared_claim
 from pipelines.errors import Refused
 from pipelines.job.execution._local_meter import LocalMeter
 from pipelines.job.execution.executor import BATCH_BYTES, Event, Outcome, Stage
@@ -77,7 +78,8 @@ class LocalExecutor:
     def _start(self) -> _Process:
         name = uuid4().hex
         is_metered = True
-        process = _Process(Child(StageChain, (self._stages, self._limits, name, self._gathering, is_metered)), name)
+        arguments = (self._stages, self._limits, name, self._gathering, is_metered, shared_claim())
+        process = _Process(Child(StageChain, arguments), name)
         self._processes[process.child.connection] = process
         return process
 

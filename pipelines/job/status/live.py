@@ -16,6 +16,7 @@ from dataclasses import asdict, dataclass, field, replace
 from itertools import islice
 from typing import Literal, NamedTuple
 
+from curation.dataset.attempts import Revoked, with_claims
 from curation.dataset.storage import Storage
 from curation.url_secrets import public
 from pipelines.report.usage import Usage, UsageLog, parse_usage
@@ -227,8 +228,8 @@ def told(storage: Storage, describe_now: Callable[[str | None], LiveJob]) -> Ite
         said = describe_now(ended)
         try:
             storage.write(NAME, _text(said))
-        except OSError:
-            if ended is not None:
+        except OSError as error:
+            if ended is not None and not isinstance(error, Revoked):
                 _write_in_place(storage, _text(replace(said, next=[], usage=None)))
 
     def repeat() -> None:
@@ -238,7 +239,7 @@ def told(storage: Storage, describe_now: Callable[[str | None], LiveJob]) -> Ite
             write()
 
     storage.remove_leftovers("")
-    thread = threading.Thread(target=repeat, daemon=True)
+    thread = threading.Thread(target=with_claims(repeat), daemon=True)
     thread.start()
     ended: str | None = None
     try:

@@ -6,10 +6,12 @@ import signal
 import time
 from contextlib import ExitStack
 
+import psutil
 import pytest
 import torch
 
-from curation.dataset import lease
+from curation.dataset import lease, owner
+from curation.dataset.file_lock import file_locked
 from curation.dataset.storage import Storage
 from model.training import output_lock
 from model.training._output import file_sizes, output_folder, read_file, write_file
@@ -29,7 +31,7 @@ def output(request, tmp_path, monkeypatch):
     monkeypatch.setenv(RUN_ID, "launch")
     monkeypatch.setattr(lease, "RENEW_S", 0.1)
     if request.param == "mount with local locks":
-        monkeypatch.setattr(output_lock, "shares_locks", lambda _: False)
+        monkeypatch.setattr(owner, "shares_locks", lambda _: False)
     root = request.getfixturevalue("s3_bucket") if request.param == "store" else tmp_path
     with process_group(threads=0, cpu=True):
         yield output_folder(f"{root}/run")
@@ -52,14 +54,13 @@ def test_a_decoding_process_that_outlives_its_rank_does_not_keep_the_next_launch
     context = multiprocessing.get_context("fork")
     meeting = context.Barrier(2, timeout=60)
     decoder = context.Process(target=lambda: (meeting.wait(), meeting.wait()))
-    with ExitStack() as locks:
-        output_lock._lock_folder(Storage(tmp_path), "first", locks)
+    lock = tmp_path / ".lock"
+    with file_locked(lock, wait=False):
         decoder.start()
         meeting.wait()
-        with pytest.raises(lease.Held):
-            output_lock._lock_folder(Storage(tmp_path), "second", locks)
-    with ExitStack() as locks:
-        assert output_lock._lock_folder(Storage(tmp_path), "second", locks)
+        with pytest.raises(BlockingIOError), file_locked(lock, wait=False):
+            pass
+        assert str(lock) not in [file.path for file in psutil.Process(decoder.pid).open_files()]
     meeting.wait()
     decoder.join()
 

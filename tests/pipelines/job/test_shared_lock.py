@@ -117,7 +117,7 @@ def test_a_full_disk_can_still_be_locked(out: Path, monkeypatch: pytest.MonkeyPa
     def full(*_: object, **__: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("pipelines.catalog.tables.locks.file_locked", full)
+    monkeypatch.setattr("curation.dataset.owner.file_locked", full)
     with locked(Storage(out)), pytest.raises(Refused), locked(Storage(out)):
         pass
     assert "runs on other machines are not kept out" in caplog.text
