@@ -153,6 +153,11 @@ class Attempt:
         self.history.write()
         return True
 
+    def has_compiler_failed(self, stage: str) -> bool:
+        """Return whether the compiler has ended an earlier attempt in this stage. A collective operation."""
+        history = self.history
+        return on_first_rank(lambda: history is not None and history.has_compiler_failed(stage), self._ranks.control)
+
     def _store(self) -> None:
         assert self.history is not None
         self.history.records[-1].ended = time.time()
@@ -208,20 +213,28 @@ class Attempt:
         _briefly(lambda: self._leave(stall, is_memory=isinstance(error, torch.OutOfMemoryError)))
 
     def _note_lost_rank(self, error: Exception) -> str:
-        """Return the cause, on the rank that can tell."""
-        _briefly(self.watch.leave)
+        """Return what this rank can tell. That includes its error, unless another rank is known to have failed first.
+
+        The error may be all there is to know: NCCL reports a broken network in the words for a rank that has gone.
+        """
+        own = "" if isinstance(error, RankLost) else f"{_who()} has lost contact: {failures.describe(error)}"
+        _briefly(lambda: self.watch.leave(own))
+        if self.watch.first_cause not in ("", own):
+            own = ""
         stall = self.watch.find_lost()
-        if stall is None and self._ranks.first and not isinstance(error, RankLost):
-            stall = Stall(f"the ranks have lost contact: {failures.describe(error)}")
+        if stall is None and own and self._ranks.first:
+            stall = Stall(own)
         _briefly(lambda: self._leave(stall))
-        return stall.cause if stall else ""
+        if stall is None or stall.cause == own:
+            return own
+        return f"{own}\n{stall.cause}".lstrip()
 
     def _leave(self, stall: Stall | None, *, is_memory: bool = False) -> None:
         """The cause comes first: the others end as soon as they hear of this, and may take a launcher with them."""
         if stall is not None:
             fault = Fault(self._id, stall.cause, stall.host, self._reached, is_memory=is_memory)
             leave_fault(self._config.output, fault)
-        self.watch.leave()
+        self.watch.leave(stall.cause if stall else "")
 
     def _end_now(self, stall: Stall | None) -> None:
         """End the process from the watch's thread. The training thread waits for something that will not come."""

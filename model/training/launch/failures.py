@@ -18,6 +18,7 @@ EXIT_INTERRUPTED = 143  # as of a process that SIGTERM ended: schedulers start i
 
 _OF_GLOO = ("gloo", "connection closed by peer")  # it raises a plain RuntimeError
 _OF_A_PEER = ("remote process exited", "aborted", "timeout", "timed out")  # NCCL's other errors are this rank's own
+_BEFORE_CPP_STACK = "\nException raised from "
 
 
 class NonFiniteLoss(Exception):
@@ -40,6 +41,21 @@ class RankLost(Exception):
     """Another rank has failed. The message names it, and is empty on the ranks that leave this to another one."""
 
 
+class CompilerFailed(Exception):
+    """The compiler or its code has ended an attempt. The launch's later attempts run that stage uncompiled."""
+
+    @classmethod
+    def of(cls, stage: str, error: BaseException) -> "CompilerFailed":
+        """Return one that names the stage, the error and the way out."""
+        way_out = "A launcher's next attempt runs the stage uncompiled; otherwise set compute.compile: false"
+        return cls(f"{cls.opening(stage)} {describe(error)}. {way_out}")
+
+    @staticmethod
+    def opening(stage: str) -> str:
+        """Return the words by which a recorded cause is recognised. 0.9 cannot read a record with another key."""
+        return f"the compiler failed in stage {stage}:"
+
+
 OWN_ERRORS = (
     ConfigError, DataError, CheckpointProblem, NonFiniteLoss, TooManyBadUpdates, KeepsFailing,
     SamplingError, CheckpointError, ModelDirectoryError,
@@ -58,7 +74,7 @@ def is_permanent(error: BaseException) -> bool:
 
 
 def is_from_another_rank(error: BaseException) -> bool:
-    """Return whether this is what a rank sees when another one has gone."""
+    """Return whether this is what a rank sees when another one has gone. A broken network looks the same."""
     cause = error.__cause__ if isinstance(error, CheckpointProblem) else error
     text = str(cause).partition("\n")[0].lower()
     if isinstance(cause, dist.DistBackendError):
@@ -76,7 +92,7 @@ def is_expected(error: BaseException) -> bool:
 def describe(error: BaseException) -> str:
     """Say what went wrong, with the way out where one is known."""
     first_line = str(error).strip().partition("\n")[0]
-    if isinstance(error, (*OWN_ERRORS, RankLost, Replaced)):
+    if isinstance(error, (*OWN_ERRORS, RankLost, Replaced, CompilerFailed)):
         return str(error)
     if isinstance(error, torch.OutOfMemoryError):
         return (
@@ -85,6 +101,9 @@ def describe(error: BaseException) -> str:
         )
     if isinstance(error, OSError):  # a full disk, rights, a server that is gone
         return f"{error.filename or ''}: {error.strerror or error}".lstrip(": ")
+    if isinstance(error, dist.DistError) or "NCCL" in first_line:  # NCCL's reason comes last, after "Last error:"
+        message = str(error).partition(_BEFORE_CPP_STACK)[0]
+        return f"{type(error).__name__}: {' '.join(message.split())}"
     return f"{type(error).__name__}: {first_line}"
 
 

@@ -19,7 +19,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 from curation.dataset.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
-from model.training.launch.failures import KeepsFailing
+from model.training.launch.failures import CompilerFailed, KeepsFailing
 from model.training.output_lock import Replaced, confirm_current
 from model.training.step.layout import Footprint
 
@@ -186,6 +186,11 @@ class History:
     def _out_of_memory(self, stage: int) -> list[Record]:
         here = (self.records[-1].launch, stage)
         return [each for each in self.records if each.is_memory and (each.launch, each.reached.stage) == here]
+
+    def has_compiler_failed(self, stage: str) -> bool:
+        """Return whether the compiler has ended an attempt of the newest launch in this stage."""
+        launch = self.records[-1].launch
+        return any(CompilerFailed.opening(stage) in each.cause for each in self.records if each.launch == launch)
 
     def faults_by_host(self) -> Counter[str]:
         """Count the failures of the last day that each host was blamed for."""

@@ -65,6 +65,9 @@ class StallWatch:
     Args:
         limit_s: after which a hang ends the attempt; 0 is never, and None follows the measured steps.
         end: called in the watch's thread when the attempt is over. Gets None where another rank says why.
+
+    Attributes:
+        first_cause: that of the rank that left first, once this rank knows it.
     """
 
     def __init__(
@@ -73,6 +76,7 @@ class StallWatch:
         self._ranks, self._limit_s, self._end = ranks, limit_s, end
         self._own = _Report(0, 0, "starting", False, False, socket.gethostname(), os.getpid())
         self._has_left = False
+        self.first_cause = ""
         self._step_s: dict[Hashable, float] = {}
         self._store: dist.Store | None = None
         self._is_store_gone = False
@@ -125,15 +129,19 @@ class StallWatch:
             for thread in threads:
                 thread.join(timeout=1)
 
-    def leave(self) -> None:
+    def leave(self, cause: str = "") -> None:
         """Tell the others that this rank is ending, so that none of them waits for it or takes it for killed."""
         self._has_left = True
         if self._store is not None:
             with suppress(RuntimeError):
+                self._offer_cause(cause)
                 self._publish(self._own.beat)
 
     def find_lost(self) -> Stall | None:
-        """After a collective operation has failed, name the ranks that ended without a word. Takes a few seconds."""
+        """After a collective operation has failed, name the ranks that ended without a word. Takes a few seconds.
+
+        If there is none, the first rank returns the first cause that any rank has given.
+        """
         if not self._speaks or self._store is None:
             return None
         before = self._reports
@@ -143,9 +151,10 @@ class StallWatch:
             has_answered = now.beat - then.beat > 1 or now.has_left
             if rank != self._ranks.rank and not has_answered:
                 lost.append(rank)
-        if self._is_store_gone and self._ranks.first:  # then nobody could answer
-            return None
-        return self._stall("", lost, "was killed or has crashed") if lost else None
+        could_answer = not (self._is_store_gone and self._ranks.first)
+        if lost and could_answer:
+            return self._stall("", lost, "was killed or has crashed")
+        return Stall(self.first_cause) if self.first_cause and self._ranks.first else None
 
     @property
     def _speaks(self) -> bool:
@@ -161,6 +170,12 @@ class StallWatch:
         has_left = self._has_left or any(each.has_left for each in self._reports)  # the first rank passes it on
         self._store.set(str(self._ranks.rank), json.dumps(self._own._replace(beat=beat, has_left=has_left)))
 
+    def _offer_cause(self, cause: str) -> None:
+        """The store keeps the first that is not empty. Later errors are mostly its consequences."""
+        assert self._store is not None
+        stored = self._store.compare_set("cause", "", cause.encode(errors="replace").decode())
+        self.first_cause = stored.decode() or self.first_cause
+
     def _read(self) -> list[_Report]:
         assert self._store is not None
         return [_Report(*json.loads(each)) for each in self._store.multi_get(list(map(str, self._watched)))]
@@ -175,6 +190,8 @@ class StallWatch:
             try:
                 self._publish(beat)
                 self._reports = self._read()
+                if any(each.has_left for each in self._reports):
+                    self._offer_cause("")
             except RuntimeError:  # the store went with its process
                 self._is_store_gone = True
                 return

@@ -1,18 +1,59 @@
 """Naming a stalled rank, and which failures are worth a restart."""
 
 import errno
+import json
 import os
 import signal
+import threading
 
 import pytest
+import torch
 from torch.distributed import DistBackendError
 
 from model.data.shards import ShardError
 from model.training.launch import stalls
-from model.training.launch.failures import is_from_another_rank, is_permanent
+from model.training.launch.failures import describe, is_from_another_rank, is_permanent
 from model.training.run_file.config_file import ConfigError
 from tests.model.training import training_runs
 from tests.model.training.training_runs import finish, signal_when, start, write_config
+
+REASON = "socketPollConnect: connect returned No route to host"
+
+
+def nccl_error(kind):
+    stack = "Exception raised from create at NCCLUtils.cpp:93 (most recent call first):\nframe #0: c10::Error"
+    return DistBackendError(f"NCCL error in: NCCLUtils.cpp:93, {kind}\nA call failed.\nLast error:\n{REASON}\n{stack}")
+
+
+def train_with_a_network_error(config, environment, log):
+    """The second rank meets it. The first waits as in NCCL, and the third notices that the second has gone."""
+
+    def first_collective(*_, **__):
+        if environment["RANK"] == "1":
+            raise nccl_error("remote process exited or there was a network error")
+        if environment["RANK"] == "2":
+            torch.distributed.recv(torch.zeros(1), src=1)
+        threading.Event().wait()
+
+    stalls._BEAT_S = 0.5
+    pytest.MonkeyPatch().setattr("model.training.run.prepare", first_collective)
+    training_runs.train(config, environment, log)
+
+
+@pytest.mark.xdist_group("ranks")
+def test_a_network_error_is_printed_and_recorded_and_its_consequences_are_not(tmp_path, shards, monkeypatch):
+    monkeypatch.setattr(training_runs, "train", train_with_a_network_error)
+    config = write_config(tmp_path / "run.yaml", tmp_path / "run", shards)
+    assert finish(start(config, 3, tmp_path / "log")) == [75] * 3
+    assert REASON in (tmp_path / "log.1.log").read_text()
+    assert "has lost contact" not in (tmp_path / "log.2.log").read_text()
+    cause = json.loads((tmp_path / "run/fault.json").read_text())["cause"]
+    assert cause.startswith("rank 1 (")
+    assert cause.endswith(REASON)
+
+
+def test_a_ranks_own_error_of_nccl_keeps_its_reason():
+    assert describe(nccl_error("unhandled system error")).endswith(f"Last error: {REASON}")
 
 
 def train_with_a_stall(config, environment, log):
