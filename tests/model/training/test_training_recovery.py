@@ -173,7 +173,7 @@ def test_a_kill_while_an_earlier_result_is_replaced_leaves_no_half_of_it(
     create_from = Storage.create_from
 
     def killed(storage: Storage, name: str, source: Path) -> None:
-        if name == "unet/config.json":
+        if storage.path(name).endswith("/model/unet/config.json"):
             raise SystemExit
         create_from(storage, name, source)
 
