@@ -25,8 +25,8 @@ def evaluate() -> None:
     """Measure sampled videos: against real ones, against references, and by people.
 
     \b
-    How far 2,048 samples are from real clips, 16 frames each at 25 fps:
-      clipmill evaluate fvd demo-out/shards/default samples/ --frames 16 --fps 25
+    How far 2,048 samples are from real clips, 14 frames each at 7 fps:
+      clipmill evaluate fvd demo-out/shards/default samples/ --frames 14 --fps 7
     Similarity of samples to the videos of the same names (PSNR; LPIPS, CLIP-S):
       clipmill evaluate likeness references/ samples/
     \b
@@ -65,7 +65,11 @@ def _device(ctx: click.Context, param: click.Parameter, value: str | None) -> st
 @click.option(
     "--frames", type=click.IntRange(min=10), default=16, show_default=True, help="First frames of each video."
 )
-@click.option("--fps", type=click.FloatRange(0, 1000, min_open=True), help="Sampling rate; default: every frame.")
+@click.option(
+    "--fps",
+    type=click.FloatRange(0, 1000, min_open=True),
+    help="Sampling rate, at most that of the videos; default: every frame.",
+)
 @click.option(
     "--fit",
     type=click.Choice(["squash", "crop"]),

@@ -21,6 +21,7 @@ from model.evaluation.errors import EvaluationError
 
 _PNG, _FIRST_PNG = re.compile(r"\d{4,}\.png"), re.compile(r"0{4,}\.png")
 SUFFIXES = (".mp4", ".gif", ".webm", ".mkv", ".mov", ".avi", ".m4v")
+_RATE_TOLERANCE = 1.02  # for times that are rounded to milliseconds
 
 
 @dataclass(frozen=True)
@@ -102,7 +103,7 @@ def first_frames(video: Video, frames: int | None, fps: float | None = None) -> 
         fps: take those nearest in time to this rate; default: every frame there is.
 
     Raises:
-        EvaluationError: it cannot be decoded, is too short, or its frames change size.
+        EvaluationError: it cannot be decoded, is too short, has a lower rate than `fps`, or its frames change size.
         DataError, OSError: it cannot be read.
     """
     of_folder = Path(video.where).is_dir()
@@ -131,8 +132,24 @@ def _film(video: Video, frames: int | None, fps: float | None) -> tuple[list[np.
                     break
     except av.FFmpegError as error:
         raise EvaluationError(f"{video.where}: cannot be decoded ({error.strerror})") from error
+    if fps is not None:
+        _check_rate(video, times, fps)
     lasted = times[-1] - times[0] if times else 0.0
     return taken, fps or ((len(times) - 1) / lasted if lasted > 0 else 0.0)
+
+
+def _check_rate(video: Video, times_s: list[float], fps: float) -> None:
+    """Refuse frames that repeat because the video has too few, which is a stutter that no viewer of it sees.
+
+    A single frame that the video itself holds for longer may repeat.
+    """
+    steps_s = np.diff(times_s)
+    if steps_s.all():
+        return
+    own_fps = 1 / float(np.median(steps_s[steps_s != 0])) if steps_s.any() else 0.0
+    if fps > own_fps * _RATE_TOLERANCE:
+        has = f"has {own_fps:.3g} fps" if own_fps else "shows a single frame"
+        raise EvaluationError(f"{video.where}: {has}, so frames would repeat at {fps:g} fps; lower --fps")
 
 
 def _pngs(folder: Path, frames: int | None, fps: float | None) -> tuple[list[np.ndarray], float]:

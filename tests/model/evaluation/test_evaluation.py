@@ -266,6 +266,15 @@ def test_frames_are_taken_by_time(tmp_path: Path, fps: float | None, expected: l
         first_frames(video, 5, 6.0)
 
 
+@pytest.mark.parametrize(("rate", "fps"), [(7, 25), (24, 25), (1, 100)])
+def test_frames_are_not_repeated_to_reach_a_rate(tmp_path: Path, rate: int, fps: float) -> None:
+    (tmp_path / "a.mp4").write_bytes(encode(moving_square(0, 16), rate=rate))
+    (video,) = find_videos([str(tmp_path)])
+    assert np.array_equal(first_frames(video, 16, rate * 1.001).pixels, first_frames(video, 16).pixels)
+    with pytest.raises(EvaluationError, match=f"frames would repeat at {fps} fps; lower --fps"):
+        first_frames(video, 16, fps)
+
+
 def test_unfinished_videos_and_other_hidden_files_are_no_videos(tmp_path: Path) -> None:
     for name in ("a.mp4", "in/a.mp4", ".b.mp4.k2jd/b.mp4", "._a.mp4"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
