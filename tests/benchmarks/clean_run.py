@@ -68,11 +68,15 @@ def is_hd(path: str) -> bool:
 
 def curate(checkout: Path, paths: Sequence[str], dataset: Path, options: Sequence[str]) -> dict[str, float]:
     """Runs `curate`. Returns its CPU time, and that of one single-threaded decode without audio."""
+    return {"job_s": run_job(checkout, paths, dataset, options), "decode_s": of_decoding(paths).cpu_s}
+
+
+def run_job(checkout: Path, paths: Sequence[str], dataset: Path, options: Sequence[str]) -> float:
+    """Curate the videos into a new dataset, and return the CPU time."""
     shutil.rmtree(dataset, ignore_errors=True)  # a resumed job would cost less
     spec = dataset.with_suffix(".yaml")
     spec.write_text(json.dumps({"input": {"uris": list(paths)}}))
-    job = of_command("curate", spec, "-o", dataset, *options, environment=_environment(checkout))
-    return {"job_s": job.cpu_s, "decode_s": of_decoding(paths).cpu_s}
+    return of_command("curate", spec, "-o", dataset, *options, environment=_environment(checkout)).cpu_s
 
 
 def detect_cuts(checkout: Path, paths: Sequence[str]) -> Any:
