@@ -9,13 +9,15 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stdout, suppress
+from glob import has_magic
 from typing import Any
 
 from curation.cluster.nodes import RayNode
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.fetch.braces import expand_braces
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy
-from model.data.shards import DataError
+from model.data.shards import DataError, find_shards, folder_of
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError, check, check_ranks, parse_config, render
 from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
@@ -75,7 +77,19 @@ def _check_run(
     from model.training.launch.on_ray import cores_of_a_rank
 
     cores = cores_of_a_rank(config, [RayNode("", "", resources) for resources in nodes], ranks, gpus=gpus)
-    return {"text": render(config), "places": places, "notes": notes, "cores": cores}
+    return {"text": render(config), "places": _resolved(places), "notes": notes, "cores": cores}
+
+
+def _resolved(places: list[str]) -> list[str]:
+    """Return what these paths stand for, through braces, globs and links. A shard's folder stands for the shard."""
+    found = set()
+    for place in set(places):
+        for name in expand_braces(place):
+            found.add(name)
+            if "://" not in name or has_magic(name):
+                with suppress(DataError):  # not every path names shards
+                    found.update(each if "://" in each else os.path.realpath(each) for each in find_shards([name]))
+    return sorted({folder_of(each) if each.endswith(".tar") else each for each in found})
 
 
 @contextmanager

@@ -23,6 +23,7 @@ from pipelines.spec.changes import Scoring, named_scorers
 _MOST_DEATHS = 3
 _NOT_SCHEDULED = "could not be scheduled"  # Ray's message of a job that no node took: so it is while a node is ended
 _PAUSE_S = 5.0
+_RANGE_PATIENCE_S = 120.0  # for a driver to load PyTorch and ask for its workers
 
 log = logging.getLogger("clipmill.service")
 
@@ -40,6 +41,7 @@ class Scheduler:
         self._refusals: dict[str, str] = {}  # by job, why Ray did not take its last submission
         self._size: tuple[float, float] | None = None  # the cluster's CPUs and GPUs; None if it did not answer
         self._reserved: Mapping[str, Reservation] = {}  # by the driver of each run
+        self._unreserved_since: dict[str, float] = {}  # by Ray's id, on the monotonic clock
 
     def why_waiting(self, record: Record) -> str | None:
         """What a queued job waits for, or a run that has started without its workers. Hold the store's lock."""
@@ -73,7 +75,13 @@ class Scheduler:
     def _range_without_workers(self) -> str | None:
         """A run that is about to take all the room that it finds, which would be that of a job that starts now."""
         ranges = (each for each in self._store.unfinished(launched=True) if ":" in (each.workers or ""))
-        return next((each.id for each in ranges if self._reservation(each) is None), None)
+        asking = [each for each in ranges if each.wanted == "run" and self._reservation(each) is None]
+        now_s = time.monotonic()
+        self._unreserved_since = {each.ray_id: self._unreserved_since.get(each.ray_id, now_s) for each in asking}
+        for run in asking:
+            if now_s - self._unreserved_since[run.ray_id] < _RANGE_PATIENCE_S:
+                return run.id
+        return None
 
     def _reservation(self, record: Record) -> Reservation | None:
         seen = self.seen.get(record.ray_id)
@@ -114,7 +122,7 @@ class Scheduler:
                 waiting = self._store.unfinished(launched=False)
                 waiting = [each for each in waiting if self.not_before.get(each.id, 0.0) <= time.monotonic()]
                 record = next_to_start(waiting, self._active(), self._limit, cpus, gpus)
-                if record is None or self._store.paused_by is not None or self._range_without_workers():
+                if self._range_without_workers() or record is None or self._store.paused_by is not None:
                     return
                 done = self._work_done(record)
                 record = record.but(

@@ -31,7 +31,7 @@ from pipelines.service._admission import Needs, check_inputs, check_models, chec
 from pipelines.service._logs import LOG, headline, log_so_far
 from pipelines.service._scheduler import Scheduler
 from pipelines.service._store import JobError, JobStore
-from pipelines.service.holders import Holder, check_confirmed, holders_of, readers_of
+from pipelines.service.holders import Holder, check_confirmed, check_may_replace_model, holders_of, readers_of
 from pipelines.service.record import (
     ENDED,
     RUN_FILE,
@@ -39,7 +39,7 @@ from pipelines.service.record import (
     State,
     now,
 )
-from pipelines.service.runs import CheckedRun, RunOrder, check_run, read_run_file, resumed_order
+from pipelines.service.runs import CheckedRun, RunOrder, check_run, read_run_file, replaces_a_model, resumed_order
 from pipelines.service.tally import Tally
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import Scoring, named_scorers, resolve
@@ -224,19 +224,22 @@ class Jobs:
             self._wake.set()
             return self._job(record)
 
-    def resume(self, job: str, retry_failed: bool = False, changes: Sequence[str] = ()) -> Job:
+    def resume(
+        self, job: str, retry_failed: bool = False, changes: Sequence[str] = (), despite: Collection[str] = ()
+    ) -> Job:
         """Put a job that has ended into the queue again; it goes on from where it is.
 
         Args:
             changes: to its resources, each as `resources.KEY=VALUE`. They are stored in its spec. For a run, they are
                 to its run file, or to its `workers`.
+            despite: the ids of the runs that read a model which the changes replace.
 
         Raises:
-            JobError: 409 a job that has not ended, and for the changes as `submit`.
+            JobError: 409 a job that has not ended or whose model is read, and for the changes as `submit`.
         """
         record = self._check_ended(job, "resume")
         if record.kind == "run":
-            return self._resume_run(record, changes)
+            return self._resume_run(record, changes, despite)
         scoring = () if retry_failed else record.changes or ()
         changed, needs = self._with_resources(job, changes, scoring) if changes else (None, Needs(record.cpus))
         with self._store.lock:
@@ -255,7 +258,7 @@ class Jobs:
             self._wake.set()
             return self.get(job)
 
-    def _resume_run(self, record: Record, changes: Sequence[str]) -> Job:
+    def _resume_run(self, record: Record, changes: Sequence[str], despite: Collection[str]) -> Job:
         changed = None
         if changes:
             order = resumed_order(record, self._store.run_file(record.id), changes)
@@ -263,6 +266,8 @@ class Jobs:
         with self._store.lock:
             record = self._check_ended(record.id, "resume")
             if changed is not None:
+                if replaces_a_model(self.storage(record.id), self._store.run_file(record.id), changed.text):
+                    check_may_replace_model(record.id, self.holders(record.id), despite)
                 self.storage(record.id).write(RUN_FILE, changed.text.encode())
                 record = changed.applied_to(record)
             self._store.write(record.queued_again("resume"))

@@ -341,9 +341,14 @@ def api(jobs: Jobs) -> APIRouter:
         return JobOut.of(jobs.cancel(job, principal.name))
 
     @router.post("/jobs/{job}/resume", responses=fault_responses(404, 409, 503), tags=["jobs"])
-    def resume(job: JobId, retry_failed: bool = False, wanted: ResumeIn | None = None) -> JobOut:
+    def resume(
+        job: JobId,
+        retry_failed: bool = False,
+        wanted: ResumeIn | None = None,
+        despite: Annotated[tuple[str, ...], Query(description="The holders of a model that more steps replace.")] = (),
+    ) -> JobOut:
         """Queue an ended job again. It resumes where it stopped; with `retry_failed`, also with all failed videos."""
-        return JobOut.of(jobs.resume(job, retry_failed, wanted.changes if wanted else ()))
+        return JobOut.of(jobs.resume(job, retry_failed, wanted.changes if wanted else (), despite))
 
     @router.post("/jobs/{job}/score", responses=fault_responses(404, 409, 503), tags=["jobs"])
     def score(job: JobId, wanted: ScoreIn) -> JobOut:

@@ -15,7 +15,7 @@ from pipelines.job.resources.nodes import largest, total
 from pipelines.service._admission import job_name, live_nodes
 from pipelines.service._store import JobError
 from pipelines.service._trainer import ask_trainer
-from pipelines.service.record import Record
+from pipelines.service.record import Record, is_job_id
 from pipelines.spec import SpecError
 from pipelines.spec.changes import apply
 
@@ -71,6 +71,15 @@ def resumed_order(record: Record, text: str, changes: Sequence[str]) -> RunOrder
             raise JobError(422, f"--set {change}: a run keeps its folder")
         order = replace(order, workers=value) if key == "workers" else replace(order, changes=(*order.changes, change))
     return order
+
+
+def replaces_a_model(output: Storage, text: str, new_text: str) -> bool:
+    """Return whether the new run file trains a finished stage further. The trainer refuses other changes to one."""
+    stages = zip(read_yaml(text)["stages"], read_yaml(new_text)["stages"], strict=False)
+    for number, (old, new) in enumerate(stages, start=1):
+        if new["steps"] != old.get("steps") and output.exists(f"{number:02d}-{new['name']}/model"):
+            return True
+    return False
 
 
 def read_run_file(order: RunOrder, root: Storage) -> tuple[str, dict[str, Any]]:
@@ -133,4 +142,4 @@ def _folders_among(places: Sequence[str], root: Storage) -> list[str]:
         top, inside = InputPolicy.of([root.url(), place]).roots  # without links
         if inside.startswith(f"{top}/"):
             names.add(inside.removeprefix(f"{top}/").partition("/")[0])
-    return sorted(names)
+    return sorted(filter(is_job_id, names))

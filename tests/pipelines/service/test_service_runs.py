@@ -4,6 +4,7 @@ import json
 import shutil
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -326,3 +327,48 @@ def test_the_recipe_of_a_kept_version_reads_that(service: Service) -> None:
         {"shards": [f"{root}/versions/default/paper"]}
     ]
     assert submit(service, run_file=text).status_code == 201
+
+
+def test_a_range_that_never_asks_for_its_workers_does_not_block_the_queue(service: Service, monkeypatch) -> None:
+    submit(service, workers="1:2")
+    service.jobs.tick()
+    service.submit("cuts")
+    now = time.monotonic()
+    for waited_s, state in ((30, "queued"), (130, "starting")):
+        clock = SimpleNamespace(monotonic=lambda later=now + waited_s: later)
+        monkeypatch.setattr("pipelines.service._scheduler.time", clock)
+        service.jobs.tick()
+        assert service.state("cuts") == state
+
+
+@pytest.mark.parametrize("pattern", ["{corpus,copy}/shards/default", "co*/shards/default/*.tar"])
+def test_a_queued_run_holds_every_dataset_of_a_pattern(service: Service, corpus: Path, pattern: str) -> None:
+    shutil.copytree(corpus, service.folder / "data/copy")
+    assert submit(service, changes=[f"data.shards=['{pattern}']"]).json()["reads"] == ["copy", "corpus"]
+    refused(service.http.delete("/api/jobs/corpus"), 409, "the training run first of local reads it")
+
+
+def test_the_hold_of_a_run_with_a_similar_output_does_not_hide_a_queued_run(service: Service) -> None:
+    versions = Versions(Storage(service.folder / "data/corpus"), "default")
+    versions.take(Hold("run-1", versions.newest(), "run", f"{service.folder}/data/first (copy)"))
+    submit(service)
+    assert [each["id"] for each in service.http.get("/api/jobs/corpus/holders").json()] == [
+        "default/run-1",
+        "run:first",
+    ]
+
+
+def test_a_model_that_another_run_starts_from_is_not_trained_further_unasked(service: Service) -> None:
+    def resume(change: str, query: str = ""):
+        return service.http.post(f"/api/jobs/first/resume{query}", json={"changes": [change]})
+
+    submit(service)
+    service.jobs.cancel("first")
+    (service.folder / "data/first/01-images/model").mkdir(parents=True)
+    submit(service, name="second", changes=["model.start=first/01-images/model"])
+    before = service.jobs.get("first"), service.jobs.settings("first")
+    refused(resume("stages.0.steps=20"), 409, "the training run second of local reads it")
+    assert (service.jobs.get("first"), service.jobs.settings("first")) == before
+    assert resume("workers=2").json()["state"] == "queued"
+    service.jobs.cancel("first")
+    assert resume("stages.0.steps=20", "?despite=run:second").json()["state"] == "queued"
