@@ -21,6 +21,7 @@ from model.conditioning.latents import Autoencoder
 from model.conditioning.motion import MotionBuckets
 from model.conditioning.text import TextEncoder, WordsTextEncoder
 from model.diffusion.preconditioning import Kind, LearnedInputScale
+from model.network.activation_memory import available_memory
 from model.network.checkpoints import CheckpointError, load_sd21_into, load_unet
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks._published import how_to_download
@@ -32,6 +33,7 @@ from model.tasks.video_model import VideoModel
 from model.training.run_file.config import ModelConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.run_file.untrusted import check_model_files
+from model.training.step.cost import network_sizes
 
 SCALARS = {"orbit": 4}
 HAAR_LEVELS = {"haar": 2, "haar-1": 1, "haar-1x4": 1, "haar-1x4-strong": 1}
@@ -59,6 +61,7 @@ def starting_point(config: TrainConfig, stage: StageConfig, previous: VideoModel
         image = (start.image_encoder if start else None) or _encoder(model, "image_encoder")
         width = token_width(stage, text, image, start.unet.config if start else None)
         wanted = _shape(model, stage, autoencoder, width, start.unet.config if start else None)
+        _check_network_fits(wanted)
         unet = VideoUNet(wanted)
         if start is not None:
             unet.load_state_dict(carry_over(start.unet.state_dict(), unet.state_dict()))
@@ -86,6 +89,19 @@ def starting_point(config: TrainConfig, stage: StageConfig, previous: VideoModel
             mask_embedding=(mask or MaskEmbedding(autoencoder.channels, height, width))
             if stage.task == "interpolation"
             else None,
+        )
+
+
+def _check_network_fits(network: UNetConfig) -> None:
+    """Refuse a network wider than SVD's that the system would kill while it is built, before any estimate."""
+    if max(network.block_out_channels) <= max(UNetConfig.base_text_to_video().block_out_channels):
+        return
+    needed = torch.float32.itemsize * network_sizes(network).parameters
+    free = available_memory(torch.device("cpu"), 1)
+    if needed > free:
+        raise ConfigError(
+            f"model.channels: the network cannot fit: each rank builds {needed / 2**30:,.0f} GiB of weights, but "
+            f"{free / 2**30:.1f} GiB of main memory are available. Use fewer channels"
         )
 
 

@@ -23,6 +23,7 @@ from curation.data_files import naming_odd_spaces, read_yaml
 from curation.dataset.as_written import fault, fitted, shown
 from model.data.shards import CAPTION_COLUMNS
 from model.data.subset import DECISION_FILE
+from model.training.run_file._sizes import impossible_size
 from model.training.run_file.config import AUTO, DataConfig, StageConfig, TrainConfig, auto_keys, compute_of, data_of
 from model.training.run_file.presets import DOCS, PRESETS, preset
 
@@ -262,6 +263,8 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
                 f"{config.compute.micro_batch}"
             )
         _check_compute(config, stage, f"{at}.compute" if stage.compute else f"{source}: compute")
+    if problem := impossible_size(config):
+        raise ConfigError(f"{source}: {problem}")
 
 
 def _check_compute(config: TrainConfig, stage: StageConfig, at: str) -> None:

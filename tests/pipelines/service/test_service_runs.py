@@ -111,6 +111,7 @@ def test_the_commands_work_for_a_run_as_for_a_job(service: Service, monkeypatch:
         ({"name": "foreign"}, 409, "is not empty"),
         ({"changes": ["stages.0.stepz=1"]}, 422, "stepz"),
         ({"changes": ["stages.0.frames=5000"]}, 422, "stage images"),
+        ({"changes": ["stages.0.height=100000", "stages.0.width=100000"]}, 422, "cannot fit any machine"),
         ({"changes": ["data.shards=[nowhere]"]}, 422, "no shard there"),
         ({"changes": ["data.shards=[/secret]"]}, 403, "data.shards.0: /secret: not below"),
         ({"changes": ["data.shards=[secret]"], "folder": "/"}, 422, "/data/secret: no shard there"),
