@@ -223,6 +223,11 @@ def _balance(spec: Any, where: str) -> Rule:
         raise RulesError(f"{where}.{error}") from None
 
 
+def parse_validation(amount: str) -> Rule:
+    """Return the split for what a person has typed: `2` is two videos, and `2%` a percentage. Raises RulesError."""
+    return parse_rule(SPLIT, {"videos": int(amount)} if amount.isdecimal() else {"fraction": amount})
+
+
 def _split(spec: Any, where: str) -> Rule:
     if not isinstance(spec, Mapping) or spec.keys() - {"on_error"} not in ({"fraction"}, {"videos"}):
         raise RulesError(f"{where}: expected a mapping such as {{fraction: 5%}} or {{videos: 2}}, got {shown(spec)}")

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from curation.decisions.rules import Rules, parse_rule
+from curation.decisions.rules import Rules, parse_rule, parse_validation
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 from pipelines.catalog.words.formatting import clip_count, clock, count, percent, rule_words
 
@@ -40,8 +40,7 @@ def applied(rules: Rules, chosen: dict[str, Any]) -> Rules:
     """The rules with what the options say. Raises RulesError."""
     by_name, asked = {rule.score: rule for rule in rules.rules}, given(chosen)
     if "validation" in asked:
-        amount = asked.pop("validation")
-        by_name[SPLIT] = parse_rule(SPLIT, {"videos": int(amount)} if amount.isdecimal() else {"fraction": amount})
+        by_name[SPLIT] = parse_validation(asked.pop("validation"))
     if asked:
         saved = by_name[BALANCE].as_data() if BALANCE in by_name else {}
         if asked.get("by", saved.get("by")) != saved.get("by"):

@@ -12,7 +12,7 @@ from curation.decisions.balance_groups import balance_groups
 from curation.decisions.columns import is_joined
 from curation.decisions.decide import judge
 from curation.decisions.reasons import clips_with, crop_limit
-from curation.decisions.rules import Rule, RulesError, parse_rule, write_share
+from curation.decisions.rules import Rule, RulesError, parse_rule, parse_validation, write_share
 from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
 from curation.decisions.score_table import SchemaError
 from curation.decisions.trims import delivered_s
@@ -45,8 +45,8 @@ class Told:
 def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
     """Raises RulesError or DatasetError."""
     balance = (view.rule(BALANCE) or Rule(BALANCE)).balance or Balance()
-    fraction = (view.rule(SPLIT) or Rule(SPLIT)).fraction
     scores, bounds = dataset.refresh_if_unreadable(), dataset.bounds(view.rules, view.recorded)
+    fraction = next((bound.rule.fraction for bound in bounds if bound.rule.score == SPLIT), None)
     judged = judge(scores, bounds)
     found, after = judged.outcome.reasons, judged.kept
     before = after | clips_with(scores, found, [reason for reason in found if reason.filter == BALANCE])
@@ -74,7 +74,7 @@ class BalancePage:
         self.name, self.shown = view.saved or "", _CLUSTERS
         self._began = view.recorded
         self.asked = (view.rule(BALANCE) or Rule(BALANCE)).as_data()
-        fraction, by = (view.rule(SPLIT) or Rule(SPLIT)).fraction, self.asked.get("by")
+        split, by = view.rule(SPLIT) or Rule(SPLIT), self.asked.get("by")
         with ui.element("div").classes("top"):
             self.budget = self._field("Budget", self.asked.get("budget"), "10 h, 5000, 50%")
             self.per_source = self._field("Clips per source", self.asked.get("per_source"), "any")
@@ -84,7 +84,8 @@ class BalancePage:
             columns = [each.name for each in labelled if each.labels or is_joined(each) or each.name == by]
             self.by = ui.select(columns, label="Balance by", value=by if by in columns else None, clearable=True)
             self.by.on_value_change(self._changed).props("dense outlined stack-label").style("width: 200px")
-            self.validation = self._field("Validation", fraction and write_share(fraction), "5%")
+            amount = write_share(split.fraction) if split.fraction else split.videos
+            self.validation = self._field("Validation", amount, "videos: 2, 5%")
             self.save = ui.button("Save as", on_click=self._ask_name).props("unelevated no-caps")
             self.note = (
                 ui.label().classes("note").props('role="status"').style("color: var(--dropped); font-weight: 600")
@@ -103,10 +104,10 @@ class BalancePage:
         asked = {key: int(text) if text.isdecimal() else text for key, text in texts.items() if text}
         fractions = self.asked.get("fractions") if self.by.value == self.asked.get("by") else None
         asked |= {"by": self.by.value, "fractions": fractions}
-        fraction = (self.validation.value or "").strip().removesuffix("%")
+        amount = (self.validation.value or "").strip()
         try:
             balance = parse_rule(BALANCE, asked | {"content": self.content.value, "best": self.asked.get("best")})
-            split = parse_rule(SPLIT, {"fraction": f"{fraction}%"}) if fraction else Rule(SPLIT)
+            split = parse_validation(amount) if amount else Rule(SPLIT)
         except RulesError as error:
             self._refuse(error)
             return

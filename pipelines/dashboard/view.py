@@ -70,7 +70,7 @@ class View:
 def restricts(rule: Rule) -> bool:
     """Whether a rule can change what becomes of a clip that has a value."""
     sides = (rule.min, rule.max, rule.drop_lowest, rule.drop_highest, rule.labels, rule.not_labels, rule.fraction)
-    if rule.score in (COPIES, OVERLAYS):
+    if rule.score in (COPIES, OVERLAYS) or rule.videos:
         return True
     if rule.balance and (rule.balance.budget or rule.balance.per_source or rule.balance.by):
         return True
