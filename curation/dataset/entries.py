@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.numbers import Mark, number_of
+from curation.dataset.plain_text import without_controls
 from curation.fetch.entry import Entry as Entry
 from curation.fetch.entry import Span as Span
 
@@ -90,12 +91,14 @@ def _row(values: Mapping[str, Any], types: Mapping[str, str], commas: Collection
         for name, value in values.items()
         if name in types
     }
+    if row.get(CAPTION) == "":  # it had only control characters
+        del row[CAPTION]
     return row | {f"{CAPTION}_model": "input"} if CAPTION in row else row
 
 
 def _converted(value: str | float | bool, kind: str, mark: Mark) -> str | float | bool | None:
     if kind == "text":
-        return value if isinstance(value, str) else json.dumps(value)
+        return without_controls(value) if isinstance(value, str) else json.dumps(value)
     if str(value).lower() in MISSING:
         return None
     if kind == "boolean":

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from curation.dataset.lists import suffix_of
+from curation.dataset.plain_text import without_controls
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog.dataset import DatasetError
@@ -35,7 +36,8 @@ def captioner(which: str | None, trigger: str = "") -> Captioner:
     chosen = _chosen(which)
 
     def caption(row: Mapping[str, Any]) -> str:
-        text = " ".join((chosen(row) or "").split())  # trainers take a further line for a further caption
+        text = without_controls(chosen(row) or "")
+        text = " ".join(text.split())  # trainers take a further line for a further caption
         text = with_placeholder_filled(text, trigger)
         return f"{trigger}, {text}" if trigger and text and not has_trigger(text, trigger) else text
 

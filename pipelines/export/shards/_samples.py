@@ -15,6 +15,7 @@ from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import MASK, MaskBox, mask_data
 from curation.dataset import schema
+from curation.dataset.plain_text import without_controls
 from curation.scorers.captions.scorer import ORIGINALS
 from curation.url_secrets import without_secrets
 from pipelines.catalog.rows.corrected_times import delivered_columns
@@ -108,7 +109,7 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
                 if key not in NOT_IN_JSON and not isinstance(value, bytes)
             } | {"decision": format.decision}
             data = json.dumps(meta, ensure_ascii=False, sort_keys=True, allow_nan=False, separators=(",", ":"))
-            caption = without_secrets(schema.clip_caption(row) or "")
+            caption = without_secrets(without_controls(schema.clip_caption(row) or ""))
             yield Sample(row, data.encode(), caption.encode(), delivery, shard, stored)
 
 
