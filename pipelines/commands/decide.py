@@ -334,6 +334,7 @@ def export_command(
     if made["errors"]:
         listed = f"shards/{name}/{'*/' * ('splits' in made)}errors.parquet"
         click.echo(f"{count(made['errors'])} clips could not be exported: see {listed}", err=True)
+    if made["errors"] or made.get("damaged_holds"):
         sys.exit(1)
 
 

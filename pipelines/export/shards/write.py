@@ -128,7 +128,7 @@ def export(
     `header_crop`: crop the right and the bottom of H.264 clips without re-encoding; None keeps the existing choice.
     `quality`: `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
     `verify`: read shards that are there against their checksums, and write those again that are damaged. Held
-    versions are repaired from intact copies.
+    versions are repaired from intact copies; if a shard has none, the result counts the `damaged_holds`.
     `show` is told after every shard and re-encoded clip. What it raises ends the export; the same call resumes it.
 
     Raises:
@@ -245,9 +245,9 @@ def export(
     write_listing(storage, top, indexes)
     codecs = sum((plan.codecs for plan in plans.splits.values()), Counter[str]())
     said = [*codec_warnings(codecs, str(where), name), *plans.warnings]
-    if verify:
-        said += verify_versions(versions)
-    warned = {"warnings": said} if said else {}
+    warned: dict[str, Any] = {"warnings": said} if said else {}
+    if verify and (losses := verify_versions(versions)):
+        warned = {"warnings": said + losses, "damaged_holds": len(losses)}
     if not splits:
         return indexes[""] | warned
     listed = [

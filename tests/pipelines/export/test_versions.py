@@ -242,6 +242,16 @@ def test_keep_does_not_publish_a_damaged_copy_that_an_earlier_repair_has_left(ro
     assert published(root / "versions/default/v1") == published(root / "versions/default/v2") == before
 
 
+def test_verify_fails_while_a_held_shard_is_lost(root):
+    held(root)
+    exported(root, "60%", layout="sorted")
+    min(root.glob("versions/default/.shards/*.tar")).unlink()
+    done = command(root, "--verify", "--shard-clips", "5")
+    assert (done.exit_code, "run-1 has lost" in done.output) == (1, True)
+    command(root, "--release", "run-1")
+    assert command(root, "--verify", "--shard-clips", "5").exit_code == 0
+
+
 @pytest.mark.long
 def test_a_shard_without_an_intact_copy_is_reported(root):
     held(root)
