@@ -198,7 +198,8 @@ def test_a_training_run_opens_in_the_dashboard(place: Path) -> None:
     assert client.get("/r/run/status").json()["step"] == len(lines)
     drawn = client.get("/r/run/curves?stage=1").json()["own"]["loss"]["peaks"]
     assert [loss for _, loss in drawn] == pytest.approx([json.loads(line)["loss"] for line in lines], rel=1e-4)
-    assert "were not recorded" in client.get("/r/run/step?stage=1&step=1").json()["about"]
+    about_step = "2 clips" if (place / "run/01-squares/batches").exists() else "were not recorded"  # before 0.9
+    assert about_step in client.get("/r/run/step?stage=1&step=1").json()["about"]
     assert client.get("/r/run/data?stage=1&other=run").is_success
 
 
