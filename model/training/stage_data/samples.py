@@ -77,6 +77,11 @@ class StageData:
     keeps_validation_side: bool = False
     config: DataConfig | None = None  # the stage's, with the versions that it reads
 
+    @property
+    def buckets(self) -> list[Bucket]:
+        """The shapes of its batches: those that have samples."""
+        return [shape.source.bucket for shape in self.shapes]
+
     def fingerprint_like(self, stored: str | None) -> str:
         """The fingerprint to compare a stored one with, see `SampleTable.fingerprint`."""
         return self.fingerprint if stored == self.fingerprint else self.shards.fingerprint(stored)
