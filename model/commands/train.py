@@ -118,9 +118,11 @@ def run_command(
                 from_anywhere(loaded), workers=least, most_workers=most, gpus=gpus, address=address, retries=retries
             )
             return
+        from model.training.launch.signals import StopRequest
         from model.training.run import run
 
-        trained = run(loaded, retries=retries)
+        stop = StopRequest(before_exit=lambda last_words: click.echo(last_words, err=True))
+        trained = run(loaded, retries=retries, stop=stop)
         if is_first_rank:
             click.echo(f"done: {trained}")
 

@@ -155,7 +155,8 @@ class Driver:
                 has_said_waiting = True
             self._read_mail(attempt)
         self._read_mail(attempt)
-        attempt.error = fitting.exception()
+        if not (attempt.stopped and attempt.stopped.has_exited):
+            attempt.error = fitting.exception()
 
     def _start(self, attempt: _RayAttempt) -> Future[None]:
         """In a thread, which leaves Ctrl-C to us."""

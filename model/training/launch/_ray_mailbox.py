@@ -36,9 +36,10 @@ class Arrival(NamedTuple):
 
 
 class Stopped(NamedTuple):
-    """A rank has saved and ended, as it was asked."""
+    """A rank has saved and ended, as it was asked. If its process `has_exited`, Ray Train reports that as an error."""
 
     message: str
+    has_exited: bool = False
 
 
 Letter = Line | Arrival | Position | Stopped

@@ -29,6 +29,7 @@ class RankOrder(NamedTuple):
 
 def run_rank(order: RankOrder) -> None:
     os.environ[RUN_ID] = order.launch
+    worker_stop.before_exit = lambda last_words: order.link.post(Stopped(last_words, has_exited=True))
     with order.link.opened(worker_stop):
         try:
             config = parse_config(order.text)

@@ -30,6 +30,9 @@ from model.training.step.layout import Footprint
 
 log = logging.getLogger("clipmill.train")
 _LAST_WORDS_S = 15.0  # a rank that ends does not wait longer for a store
+_STOP_POLL_S = 0.25
+_STOP_WHILE_PREPARING_S = 2.0  # so that the request has reached every rank
+_STOP_IN_FIRST_STEP_S = 10.0  # ranks that are not compiling finish or abandon the step before that
 
 
 def launch_id(ranks: Ranks) -> str:
@@ -63,6 +66,7 @@ class Attempt:
         self._id = ""
         self._reached = Position()
         self._has_trained = False
+        self._stop_within_s: float | None = _STOP_WHILE_PREPARING_S  # None while there may be steps to save
         self._level_before_restart: int | None = None
 
     @contextmanager
@@ -74,7 +78,7 @@ class Attempt:
             RankLost: in place of the error that another rank's end caused.
         """
         self._id = on_first_rank(lambda: self._add_record(launch, retries), self._ranks.control)
-        with self.watch.watching():
+        with self.watch.watching(), self._stopping_promptly():
             try:
                 yield
                 dist.barrier(self._ranks.control)  # the first rank takes the store with it
@@ -86,6 +90,7 @@ class Attempt:
             except Exception as error:
                 check_current()  # a rank that wakes late has lost the others, and has nothing to report
                 if failures.is_from_another_rank(error) and self._ranks.world > 1:
+                    self._exit_if_nothing_to_save()
                     raise RankLost(self._note_lost_rank(error)) from error
                 self._note_own_error(error)
                 raise
@@ -93,10 +98,16 @@ class Attempt:
                 self._speak_again()
         self._finish("done")
 
+    def prepare_stage(self) -> None:
+        """Note that all steps so far are saved, and that a stage loads its model and its data."""
+        self.watch.mark("starting")
+        self._stop_within_s = _STOP_WHILE_PREPARING_S
+
     def begin_stage(self, name: str, step: int, kept_s: float) -> None:
         """Note the checkpoint from which a stage trains, and the time of the steps up to it."""
         self._speak_again()
         self.watch.forget_steps()
+        self._stop_within_s = _STOP_IN_FIRST_STEP_S
         names = [stage.name for stage in self._config.stages]
         self._reached = Position(names.index(name) + 1 if name in names else 0, step, name)
         if self.history is not None:
@@ -107,7 +118,7 @@ class Attempt:
     def note_step(self, step: int, kept_s: float) -> None:
         """Note a finished step."""
         self._reached = self._reached._replace(step=step)
-        self._has_trained = True
+        self._has_trained, self._stop_within_s = True, None
         if self.history is not None:
             self.history.kept_s[self._reached.stage_name] = kept_s
             self.history.records[-1].reached = self._reached
@@ -157,6 +168,37 @@ class Attempt:
         """Return whether the compiler has ended an earlier attempt in this stage. A collective operation."""
         history = self.history
         return on_first_rank(lambda: history is not None and history.has_compiler_failed(stage), self._ranks.control)
+
+    @contextmanager
+    def _stopping_promptly(self) -> Iterator[None]:
+        """The first rank decides, as it records the stop. The others end when they notice that it has left."""
+        done = threading.Event()
+
+        def watch() -> None:
+            waited_s = 0.0
+            while not done.wait(_STOP_POLL_S):
+                limit_s = self._stop_within_s
+                if self.stop.is_asked() and limit_s is not None:
+                    waited_s += _STOP_POLL_S
+                    if waited_s >= limit_s:
+                        self._exit_if_nothing_to_save()
+
+        if self._ranks.first:
+            threading.Thread(target=watch, daemon=True).start()
+        try:
+            yield
+        finally:
+            done.set()
+
+    def _exit_if_nothing_to_save(self) -> None:
+        """End a process that only trains and was asked to stop, unless it may have steps to save."""
+        announce = self.stop.before_exit
+        if announce is None or not self.stop.is_asked() or self._stop_within_s is None:
+            return
+        _briefly(lambda: self._finish("stopped", self.stop.reason))
+        _briefly(lambda: announce("stopped while starting, with nothing to save; run again to resume"))
+        _briefly(self.watch.leave)
+        _exit(failures.EXIT_INTERRUPTED)
 
     def _store(self) -> None:
         assert self.history is not None
@@ -238,6 +280,7 @@ class Attempt:
 
     def _end_now(self, stall: Stall | None) -> None:
         """End the process from the watch's thread. The training thread waits for something that will not come."""
+        self._exit_if_nothing_to_save()
         if stall is not None:
             log.error("%s; ending this attempt", stall.cause)
         _briefly(lambda: self._leave(stall))

@@ -4,7 +4,7 @@ import logging
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 log = logging.getLogger("clipmill.train")
@@ -14,10 +14,16 @@ _POLL_S = 0.1
 
 
 class StopRequest:
-    """Whether this process was asked to stop, and why. Any thread may ask."""
+    """Whether this process was asked to stop, and why. Any thread may ask.
 
-    def __init__(self) -> None:
+    Attributes:
+        before_exit: set it if the process only trains. While there is nothing to save, a request then ends the
+            process, after calling this with the last words. Nothing else can interrupt loading or compiling.
+    """
+
+    def __init__(self, before_exit: Callable[[str], None] | None = None) -> None:
         self.reason = ""
+        self.before_exit = before_exit
 
     def ask(self, reason: str) -> None:
         """Ask to stop. The first reason is the one that is recorded."""
