@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import logging
 import weakref
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -14,6 +14,7 @@ from typing import Any
 import torch
 import torch.distributed as dist
 
+from model.data.buckets import Bucket
 from model.data.faults import is_passing
 from model.data.shards import DataError
 from model.data.table import SampleTable
@@ -45,6 +46,7 @@ from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData, motion_map, stage_data
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
+from model.training.step.compiler_faults import why_not_compile
 from model.training.step.cost import MemoryEstimate
 from model.training.step.hardware import Hardware
 from model.training.step.layout import Footprint, Layout, choose_layout
@@ -190,7 +192,9 @@ def _train_stage(
     run_data = RunData(config.output)
     watch = DataWatch(run_data, config) if run_data.pins else None
     failed = attempt.failed_layout(number)
-    trainer = prepare(config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked, below=failed)
+    trainer = prepare(
+        config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked, below=failed, attempt=attempt
+    )
     if first:
         _check_later(config, number, trainer.model, ranks, free)
     assert trainer.layout is not None
@@ -281,6 +285,7 @@ def prepare(
     layout: Layout | None = None,
     shrinks: int = 0,
     below: Footprint | None = None,
+    attempt: Attempt | None = None,
 ) -> StageTrainer:
     """Everything a stage needs, checked before the first step. It writes nothing.
 
@@ -289,6 +294,7 @@ def prepare(
         layout: in place of the one that suits the hardware best.
         shrinks: how often to take the next smaller layout.
         below: a layout with which a real step has run out of memory.
+        attempt: of a run; it knows whether the compiler has failed before, and watches for hangs.
 
     Raises:
         ConfigError: sizes, ranks or memory do not fit.
@@ -308,7 +314,12 @@ def prepare(
     if reading:
         config = replace(config, compute=compute_of(config.compute, stage))
         return StageTrainer(config, stage, folder, model, data, ranks, stop_asked=stop_asked, reading=True)
-    layout = layout or checked_layout(config, stage, model, _hardware(config, ranks, free))
+    layout = layout or checked_layout(config, stage, model, _hardware(config, ranks, free), data.buckets)
+    attempt = attempt or Attempt(config, ranks)
+    reason = why_not_compile(ranks.device, has_failed=attempt.has_compiler_failed(stage.name))
+    if layout.compute.compile and reason:
+        log.warning("%s: %s, so it runs uncompiled", stage.name, reason)
+        layout = layout.uncompiled()
     if below is not None:
         layout = layout.below(below)
     for _ in range(shrinks):
@@ -316,23 +327,25 @@ def prepare(
     log.log(logging.WARNING if below or shrinks else logging.INFO, "%s: layout: %s", stage.name, layout)
     log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, layout.memory, free / 2**30, ranks.device)
     trainer = StageTrainer(layout.applied_to(config), stage, folder, model, data, ranks, stop_asked=stop_asked)
-    if (instead := rehearse(trainer.passes, layout, ranks)) is None:
+    if (instead := rehearse(trainer.passes, layout, ranks, attempt.watch.mark)) is None:
         trainer.layout = layout
         return trainer
     del trainer, model
     torch.compiler.reset()  # compiled code holds on to its modules
     gc.collect()
     torch.cuda.empty_cache()
-    return prepare(config, stage, folder, previous, ranks, stop_asked=stop_asked, layout=instead)
+    return prepare(config, stage, folder, previous, ranks, stop_asked=stop_asked, layout=instead, attempt=attempt)
 
 
 def _hardware(config: TrainConfig, ranks: Ranks, free: int) -> Hardware:
     return Hardware.of(ranks, free, peak_tflops(ranks.device, config.saving.peak_tflops))
 
 
-def checked_layout(config: TrainConfig, stage: StageConfig, model: VideoModel, hardware: Hardware) -> Layout:
-    """Return the stage's layout. Raises ConfigError if not even the smallest fits."""
-    layout = choose_layout(config, Workload.of(stage, model), hardware)
+def checked_layout(
+    config: TrainConfig, stage: StageConfig, model: VideoModel, hardware: Hardware, buckets: Sequence[Bucket] = ()
+) -> Layout:
+    """Return the stage's layout for the buckets that have samples. Raises ConfigError if not even the smallest fits."""
+    layout = choose_layout(config, Workload.of(stage, model, buckets), hardware)
     if layout.memory.total > hardware.memory:
         raise ConfigError(too_large(stage, layout.memory, hardware.memory, layout.applied_to(config)))
     return layout
@@ -352,8 +365,8 @@ def _check_later(config: TrainConfig, number: int, model: VideoModel, ranks: Ran
         token_width(stage, model.text_encoder, model.image_encoder, model.unet.config)
         kind = learned_c_in(stage, kind)
         check_trainable(stage, model)
-        checked_data(config, stage, model)
-        checked_layout(config, stage, model, hardware)  # its network has at most a few more inputs
+        buckets = checked_data(config, stage, model).buckets
+        checked_layout(config, stage, model, hardware, buckets)  # its network has at most a few more inputs
 
 
 def checked_data(config: TrainConfig, stage: StageConfig, model: VideoModel) -> StageData:

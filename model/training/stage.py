@@ -50,6 +50,7 @@ from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.step.adamw import ExactAdamW, ShardedAdamW
 from model.training.step.bad_updates import BadUpdates, name_suspects, suspect_samples, write_suspects
+from model.training.step.compiler_faults import naming_compiler_failures
 from model.training.step.cost import step_flops
 from model.training.step.ema import Ema
 from model.training.step.encode import Encoder, compile_autoencoder
@@ -298,7 +299,8 @@ class StageTrainer:
     def update(self, loader: Any) -> tuple[StepResult, float]:
         """One update of the weights from one global batch, unless it is a bad one."""
         stage = self.stage
-        mine = self.passes.run(self._lockstep.micro_batches(loader, self._step_kind()))
+        with naming_compiler_failures(stage.name):
+            mine = self.passes.run(self._lockstep.micro_batches(loader, self._step_kind()))
         samples = [
             sample for sample, place in zip(mine.samples, self._places, strict=True) if place < stage.global_batch
         ]
@@ -334,6 +336,8 @@ class StageTrainer:
         if self.ranks.first:
             write_suspects(path, suspects)
         what = f"step {step} of {self.stage.name}: {flaw}, from samples {name_suspects(suspects)}"
+        if self.config.compute.compile:
+            what += " (or from a compiled kernel, which compute.compile: false rules out)"
         if not skips:
             raise NonFiniteLoss(
                 f"{what}. The weights were not updated; all of them are in {path}. Look at these clips, lower "

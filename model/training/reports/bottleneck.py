@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import torch
 
+from model.training.reports.compiled_gradients import GradientDifference
 from model.training.reports.feeding import ways_to_feed
 from model.training.step.hardware import Hardware
 from model.training.step.layout import ASSUMED_MFU, LEAST_MICRO_STEP_S, Layout
@@ -41,6 +42,7 @@ class StageTimes:
     sample_cpu_s: float
     peak_tflops: float | None
     memory_gib: float
+    compiled_gradients: GradientDifference | None = None
 
     @property
     def parts(self) -> dict[str, float]:
@@ -115,7 +117,16 @@ def report_lines(report: dict[str, Any]) -> list[str]:
             f"  {stage['steps']:,} steps take {_duration(stage['days'])}",
             f"  bottleneck: {stage['bottleneck']}. {stage['advice']}",
         ]
+        if stage.get("compiled_gradients"):
+            lines.append(f"  {_gradients_line(GradientDifference(**stage['compiled_gradients']))}")
     return [*lines, f"the run takes {_duration(report['days'])}, without validation and restarts"]
+
+
+def _gradients_line(found: GradientDifference) -> str:
+    if found.worst is None:
+        return f"WRONG: the gradient of {found.worst_tensor} is not finite. Try `compute.compile: false`"
+    line = f"compiled gradients differ from uncompiled ones by at most {found.worst:.1%}, in {found.worst_tensor}"
+    return line if found.agrees else f"WRONG: {line}. Set `compute.compile: false`"
 
 
 def _duration(days: float) -> str:
@@ -139,6 +150,7 @@ def _stage_report(times: StageTimes, links: Links) -> dict[str, Any]:
         "days": stage.steps * times.step_s / _DAY_S,
         "bottleneck": times.bottleneck,
         "advice": _advice(times, links),
+        "compiled_gradients": times.compiled_gradients._asdict() if times.compiled_gradients else None,
     }
 
 

@@ -28,6 +28,7 @@ from model.training._output import file_sizes, output_folder, remove_empty_folde
 from model.training.checkpoints.starting_point import starting_point
 from model.training.launch.ranks import Ranks, process_group
 from model.training.reports.bottleneck import Links, Measurement, StageTimes, describe_machines
+from model.training.reports.compiled_gradients import compare_gradients
 from model.training.reports.feeding import sample_cost
 from model.training.reports.metrics import peak_memory
 from model.training.run import prepare, stage_folder
@@ -96,6 +97,8 @@ def _measure_stage(config: TrainConfig, number: int, previous: VideoModel | None
     assert trainer.gradients.exchange is not None
     log.info("%s: timing %d steps and a checkpoint", stage.name, _TIMED)
     step_s, waited_s, batch = _time_steps(trainer)
+    memory_gib = _slowest(ranks, peak_memory(ranks.device) / 2**30)  # before an uncompiled pass raises it
+    compiled_gradients = compare_gradients(trainer, batch) if layout.compute.compile else None
     optimizer_s = _seconds(ranks, trainer.optimizer.step)
     pause_s = _seconds(ranks, lambda: trainer.checkpoints.save(1, trainer.state(), trainer.settings(), 0))
     save_s = pause_s + _seconds(ranks, trainer.checkpoints.wait)
@@ -119,7 +122,8 @@ def _measure_stage(config: TrainConfig, number: int, previous: VideoModel | None
         checkpoint_s=save_s,
         sample_cpu_s=cost.cpu_s,
         peak_tflops=trainer.peak,
-        memory_gib=_slowest(ranks, peak_memory(ranks.device) / 2**30),
+        memory_gib=memory_gib,
+        compiled_gradients=compiled_gradients,
     )
 
 

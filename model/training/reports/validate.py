@@ -61,7 +61,7 @@ def validate(
             raise ConfigError(f"stage {stage.name}: {error}") from error
         check_trainable(stage, model)
         data = checked_data(config, stage, model)
-        layout = checked_layout(config, stage, model, hardware)
+        layout = checked_layout(config, stage, model, hardware, data.buckets)
         tokens = context_length_of(model.text_encoder) if stage.task == "text_to_video" else None
         try:
             replaced = 0 if quick else sample_check(stage, data, tokens)

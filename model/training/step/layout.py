@@ -103,6 +103,10 @@ class Layout:
         found = self.planner.best(budget, most_chunk=most_chunk)
         return replace(self, compute=replace(found.compute, compile=self.compute.compile))
 
+    def uncompiled(self) -> Layout:
+        """Return the same layout without the compiler."""
+        return replace(self, compute=replace(self.compute, compile=False))
+
     def __str__(self) -> str:
         compute, blocks = self.compute, self.planner.workload.blocks
         shards = self.planner.hardware.ranks // compute.replicate
@@ -246,6 +250,7 @@ class Planner:
         memory = self.memory(compute)
         room = max(budget - memory.total, 0) + memory.activations + memory.recompute
         pixels = min(_CHUNK_PIXELS, room / _AUTOENCODER_BYTES_PER_PIXEL)
-        largest = max(1, int(min(most, pixels / (self._stage.height * self._stage.width))))
+        bucket = self.workload.largest_first[0]
+        largest = max(1, int(min(most, pixels / (bucket.height * bucket.width))))
         frames = compute.micro_batch * self._stage.frames
         return math.ceil(frames / math.ceil(frames / largest))  # chunks of equal size, as far as they can be

@@ -10,6 +10,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from model.data.buckets import Bucket
 from model.data.sample import TrainingSample
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
@@ -68,8 +69,8 @@ class Passes:
         all_losses = torch.cat(losses).cpu()  # waits for the GPU
         return RankResult(all_losses, torch.cat(sigmas).cpu(), samples, waited_s, flops)
 
-    def blank_batch(self) -> list[TrainingSample]:
-        """Return a micro-batch of black frames, for a pass whose result is discarded."""
-        stage = self.encoder.stage
-        frames = np.zeros((stage.frames, stage.height, stage.width, 3), np.uint8)
+    def blank_batch(self, bucket: Bucket | None = None) -> list[TrainingSample]:
+        """Return a micro-batch of black frames, for a pass whose result is discarded. Default: of the base size."""
+        shape = bucket or self.encoder.stage
+        frames = np.zeros((shape.frames, shape.height, shape.width, 3), np.uint8)
         return [TrainingSample(0, "", "", 1.0, float("nan"), "", 0.0, frames)] * len(self.places[0])

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from model.conditioning.latents import KLAutoencoder
+from model.data.buckets import Bucket
+from model.data.buckets import sizes as bucket_sizes
 from model.network.key_layouts import is_temporal
 from model.network.unet import UNetConfig
 from model.tasks.video_model import VideoModel
@@ -32,10 +35,15 @@ class Workload:
     trained_share: float
     frozen_bytes: int
     has_learned_autoencoder: bool
+    buckets: Sequence[Bucket] = ()
+    """The shapes of its batches, if they are not just that of `sample`, which has the base size."""
 
     @classmethod
-    def of(cls, stage: StageConfig, model: VideoModel) -> Workload:
-        """Count a stage's parameters."""
+    def of(cls, stage: StageConfig, model: VideoModel, buckets: Sequence[Bucket] = ()) -> Workload:
+        """Count a stage's parameters. `buckets`: those that have samples; by default, any size may have some."""
+        if stage.aspect_buckets and not buckets:
+            possible = bucket_sizes(stage.height, stage.width, model.size_multiple, by_aspect=True)
+            buckets = [Bucket(stage.frames, height, width) for height, width in possible]
         factor = model.autoencoder.factor
         tokens = {"text_to_video": 77, "interpolation": 2}.get(stage.task, 1)
         sizes = {name: p.numel() for name, p in model.unet.named_parameters()}
@@ -48,7 +56,14 @@ class Workload:
             trained_share=_LORA_SHARE if stage.lora is not None else trained / sum(sizes.values()),
             frozen_bytes=sum(p.numel() * p.element_size() for p in frozen),
             has_learned_autoencoder=isinstance(model.autoencoder, KLAutoencoder),
+            buckets=tuple(buckets),
         )
+
+    @property
+    def largest_first(self) -> list[Bucket]:
+        """The shapes of its batches, by their pixels. The first one decides the memory."""
+        buckets = self.buckets or [Bucket(self.stage.frames, self.stage.height, self.stage.width)]
+        return sorted(buckets, key=lambda each: each.frames * each.height * each.width, reverse=True)
 
     @property
     def blocks(self) -> int:
@@ -61,9 +76,13 @@ class Workload:
         return step_flops(self.network, self.sample, self.trained_share)
 
     def memory(self, compute: ComputeConfig, ranks: int) -> MemoryEstimate:
-        """Return what one rank needs."""
+        """Return what one rank needs for the largest bucket."""
+        largest = self.largest_first[0]
+        height = self.sample.height * largest.height // self.stage.height
+        width = self.sample.width * largest.width // self.stage.width
+        shape = replace(self.sample, batch=compute.micro_batch, height=height, width=width)
         return estimate_memory(
-            self.network, replace(self.sample, batch=compute.micro_batch), compute, ranks=ranks,
+            self.network, shape, compute, ranks=ranks,
             trained_share=self.trained_share, ema=self.stage.ema_decay > 0, frozen=self.frozen_bytes,
             lora=self.stage.lora is not None,
         )  # fmt: skip

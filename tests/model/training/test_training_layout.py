@@ -12,17 +12,21 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from model.commands.train import train
 from model.network.attention import TemporalTransformerBlock
 from model.network.unet import UNetConfig, VideoUNet
-from model.training.run import run
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.launch.ranks import process_group
+from model.training.run import prepare, run
 from model.training.run_file.config import auto_keys
 from model.training.run_file.config_file import ConfigError, parse_config, render
 from model.training.stage import StageTrainer
 from model.training.step.cost import Shape
 from model.training.step.hardware import Hardware
 from model.training.step.layout import choose_layout
+from model.training.step.parallelize import device_mesh
 from model.training.step.update import Passes
 from model.training.step.workload import Workload
 from tests.benchmarks.gpu_memory import svd_xt
 from tests.model.training.training_configs import FEW, small_run, written
+from tests.model.training.training_shards import clip, write_shard
 
 GIB = 2**30
 
@@ -117,6 +121,38 @@ def test_a_layout_that_runs_out_of_memory_gives_way_to_a_smaller_one(tmp_path, s
     assert "rank 0 ran out of memory, so all ranks take a smaller layout" in caplog.text
     assert "layout: micro_batch 1 x 2" in caplog.text
     assert batches.count(2) == 1
+
+
+def test_the_largest_bucket_that_has_clips_is_planned_and_rehearsed(tmp_path, monkeypatch):
+    forward, sizes = VideoUNet.forward, []
+
+    def noting(self, sample, *args, **options):
+        sizes.append(tuple(sample.shape[-2:]))
+        return forward(self, sample, *args, **options)
+
+    monkeypatch.setattr(VideoUNet, "forward", noting)
+    shard = write_shard(tmp_path / "0.tar", [clip(0, size=(48, 48)), clip(1, size=(36, 84))])
+    config = inexact(small_run(tmp_path / "run", shard, "preset: image-to-video-320, frames: 2, aspect_buckets: true"))
+    with process_group(threads=1, cpu=True) as ranks:
+        trainer = prepare(config, config.stages[0], tmp_path / "run/stage", None, ranks)
+    base, wide = trainer.data.buckets
+    assert wide.height * wide.width > base.height * base.width
+    factor = trainer.model.autoencoder.factor
+    assert sizes[-1] == (wide.height // factor, wide.width // factor)
+    only_wide = replace(trainer.stage, height=wide.height, width=wide.width, aspect_buckets=False)
+    assert trainer.layout.memory == Workload.of(only_wide, trainer.model).memory(trainer.layout.compute, 1)
+
+
+def test_stages_share_their_process_groups_and_runs_do_not(tmp_path):
+    found = []
+    for _ in range(2):
+        with process_group(threads=1, cpu=True) as ranks:
+            found += [device_mesh(run_file().compute, 1, ranks.device) for _ in range(3)]
+            Checkpointer(tmp_path, keep=1, asynchronous=False)
+            groups = torch.distributed.get_pg_count()
+            Checkpointer(tmp_path, keep=1, asynchronous=False)
+            assert torch.distributed.get_pg_count() == groups
+    assert len(set(map(id, found))) == 2
 
 
 def test_the_attempt_after_a_step_without_memory_takes_a_smaller_layout(tmp_path, shards, monkeypatch, caplog):
