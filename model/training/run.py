@@ -102,7 +102,7 @@ def _train_stages(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> Folder
         if not on_first_rank(partial(is_done, config, number), ranks.control):
             has_result = False
             while not has_result:
-                attempt.watch.mark("starting")
+                attempt.prepare_stage()
                 previous = None if start is None else load_result(start, ranks.control)
                 has_result = _train_stage(config, number, previous, ranks, attempt, first=not started)
                 started = True
