@@ -7,8 +7,9 @@
     rai        N.mp4                    labels/N_gt.txt         as bbc
     films      whatever they are called  cut_films.json, beside this file, which says where each film is from
     validation likewise                 cut_films_validation.json
+    broadcast  likewise                 cut_films_broadcast.json: television and subtitles, with gradual transitions
 
-`films` is a test set: nothing is chosen by it. What is changed in the detector is compared on `validation`.
+`films` and `broadcast` are test sets: nothing is chosen by them. Changes to the detector are compared on `validation`.
 
 Files may lie elsewhere under the folder; their names count (of listed films, what is in them). Films without labels are
 passed over, and so are labels without a film.
@@ -25,7 +26,7 @@ from tests.benchmarks.harness import find_listed, read_list
 
 Labelled = tuple[Path, list[Span], list[Span]]
 """A film, its transitions, and stretches of which people would say different things: what is found there counts not."""
-LISTED = {"films": "cut_films", "validation": "cut_films_validation"}
+LISTED = {"films": "cut_films", "validation": "cut_films_validation", "broadcast": "cut_films_broadcast"}
 
 
 def load(name: str, root: Path) -> list[Labelled]:
